@@ -1,7 +1,9 @@
-/** One call over HTTP, with its retries and its failover between gateways. */
+/** One call, with its retries and its failover between gateways. */
 import { CallError } from "./error.ts";
 import { type Gateways, neverConnected, sentOnce } from "./gateways.ts";
 import { optionsProblem } from "./options.ts";
+import type { StreamEvent } from "./socket.ts";
+import { openStream } from "./streams.ts";
 import type { CallOptions, ClientOptions, Problem } from "./types.ts";
 import { decode, encode, events, type Items, uploadBody } from "./wire.ts";
 
@@ -75,6 +77,8 @@ export class Call {
   readonly #key: string | undefined;
   /** Receives the position at which a subscription starts. */
   onPosition: ((after: number) => void) | undefined;
+  /** True if the caller iterates the response, which may then come over the WebSocket. */
+  isStream = false;
   readonly #abort = new AbortController();
   #untilMs: number;
   readonly cancel = () => this.#end("aborted", "aborted by the caller's signal");
@@ -115,7 +119,7 @@ export class Call {
       ? setTimeout(() => this.#extendDeadline().catch(() => {}), slowMs)
       : undefined;
     const attempt = () =>
-      this.#attempt(body, {
+      this.#attempt(body, !!items, {
         "content-type": `application/${items ? "x-ndjson" : "json"}`,
         "mycnet-input": items && input === null ? "null" : undefined,
       });
@@ -191,15 +195,13 @@ export class Call {
 
   async #attempt(
     body: BodyInit | null,
+    uploads: boolean,
     more: Record<string, string | undefined>,
   ): Promise<unknown> {
-    const { timeout, version, idempotencyKey, affinity, metadata, signal } = this.#options;
+    const { timeout, version, idempotencyKey, affinity, metadata, credentials } = this.#options;
     const query = this.#key === undefined ? "" : `?key=${encodeURIComponent(this.#key)}`;
-    const response = await this.#request(`/${encodeURIComponent(this.#method)}${query}`, {
-      method: "POST",
-      body: this.#gateways.urls.length > 1 ? sentOnce(body) : body,
-      duplex: "half",
-    }, {
+    const url = `${this.#url}/${encodeURIComponent(this.#method)}${query}`;
+    const headers = await this.#headers({
       ...more,
       "mycnet-encoding": "2",
       "mycnet-version": version?.toString(),
@@ -208,15 +210,26 @@ export class Call {
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
     });
-    if (hasType(response, "text/event-stream")) return this.#items(response.body!.getReader());
+    const overHttp = () =>
+      this.#request(url, headers, {
+        method: "POST",
+        body: this.#gateways.urls.length > 1 ? sentOnce(body) : body,
+        duplex: "half",
+      });
+    const { signal } = this.#abort;
+    const response = this.isStream && !uploads && !this.#options.fetch
+      ? await this.#unlessAborted(openStream({ url, headers, body, credentials, signal }, overHttp))
+      : await overHttp();
+    if (!("headers" in response)) return this.#items(response);
+    if (hasType(response, "text/event-stream")) return this.#items(this.#events(response));
     const answer = decode(await response.text());
-    signal?.removeEventListener("abort", this.cancel);
+    this.#options.signal?.removeEventListener("abort", this.cancel);
     return answer;
   }
 
   /** Fetches the method's description from the gateway. */
   async #describe(): Promise<{ idempotent?: boolean; timeoutMs?: number }> {
-    const { service } = await (await this.#request("", {}, {})).json();
+    const { service } = await (await this.#request(this.#url, await this.#headers({}))).json();
     return service.methods.find((it: { name: string }) => it.name === this.#method) ?? {};
   }
 
@@ -226,20 +239,21 @@ export class Call {
     this.#untilMs += Math.max(0, Math.min(timeoutMs + 1000, longestTimeoutMs) - defaultTimeoutMs);
   }
 
-  async #request(
-    path: string,
-    init: object,
-    more: Record<string, string | undefined>,
-  ): Promise<Response> {
-    const { token, credentials, fetch: send = fetch } = this.#options;
+  async #headers(more: Record<string, string | undefined>): Promise<Headers> {
+    const { token } = this.#options;
     const bearer = await this.#unlessAborted(typeof token === "function" ? token() : token);
     const headers = new Headers(this.#options.headers);
     if (bearer) headers.set("authorization", `Bearer ${bearer}`);
     for (const [name, value] of Object.entries(more)) if (value) headers.set(name, value);
+    return headers;
+  }
+
+  async #request(url: string, headers: Headers, init?: object): Promise<Response> {
+    const { credentials, fetch: send = fetch } = this.#options;
     const { signal } = this.#abort;
     // Some runtimes refuse the field `credentials`, so it is passed only if set.
     const all = { ...init, ...(credentials && { credentials }), headers, signal };
-    const response = await send(this.#url + path, all);
+    const response = await send(url, all);
     const isAnswer = hasType(response, "application/json") ||
       hasType(response, "text/event-stream");
     if (response.ok && isAnswer) return response;
@@ -251,7 +265,8 @@ export class Call {
     throw new CallError({ code: "unavailable", detail, status, mayHaveRun: ok || status >= 500 });
   }
 
-  async *#items(reader: ReadableStreamDefaultReader<Uint8Array>): AsyncGenerator<unknown> {
+  async *#events(response: Response): AsyncGenerator<StreamEvent> {
+    const reader = response.body!.getReader();
     const read = () => {
       const timer = setTimeout(
         () => this.#end("unreachable", "the stream stalled: no data from the gateway"),
@@ -260,8 +275,17 @@ export class Call {
       return reader.read().finally(() => clearTimeout(timer));
     };
     try {
-      for await (const [name, value] of events(read)) {
+      yield* events(read);
+    } finally {
+      await reader.cancel().catch(() => {}); // It may have failed already.
+    }
+  }
+
+  async *#items(source: AsyncIterable<StreamEvent>): AsyncGenerator<unknown> {
+    try {
+      for await (const [name, value] of source) {
         this.#abort.signal.throwIfAborted();
+        if (name === "lost") break;
         if (name === "end") return;
         if (name === "error") throw new CallError(value as Problem);
         if (name === "position") this.onPosition?.(value as number);
@@ -273,7 +297,6 @@ export class Call {
       if (this.#key && failure.code === "unreachable") this.#gateways.failed(this.#url);
       throw failure;
     } finally {
-      await reader.cancel().catch(() => {}); // It may have failed already.
       this.cancel();
     }
   }

@@ -64,7 +64,12 @@ export function client<D extends Service>(
     const call = new Call(gateways, name, merged(options, own));
     const answer = call.make(input, uploads ? second as Items : undefined, own);
     answer.catch(() => {}); // A stream may fail before its loop begins.
-    return Object.assign(answer, { [Symbol.asyncIterator]: () => iterate(answer, call.cancel) });
+    return Object.assign(answer, {
+      [Symbol.asyncIterator]() {
+        call.isStream = true; // In time if the loop begins at once, since no call is sent at once.
+        return iterate(answer, call.cancel);
+      },
+    });
   });
 }
 

@@ -23,6 +23,7 @@ export function subscribe(
         isResuming ? { ...options, timeout: undefined } : options,
         key,
       );
+      call.isStream = true;
       call.onPosition = (position) => {
         after = position;
         failures = 0;

@@ -36,7 +36,7 @@ export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" 
   readonly version?: number;
   /** Additional headers for each request. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** The `fetch` implementation. Default: the global one. */
+  /** The `fetch` implementation, which then also carries all streams. Default: the global one. */
   readonly fetch?: (url: string, init: RequestInit) => Promise<Response>;
 }
 

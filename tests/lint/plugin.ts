@@ -18,6 +18,8 @@ export const impure: ReadonlyMap<string, string> = new Map([
   ["client/call.ts", "it runs where there is no node, and so no Host"],
   ["client/jobs.ts", "it runs where there is no node, and so no Host"],
   ["client/runs.ts", "it runs where there is no node, and so no Host"],
+  ["client/socket.ts", "it runs where there is no node, and so no Host"],
+  ["client/streams.ts", "it runs where there is no node, and so no Host"],
   ["core/kernel/real_host.ts", "it is the real Host"],
   ["plugins/operations/admin/dashboard/state.js", "it runs in a browser"],
   ["simulator/traps.ts", "it replaces these very functions while a simulation runs"],

@@ -3,15 +3,14 @@
  * separate address.
  *
  * It shares no port or token with the admin endpoint, so clients can never reach administration.
- * public/access.ts authenticates and authorizes requests, http/calls.ts makes the calls, and
- * public/listener.ts opens and closes the port. `/readyz` is for load balancers.
+ * public/access.ts authenticates and authorizes requests, http/calls.ts makes the calls,
+ * public/listener.ts opens and closes the port, and socket/ carries streams over WebSockets. `/readyz` is for load balancers.
  *
  * Configuration changes apply from the next request. Only a change of the address, the certificate
  * paths or the connection limit (public/front.ts) restarts the plugin.
  */
 import { resolve } from "node:path";
 import { tokenFiles } from "../../shared/http/token_files.ts";
-import { isInternal, problemOf, problemResponse } from "../../shared/http/problem.ts";
 import {
   type Authenticate,
   type PublicGateway,
@@ -21,22 +20,16 @@ import { nodesRemoved } from "../../../core/contracts/identity.ts";
 import { nodeControl, privatePaths, settings } from "../../../core/contracts/node.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { errorFields } from "../../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { requestIdHeader } from "../../../core/kit/request_id.ts";
-import { isReady } from "../../shared/node/readiness.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
-import { pathOf } from "./http/routes.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
 import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
-import { preflight, withCorsHeaders } from "./public/cross_origin.ts";
 import { backendAddress } from "./public/front.ts";
 import { ListedNames } from "./public/listed_names.ts";
-import { type Answer, connectionLimit, Listener } from "./public/listener.ts";
-import { requestError } from "../../shared/http/body.ts";
+import { connectionLimit, Listener } from "./public/listener.ts";
+import { Requests } from "./public/requests.ts";
 
 const needs = {
   services,
@@ -50,53 +43,24 @@ function tokenPaths({ tokens }: Config): string[] {
   return Object.values(tokens).flatMap((it) => it.tokenPath ?? []);
 }
 
-/** Creates the request handler, which counts responses by status and never rejects. */
-function requestHandler(scope: GatewayScope, calls: HttpCalls, access: () => Access): Answer {
-  const { control, settings: { id: node_id } } = scope.needs;
-  const log = new RateLimitedLogger(scope.host);
-  const counts = new Map<number, number>();
+function contributeMetrics(scope: GatewayScope, requests: Requests): void {
+  const { id: node_id } = scope.needs.settings;
   scope.contribute(metricFamilies, {
     name: "mycnet_gateway_requests_total",
     help: "Requests answered by the public gateway, by HTTP status.",
     type: "counter",
     read: () =>
       Array.from(
-        counts,
+        requests.counts,
         ([status, value]) => ({ labels: { node_id, status: `${status}` }, value }),
       ),
   });
-  return async (request, peer) => {
-    if (request.method !== "POST" && pathOf(request.url) === "/readyz") {
-      const serving = isReady(control) && control.health().status !== "unhealthy";
-      return new Response(null, { status: serving ? 200 : 503 });
-    }
-    const requestId = scope.host.id();
-    let origin: string | undefined;
-    let response: Response;
-    try {
-      origin = access().originOf(request);
-      if (request.method === "OPTIONS") response = preflight(request);
-      else {
-        const caller = access().callerOf(request, peer);
-        const known = caller instanceof Promise ? await caller : caller;
-        response = await calls.answer(request, known, requestId);
-      }
-    } catch (thrown) {
-      const error = requestError(thrown, request);
-      const problem = isInternal(error) ? problemOf(undefined) : problemOf(error);
-      if (problem.status === 500) {
-        log.say("error", "Authentication failed", { requestId, ...errorFields(error) });
-      }
-      response = problemResponse({ ...problem, mayHaveRun: false });
-    }
-    response.headers.set(requestIdHeader, requestId);
-    const { status } = response;
-    counts.set(status, (counts.get(status) ?? 0) + 1);
-    if (status === 401) response.headers.set("www-authenticate", 'Bearer realm="mycnet"');
-    return origin === undefined
-      ? response
-      : withCorsHeaders(origin, response, access().allowsCredentials);
-  };
+  scope.contribute(metricFamilies, {
+    name: "mycnet_gateway_websockets",
+    help: "WebSockets that are open at the public gateway.",
+    type: "gauge",
+    read: () => [{ labels: { node_id }, value: requests.sockets.size }],
+  });
 }
 
 function isListedIn(lists: Iterable<(name: string) => boolean>, name: string): boolean {
@@ -168,8 +132,10 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       namesNodes: false,
       isUnpublishedQueue,
     });
-    const answer = requestHandler(scope, calls, () => access);
-    const { starting } = scope.needs.control;
+    const { control, control: { starting } } = scope.needs;
+    const requests = new Requests({ host, control, calls, access: () => access });
+    const { answer, sockets } = requests;
+    contributeMetrics(scope, requests);
     const listener = scope.own(new Listener({ host, config, baseDir, answer, starting }));
     const { address } = listener;
     scope.contribute(healthSources, () => listener.health());
@@ -186,8 +152,10 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     // sent.
     scope.own({
       async [Symbol.asyncDispose]() {
+        await sockets.drain(); // First, because Deno closes a server's WebSockets with its port.
         await close();
         await calls.drain(listener.idle());
+        sockets.close();
       },
     });
     const checkNames = nameChecker(scope, () => functions.size > 0, isUnpublishedQueue);

@@ -22,8 +22,13 @@ const heartbeat = encoder.encode(":\n\n");
 
 /** One event. JSON holds no line break, so one data line is enough. */
 export function event(name: string, value: unknown, id?: string): Uint8Array<ArrayBuffer> {
+  return jsonEvent(name, JSON.stringify(value), id);
+}
+
+/** Like {@linkcode event}, for a value that is JSON text already. */
+export function jsonEvent(name: string, json: string, id?: string): Uint8Array<ArrayBuffer> {
   const place = id === undefined ? "" : `id: ${id}\n`;
-  return encoder.encode(`${place}event: ${name}\ndata: ${JSON.stringify(value)}\n\n`);
+  return encoder.encode(`${place}event: ${name}\ndata: ${json}\n\n`);
 }
 
 /** The source of an event stream's items. */

@@ -156,7 +156,7 @@ browserTest(
     const page = await browser.newPage();
     page.setDefaultTimeout(patienceMs);
     await page.goto(origin);
-    const used = page.waitForRequest(/\/subscribe/);
+    const used = page.waitForEvent("websocket");
     await page.evaluate(`import("/client.js").then(async ({ workflows }) => {
     const order = workflows(${JSON.stringify(urls)}, { timeout: ${patienceMs} });
     window.run = await order("r").start(null);
@@ -170,7 +170,7 @@ browserTest(
       return totals;
     })();
   })`);
-    const killed = (await used).url().startsWith(urls[0]) ? first : second;
+    const killed = new URL((await used).url()).host === new URL(urls[0]).host ? first : second;
     await page.waitForFunction("seen.length > 0");
     await killed.child.kill();
     const totals = Array.from({ length: 40 }, (_, at) => at + 1);

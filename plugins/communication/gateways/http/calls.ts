@@ -10,7 +10,7 @@
  * in lists and hints. A call is routed like one made in TypeScript. The directory gives the
  * method's kind, and a call to a service without servers waits briefly for one.
  *
- * A single response is JSON. A response stream is always sent as server-sent events, because an
+ * A single response is JSON. A response stream is sent item by item (response_stream.ts), because an
  * array would have to be buffered whole. An upload is newline-delimited JSON of any length, with
  * the input on the first line. Values that JSON lacks are wrapped
  * (plugins/shared/http/json_values.ts), and options are headers (call_options.ts). Failures are
@@ -31,7 +31,6 @@ import {
   unreadable,
   uploadOf,
 } from "../../../shared/http/body.ts";
-import { eventHeaders, eventStream } from "../../../shared/http/event_stream.ts";
 import {
   json,
   notAllowed,
@@ -41,7 +40,6 @@ import {
 } from "../../../shared/http/problem.ts";
 import type {
   MethodDescription,
-  NamedCallOptions,
   ServiceListing,
   Services,
 } from "../../../../core/contracts/services.ts";
@@ -66,8 +64,11 @@ import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts
 import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_options.ts";
 import { type MethodRoute, Routes } from "./routes.ts";
 import { Catalog, type PublishedMethod } from "./catalog.ts";
-import { positionEvent, sessionEvent, sessionKey, subscribeInput } from "./sessions.ts";
-import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
+import { checkTransport } from "./transport_check.ts";
+import { Feeds } from "./feeds.ts";
+import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
+import { sessionKey, subscribeInput } from "./sessions.ts";
+import { type InFlightCall, InFlightCalls, type InFlightLimits, maxDrainMs } from "./in_flight.ts";
 import { replayedResponse, scopedKey } from "./idempotency.ts";
 import { inputBytes, type KeyedRequest, type KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { errorReason } from "../../../../core/kit/error_reason.ts";
@@ -80,7 +81,7 @@ export const limitsConfig = {
   ),
   maxBodyBytes: z.int().min(1).max(16 * maxBodyBytes).default(maxBodyBytes)
     .describe("Maximum size of a call's input and of each uploaded item, in bytes."),
-  drainTimeout: duration("5s", { maxMs: 25_000 })
+  drainTimeout: duration("5s", { maxMs: maxDrainMs })
     .describe("How long to wait for in-flight calls when the gateway stops."),
 };
 
@@ -94,6 +95,8 @@ export interface Caller {
   readonly subscribesByGet?: boolean;
   /** True if its request arrived in this turn of the event loop, so it cannot have disconnected yet. */
   readonly hasJustArrived?: boolean;
+  /** Set if the request came over a WebSocket, which carries nothing but response streams. */
+  readonly takeStream?: (stream: ResponseStream) => void;
   /** Whether the caller may call a method or, without `method`, any method of the service. */
   sees(service: string, method?: string): boolean;
   /** Whether the configuration names a `service` or `service/method`, served or not. */
@@ -113,36 +116,12 @@ export interface Caller {
  * Bodies with a declared length up to this are read in one piece, at a third of a stream's cost.
  */
 const shortBytes = 16 * 1024;
-const eventStreamType = "text/event-stream";
 /** How long a call waits for a service that this gateway has never heard of, in ms. */
 const unknownWaitMs = 1000;
 /** How long a call waits for a service that is expected back, as a node's client does, in ms. */
 const restartWaitMs = 5000;
 /** How long a call without its own timeout waits for its input, in ms. */
 const inputMs = 10_000;
-
-/**
- * True if the client accepts event streams. A missing Accept header accepts any type (RFC 9110,
- * 12.5.1).
- */
-function acceptsEvents(request: Request): boolean {
-  const accept = request.headers.get("accept");
-  return accept === null || accept.split(",").some((range) => {
-    const [type, ...parameters] = range.split(";").map((it) => it.trim().toLowerCase());
-    const refused = parameters.some((it) => /^q=0(\.0*)?$/.test(it));
-    return !refused && (type === eventStreamType || type === "text/*" || type === "*/*");
-  });
-}
-
-function checkAcceptsEvents(request: Request, subject: string): void {
-  if (acceptsEvents(request)) return;
-  const message = `${subject} returns a stream; set the Accept header to ${eventStreamType}`;
-  throw new MycnetError("not_acceptable", message);
-}
-
-function needsPost(subject: string): MycnetError {
-  return new MycnetError("invalid_argument", `${subject} is not a session's method; use POST`);
-}
 
 /** How the answer to one call is written. */
 interface AnswerFormat {
@@ -183,6 +162,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #namesNodes: boolean;
   readonly #isUnpublishedQueue: HttpCallsDependencies["isUnpublishedQueue"];
   readonly #catalog: Catalog;
+  readonly #feeds: Feeds;
   readonly #routes = new Routes();
   #maxBodyBytes: number;
 
@@ -194,6 +174,7 @@ export class HttpCalls implements AsyncDisposable {
     this.#services = services;
     this.#inFlight = new InFlightCalls(host, limits);
     this.#catalog = new Catalog(services);
+    this.#feeds = new Feeds(host, services);
     this.#idempotencyCache = once;
     this.#namesNodes = namesNodes;
     this.#maxBodyBytes = limits.maxBodyBytes;
@@ -218,6 +199,11 @@ export class HttpCalls implements AsyncDisposable {
    */
   drain(idle: Promise<void>): Promise<void> {
     return this.#inFlight.drain(idle);
+  }
+
+  /** Like {@linkcode drain}, for the streams of WebSockets only. */
+  drainSockets(idle: Promise<void>): Promise<void> {
+    return this.#inFlight.drainSockets(idle);
   }
 
   /** Answers a request. Failures become responses. */
@@ -252,6 +238,7 @@ export class HttpCalls implements AsyncDisposable {
       options.metadata = { ...options.metadata, [requestIdKey]: requestId };
       const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
       const call = this.#inFlight.begin(caller.name);
+      call.isOverSocket = caller.takeStream !== undefined;
       return carryTrace(trace, () => this.#call(request, headers, caller, route, options, call));
     }
     const offered = this.#list(caller).find((it) => it.service.name === name);
@@ -393,9 +380,8 @@ export class HttpCalls implements AsyncDisposable {
       const { method, version, statuses, isSession } = this.#catalog.cached(subject, arrivedMs) ??
         await this.#find(caller, service, name, timeout ?? Infinity, call.signal);
       format.statuses = statuses;
-      if (request.method === "GET" && !isSession) throw needsPost(subject);
       const streaming = method.kind === "stream" || method.kind === "duplex";
-      if (streaming) checkAcceptsEvents(request, subject);
+      checkTransport(request, call.isOverSocket, subject, method, isSession);
       const { input, upload } = await call.atMost(
         Math.min(left(), inputMs),
         `${subject}: timed out reading the request body`,
@@ -412,11 +398,12 @@ export class HttpCalls implements AsyncDisposable {
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
       call.isEndless = method.endless === true;
       call.uploads = upload !== undefined;
-      if (method.kind !== "unary") {
-        call.keepWhile(async () => this.#mustSee(caller = await caller.renewed(), service, name));
-      }
+      if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, service, name);
       isSent = true;
-      if (streaming) return await this.#stream(service, name, sent, all, call, format);
+      if (streaming) {
+        const stream = { service, method: name, input: sent, options: all, encoding };
+        return await this.#stream(stream, call, format, caller.takeStream);
+      }
       if (key === undefined || upload !== undefined || isSession) {
         const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
         return call.deliver(`${JSON.stringify(value)}\n`);
@@ -439,60 +426,31 @@ export class HttpCalls implements AsyncDisposable {
     }
   }
 
+  #keepWhileAllowed(call: InFlightCall, caller: Caller, service: string, method: string): void {
+    call.keepWhile(async () => {
+      caller = await caller.renewed();
+      this.#mustSee(caller, service, method);
+    });
+  }
+
   /**
    * Responds only once a server has accepted the call or sent its first item, so that a refused
    * call gets an error status.
    */
   async #stream(
-    service: string,
-    method: string,
-    input: unknown,
-    options: NamedCallOptions,
+    request: StreamRequest,
     call: InFlightCall,
     format: AnswerFormat,
+    takeStream: Caller["takeStream"],
   ): Promise<Response> {
-    const { promise: accepted, resolve } = Promise.withResolvers<void>();
-    let opening: Uint8Array | undefined;
-    const subscribed = (after: number) => {
-      opening = positionEvent(after);
-      resolve();
-    };
-    const isSession = options.key !== undefined;
-    const all = isSession ? { ...options, subscribed } : { ...options, accepted: resolve };
-    const items = this.#services.stream(service, method, input, all)[Symbol.asyncIterator]();
-    const next = async () => {
-      call.quietSinceMs = this.#host.now();
-      const item = await items.next();
-      call.quietSinceMs = undefined;
-      return item;
-    };
-    let first: Promise<IteratorResult<unknown>> | undefined = next();
-    await Promise.race([first, accepted]);
-    const body = eventStream(this.#host, {
-      async next() {
-        if (opening !== undefined) {
-          const frame = opening;
-          opening = undefined;
-          return { done: false, frame };
-        }
-        const { done, value } = await (first ?? next());
-        first = undefined;
-        if (done) return { done };
-        const json = toJsonValue(value, format.encoding);
-        return isSession
-          ? { done: false, frame: sessionEvent(json) }
-          : { done: false, value: json };
-      },
-      problem: (error) => this.#problem(call.reasonOf(error), format),
-      finished(clientGone) {
-        if (clientGone) call.end("cancelled", "the client disconnected");
-        call.finish();
-        // The stream must also stop after a failure in the gateway, such as a value with no JSON
-        // form.
-        items.return?.().catch(() => {});
-      },
-    });
-    return new Response(body, { headers: eventHeaders });
+    const items = request.options.key === undefined
+      ? await openServiceStream(this.#services, request)
+      : await this.#feeds.follow(request);
+    const problem = (error: unknown) => this.#problem(error, format);
+    const stream = new ResponseStream(this.#host, call, items, format.encoding, problem);
+    if (takeStream === undefined) return stream.asServerSentEvents();
+    takeStream(stream);
+    return new Response();
   }
 
   /** Converts a failure to a problem document with JSON-encodable data. */

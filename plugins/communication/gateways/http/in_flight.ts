@@ -17,6 +17,8 @@ import { CallError } from "../../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { type Deadline, Deadlines } from "../../../../core/kit/time.ts";
 
+/** The longest time for which a stopping gateway waits for sockets and calls together, in ms. */
+export const maxDrainMs = 25_000;
 /** How long an endless stream may be idle while the gateway stops, in ms. */
 const quietMs = 100;
 /** How often endless streams are checked while the gateway stops, in ms. */
@@ -67,6 +69,8 @@ export class InFlightCall implements IntrusiveSetMember {
   isEndless = false;
   /** True if the call has an upload, which may still be being read when the call finishes. */
   uploads = false;
+  /** True for a stream that a WebSocket carries. */
+  isOverSocket = false;
   readonly #deadlines: Deadlines;
   #step: Step | undefined;
   readonly #abort = new AbortController();
@@ -241,6 +245,8 @@ export class InFlightCalls implements AsyncDisposable {
   #limits: InFlightLimits;
   #shares: FairShareQuota;
   #emptied: (() => void) | undefined;
+  /** How long {@linkcode drainSockets} has waited, in ms. */
+  #socketDrainMs = 0;
 
   constructor(host: Host, limits: InFlightLimits) {
     this.#host = host;
@@ -285,18 +291,37 @@ export class InFlightCalls implements AsyncDisposable {
    * Accepts calls until `idle` resolves or the drain timeout passes, then ends the remaining calls.
    */
   async drain(idle: Promise<void>): Promise<void> {
+    const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs - this.#socketDrainMs);
+    await this.#waitFor(idle, limitMs, () => true);
+    this.#emptied ??= () => {};
+    for (const call of this.#calls) stop(call);
+    this.#deadlines[Symbol.dispose]();
+  }
+
+  /** Like {@linkcode drain}, for the streams of WebSockets only. Other calls are still accepted. */
+  async drainSockets(idle: Promise<void>): Promise<void> {
+    const beganMs = this.#host.now();
+    const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs / 2);
+    await this.#waitFor(idle, limitMs, (call) => call.isOverSocket);
+    this.#socketDrainMs = this.#host.now() - beganMs;
+    for (const call of this.#calls) if (call.isOverSocket) stop(call);
+  }
+
+  /** Waits for `idle`, and meanwhile ends the chosen endless streams at their next pause. */
+  async #waitFor(
+    idle: Promise<void>,
+    limitMs: number,
+    isChosen: (call: InFlightCall) => boolean,
+  ): Promise<void> {
     const beganMs = this.#host.now();
     using _look = this.#host.every(pollIntervalMs, () => {
       const untilMs = this.#host.now() - quietMs;
       for (const call of this.#calls) {
-        const quietSinceMs = call.isEndless ? call.quietSinceMs : undefined;
+        const quietSinceMs = call.isEndless && isChosen(call) ? call.quietSinceMs : undefined;
         if (quietSinceMs !== undefined && Math.max(quietSinceMs, beganMs) <= untilMs) stop(call);
       }
     });
-    await raceTimeout(this.#host, this.#limits.drainTimeout, idle, () => {});
-    this.#emptied ??= () => {};
-    for (const call of this.#calls) stop(call);
-    this.#deadlines[Symbol.dispose]();
+    await raceTimeout(this.#host, limitMs, idle, () => {});
   }
 
   /**

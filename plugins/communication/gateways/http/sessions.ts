@@ -5,7 +5,6 @@
  * "." and ".." even when they are percent-encoded, and proxies often decode "%2F".
  */
 import { invalidFields } from "../../../shared/http/body.ts";
-import { event } from "../../../shared/http/event_stream.ts";
 
 /** Returns a query parameter. Unlike `URLSearchParams`, it refuses malformed UTF-8. */
 function parameter(url: string, field: string): string | undefined {
@@ -37,15 +36,4 @@ export function subscribeInput(request: Request, body: unknown): unknown {
   if (/^\d{1,15}$/.test(after)) return { after: Number(after) };
   const field = header === undefined ? "after" : "Last-Event-ID";
   throw invalidFields([{ field, message: "must be an event's sequence number" }]);
-}
-
-/** The first event of a subscription. It lets a client resume before it has had an item. */
-export function positionEvent(after: number): Uint8Array {
-  return event("position", after, `${after}`);
-}
-
-/** A session's event, with its sequence number as the id. @param json the event as JSON. */
-export function sessionEvent(json: unknown): Uint8Array {
-  const sequence = (json as { sequence?: unknown } | null)?.sequence;
-  return event("item", json, Number.isSafeInteger(sequence) ? `${sequence}` : undefined);
 }

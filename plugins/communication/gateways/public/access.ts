@@ -47,6 +47,8 @@ function refuse(field: string): MycnetError {
 /** The connection on which a request arrived. */
 export interface Peer {
   readonly remoteAddr: { readonly hostname: string };
+  /** Tells the connection limiter that the connection is not idle for as long as it is open. */
+  readonly keepBusy?: () => void;
 }
 
 /** A client, and the method that authenticated it. */
@@ -79,6 +81,11 @@ export class Access {
     this.#checkHost = hostCheck(parseHostPort(config.bindAddress).host, config.allowedHosts);
     this.#rate = new RateLimiter(config.rate);
     this.#authenticating = new FairShareQuota(config.maxCalls);
+  }
+
+  /** The configuration by which it decides. */
+  get config(): Config {
+    return this.#config;
   }
 
   /** True if the listed origins may send cookies. */

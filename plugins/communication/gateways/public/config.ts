@@ -114,6 +114,23 @@ export const config = z.strictObject({
   metadata: z.array(
     z.string().refine((it) => !/^client(\.|$)/.test(it), "is reserved for the gateway"),
   ).max(32).default([]).describe("Metadata keys that clients may set."),
+  webSocket: z.lazy(() =>
+    z.union([
+      z.literal(false),
+      z.strictObject({
+        headers: z.array(
+          z.string().regex(/^[\w-]+$/, "must be the name of a header").refine(
+            (it) => !/^(cookie|host|origin|referer|forwarded|x-forwarded-.*|sec-.*)$/i.test(it),
+            "is set by browsers or proxies, so a client must not choose it",
+          ),
+        ).max(32).default([]).describe(
+          "Further headers that clients may send over a WebSocket, such as x-api-key. A proxy " +
+            "cannot check or remove them.",
+        ),
+      }),
+    ])
+  ).default({ headers: [] })
+    .describe("Carry a client's streams over one WebSocket; false for server-sent events only."),
   rate: z.strictObject({
     perSecond: z.number().positive().describe("Sustained rate, in requests per second."),
     burst: z.number().min(1).optional().describe(

@@ -103,6 +103,7 @@ export class ConnectionLimiter implements AsyncDisposable {
       from: networkOf(remoteAddr.hostname),
       sockets,
       inFlight: 0,
+      keepBusy: () => void place.inFlight++,
     };
     this.#slots.add(place);
     this.#quota.hold(place.from);

@@ -40,6 +40,8 @@ const pauseMs = 100;
 const maxHoldMs = 1000;
 /** Turns of the event loop in which a waiting request would be accepted and read. */
 const quietTurns = 3;
+/** The status of an accepted WebSocket, whose headers cannot be changed. */
+const switchingProtocols = 101;
 
 /**
  * Returns the connection limit. Plain HTTP is on loopback or behind a proxy, so by default it
@@ -225,7 +227,7 @@ export class Listener implements AsyncDisposable {
     if (peer === undefined) return new Response(null, { status: 421 });
     this.#lastActiveMs = this.#deps.host.now();
     const response = await this.#deps.answer(request, peer);
-    if (!this.#isClosing) return response;
+    if (!this.#isClosing || response.status === switchingProtocols) return response;
     response.headers.set("connection", "close");
     await this.#hold;
     return response;

@@ -1,0 +1,131 @@
+/** One WebSocket to a gateway, with its streams. docs/live-updates.md has the protocol. */
+import { decode } from "./wire.ts";
+
+/** How long a handshake may take, in ms. */
+const connectMs = 10_000;
+/** The idle timeout of a socket. The gateway sends a ping every 15 s. */
+const idleMs = 45_000;
+/** A stream's window is refilled once this many characters of it have been read. */
+const refillLength = 64 * 1024;
+
+/** The path, headers and cookie mode of a stream's request. */
+export interface Head {
+  readonly path: string;
+  readonly headers: Record<string, string>;
+  readonly cookies: boolean;
+}
+
+/** A message or a server-sent event of a stream. */
+export type StreamEvent = [name: string, value: unknown];
+
+interface Channel {
+  /** The message that opens it. */
+  readonly opening: unknown[];
+  /** The unread events, each with its length. The gateway sends no more than the window. */
+  readonly inbox: [StreamEvent, number][];
+  wake?: (value?: unknown) => void;
+}
+
+/** A socket that closes with its last stream. */
+export class Socket {
+  /** False once new streams need another socket. */
+  isUsable = true;
+  readonly #socket: WebSocket;
+  readonly #channels = new Map<number, Channel>();
+  #lastId = 0;
+  #hasOpened = false;
+  #heardAtMs = 0;
+  #timer: ReturnType<typeof setTimeout>;
+
+  /** @param head of the first stream, by which the gateway admits the socket. */
+  constructor(url: string, head: Head) {
+    const bytes = String.fromCharCode(...new TextEncoder().encode(JSON.stringify(head)));
+    const base64url = btoa(bytes).replace(/\+/g, "-").replace(/\//g, "_").replace(/=/g, "");
+    const socket = this.#socket = new WebSocket(url, ["mycnet.v1", base64url]);
+    this.#timer = setTimeout(() => this.#watch(), connectMs);
+    socket.onopen = () => {
+      this.#hasOpened = true;
+      this.#heardAtMs = performance.now();
+      for (const { opening } of this.#channels.values()) this.#send(opening);
+    };
+    socket.onmessage = ({ data }) => this.#receive(data);
+    socket.onerror = socket.onclose = () => this.#close();
+  }
+
+  /**
+   * Opens a stream. It has the gateway's events, and `"unconnected"` if the handshake fails, or
+   * `"lost"` if the socket closes later. Abort the signal to leave it.
+   */
+  async *stream(head: Head, body: unknown, signal: AbortSignal): AsyncGenerator<StreamEvent> {
+    signal.throwIfAborted();
+    const id = ++this.#lastId;
+    const channel: Channel = { opening: [id, "open", head, body], inbox: [] };
+    this.#channels.set(id, channel);
+    this.#send(channel.opening);
+    signal.addEventListener("abort", () => {
+      if (this.#channels.has(id)) this.#send([id, "cancel"]);
+      this.#remove(id);
+      channel.wake?.();
+    });
+    let readLength = 0;
+    while (true) {
+      if (channel.inbox.length === 0 && !signal.aborted) {
+        await new Promise((resolve) => channel.wake = resolve);
+      }
+      signal.throwIfAborted();
+      const [event, length] = channel.inbox.shift()!;
+      readLength += length;
+      if (readLength >= refillLength) {
+        this.#send([id, "credit", readLength]);
+        readLength = 0;
+      }
+      yield event;
+    }
+  }
+
+  #receive(text: string): void {
+    this.#heardAtMs = performance.now();
+    let message;
+    try {
+      message = decode(text) as [number, ...StreamEvent];
+    } catch {
+      return this.#close();
+    }
+    const [id, name, value] = message;
+    if (name === "ping") this.#send([0, "pong"]);
+    if (name === "drain") this.isUsable = false;
+    this.#push(id, [name, value], text.length);
+    if (name === "end" || name === "error") this.#remove(id);
+  }
+
+  #push(id: number, event: StreamEvent, length: number): void {
+    const channel = this.#channels.get(id);
+    channel?.inbox.push([event, length]);
+    channel?.wake?.();
+  }
+
+  #send(message: unknown[]): void {
+    if (this.#socket.readyState === 1) this.#socket.send(JSON.stringify(message));
+  }
+
+  #remove(id: number): void {
+    if (this.#channels.delete(id) && this.#channels.size === 0) this.#close();
+  }
+
+  #watch(): void {
+    const leftMs = this.#heardAtMs + idleMs - performance.now();
+    if (this.#hasOpened && leftMs > 0) this.#timer = setTimeout(() => this.#watch(), leftMs);
+    else this.#close();
+  }
+
+  #close(): void {
+    this.isUsable = false;
+    clearTimeout(this.#timer);
+    const name = this.#hasOpened ? "lost" : "unconnected";
+    for (const id of this.#channels.keys()) this.#push(id, [name, null], 0);
+    this.#channels.clear();
+    // Node reports an error from within `close`.
+    this.#socket.onerror = null;
+    this.#socket.close();
+  }
+}

@@ -1,0 +1,102 @@
+/** A response stream on its way to a client, as server-sent events or over a WebSocket. */
+import type { NamedCallOptions, Services } from "../../../../core/contracts/services.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { eventHeaders, eventStream } from "../../../shared/http/event_stream.ts";
+import type { Encoding } from "../../../shared/http/json_values.ts";
+import type { Problem } from "../../../shared/http/problem.ts";
+import type { InFlightCall } from "./in_flight.ts";
+import { StreamItem, type StreamItems } from "./stream_item.ts";
+
+/** One client's call of a streaming method. */
+export interface StreamRequest {
+  readonly service: string;
+  readonly method: string;
+  readonly input: unknown;
+  /** The timeout is in ms. */
+  readonly options: NamedCallOptions & { readonly timeout?: number };
+  readonly encoding: Encoding;
+}
+
+/** Calls a service's method. Resolves once a server has accepted the call or sent an item. */
+export async function openServiceStream(
+  services: Services,
+  { service, method, input, options }: StreamRequest,
+): Promise<StreamItems> {
+  const { promise: hasAccepted, resolve: accepted } = Promise.withResolvers<void>();
+  const stream = services.stream(service, method, input, { ...options, accepted });
+  const items = stream[Symbol.asyncIterator]();
+  let first: Promise<IteratorResult<unknown>> | undefined = items.next();
+  await Promise.race([first, hasAccepted]);
+  return {
+    async next(): Promise<StreamItem | undefined> {
+      const { done, value } = await (first ?? items.next());
+      first = undefined;
+      return done ? undefined : new StreamItem("item", value);
+    },
+    close: () => void items.return?.().catch(() => {}),
+  };
+}
+
+/** An accepted stream, which holds its call's slot until it is finished. */
+export class ResponseStream {
+  readonly encoding: Encoding;
+  readonly #host: Host;
+  readonly #call: InFlightCall;
+  readonly #items: StreamItems;
+  readonly #problemOf: (error: unknown) => Problem;
+
+  constructor(
+    host: Host,
+    call: InFlightCall,
+    items: StreamItems,
+    encoding: Encoding,
+    problemOf: (error: unknown) => Problem,
+  ) {
+    this.encoding = encoding;
+    this.#host = host;
+    this.#call = call;
+    this.#items = items;
+    this.#problemOf = problemOf;
+  }
+
+  /** Aborts when the call is cancelled, its client loses access, or the gateway stops. */
+  get signal(): AbortSignal {
+    return this.#call.signal;
+  }
+
+  /** Returns the next item, or undefined at the end. Rejects if the stream fails. */
+  async next(): Promise<StreamItem | undefined> {
+    this.#call.quietSinceMs = this.#host.now();
+    const item = await this.#items.next();
+    this.#call.quietSinceMs = undefined;
+    return item;
+  }
+
+  /** Renders the failure of this stream. */
+  problem(error: unknown): Problem {
+    return this.#problemOf(this.#call.reasonOf(error));
+  }
+
+  /** Frees the call's slot. */
+  finish(): void {
+    this.#call.finish();
+    // The stream must also stop after a failure in the gateway, such as a value with no JSON form.
+    this.#items.close();
+  }
+
+  /** Returns the HTTP response that sends the stream, and finishes it. */
+  asServerSentEvents(): Response {
+    const body = eventStream(this.#host, {
+      next: async () => {
+        const item = await this.next();
+        return { done: item === undefined, frame: item?.frame(this.encoding) };
+      },
+      problem: (error) => this.problem(error),
+      finished: (clientGone) => {
+        if (clientGone) this.#call.end("cancelled", "the client disconnected");
+        this.finish();
+      },
+    });
+    return new Response(body, { headers: eventHeaders });
+  }
+}

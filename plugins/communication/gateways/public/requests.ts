@@ -1,0 +1,86 @@
+/** Answers the public gateway's requests, and counts the responses by status. */
+import type { NodeControl } from "../../../../core/contracts/node.ts";
+import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { requestIdHeader } from "../../../../core/kit/request_id.ts";
+import { requestError } from "../../../shared/http/body.ts";
+import { isInternal, problemOf, problemResponse } from "../../../shared/http/problem.ts";
+import { isReady } from "../../../shared/node/readiness.ts";
+import type { HttpCalls } from "../http/calls.ts";
+import { pathOf } from "../http/routes.ts";
+import { isHandshake } from "../socket/messages.ts";
+import { Sockets } from "../socket/sockets.ts";
+import type { Access } from "./access.ts";
+import { preflight, withCorsHeaders } from "./cross_origin.ts";
+import type { Answer } from "./listener.ts";
+
+/** The dependencies of {@linkcode Requests}. */
+interface RequestsDependencies {
+  readonly host: Host;
+  readonly control: NodeControl;
+  readonly calls: HttpCalls;
+  access(): Access;
+}
+
+/** The request handler of one gateway. */
+export class Requests {
+  /** The number of responses, by status. A stream over a WebSocket counts as one. */
+  readonly counts: Map<number, number> = new Map();
+  readonly sockets: Sockets;
+  readonly #deps: RequestsDependencies;
+  readonly #log: RateLimitedLogger;
+
+  constructor(deps: RequestsDependencies) {
+    this.#deps = deps;
+    this.#log = new RateLimitedLogger(deps.host);
+    this.sockets = new Sockets({
+      ...deps,
+      config: () => deps.access().config,
+      refusal: (error, requestId) => this.#refusal(error, requestId),
+      count: (status) => this.#count(status),
+    });
+  }
+
+  /** Answers a request. Never rejects. */
+  readonly answer: Answer = async (request, peer) => {
+    const { host, control, calls, access } = this.#deps;
+    if (request.method !== "POST" && pathOf(request.url) === "/readyz") {
+      const serving = isReady(control) && control.health().status !== "unhealthy";
+      return new Response(null, { status: serving ? 200 : 503 });
+    }
+    const requestId = host.id();
+    let origin: string | undefined;
+    let response: Response;
+    try {
+      origin = access().originOf(request);
+      if (isHandshake(request)) return await this.sockets.accept(request, peer);
+      if (request.method === "OPTIONS") response = preflight(request);
+      else {
+        const caller = access().callerOf(request, peer);
+        const known = caller instanceof Promise ? await caller : caller;
+        response = await calls.answer(request, known, requestId);
+      }
+    } catch (error) {
+      response = this.#refusal(requestError(error, request), requestId);
+    }
+    response.headers.set(requestIdHeader, requestId);
+    const { status } = response;
+    this.#count(status);
+    if (status === 401) response.headers.set("www-authenticate", 'Bearer realm="mycnet"');
+    return origin === undefined
+      ? response
+      : withCorsHeaders(origin, response, access().allowsCredentials);
+  };
+
+  #refusal(error: unknown, requestId: string): Response {
+    const problem = isInternal(error) ? problemOf(undefined) : problemOf(error);
+    if (problem.status === 500) {
+      this.#log.say("error", "Authentication failed", { requestId, ...errorFields(error) });
+    }
+    return problemResponse({ ...problem, mayHaveRun: false });
+  }
+
+  #count(status: number): void {
+    this.counts.set(status, (this.counts.get(status) ?? 0) + 1);
+  }
+}
