@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { rootPath, startDeno, tempFolder } from "../tests/harness/processes.ts";
 import { benchAffinity } from "./affinity.ts";
 import { benchBaseline } from "./baseline.ts";
+import { benchBroadcast } from "./broadcast.ts";
 import { benchBulk } from "./bulk.ts";
 import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
@@ -252,4 +253,10 @@ Deno.test("a report reads as a table, figures to the right, and names its machin
   const text = renderDocument(documentOf([report], { before: [1, 2, 3], after: [4, 5, 6] }));
   assert.match(text, /^Deno \d+\.\d+.* cores, /);
   assert.match(text, /load average before 1 2 3, after 4 5 6/);
+});
+
+Deno.test("the bench of broadcasts sets the gateway beside a bare server", async () => {
+  const report = await benchBroadcast({ ...tiny, install: false }, 3);
+  assert.deepEqual(report.rows.slice(0, 2).map((it) => it.server), ["bare Deno", "mycnet"]);
+  assertFigures(report, ["perSecond", "ratio"]);
 });

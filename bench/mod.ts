@@ -17,6 +17,7 @@ import { benchQueues } from "./queues.ts";
 import { benchBalancedCalls } from "./balanced_calls.ts";
 import { benchBalancing } from "./balancing.ts";
 import { benchBaseline } from "./baseline.ts";
+import { benchBroadcast } from "./broadcast.ts";
 import { benchBulk } from "./bulk.ts";
 import { benchCalls } from "./calls.ts";
 import { benchCoordination } from "./coordination.ts";
@@ -77,6 +78,7 @@ if (import.meta.main) {
     benchCalls,
     benchComparison,
     benchGateway,
+    benchBroadcast,
     benchDashboard,
     benchOneWay,
     benchBulk,
