@@ -6,6 +6,7 @@
  */
 import type { AuthenticatedClient, UntypedAuthorize } from "../../../core/contracts/gateway.ts";
 import type { MethodDefinition } from "../../../core/contracts/services.ts";
+import type { Logger } from "../../../core/kernel/host.ts";
 import type { SchemaResult } from "../../../core/kernel/schema.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import { CallError } from "../../../core/kit/failure.ts";
@@ -37,7 +38,9 @@ export function callCheck(
   service: string,
   method: string,
   definition: MethodDefinition,
+  log: Logger,
 ): CallCheck {
+  let hasWarned = false;
   return async ({ metadata, sessionCall }, sent) => {
     const parsed = await parseValue(definition.input, sent);
     if (parsed.issues !== undefined) throw inputError(parsed.issues);
@@ -45,6 +48,15 @@ export function callCheck(
     const key = sessionCall?.key;
     const isAllowed = await authorize({ client, key, method, input: parsed.value });
     if (isAllowed === true) return parsed;
+    if (isAllowed !== false && !hasWarned) {
+      hasWarned = true;
+      log.warn("An `authorize` function returned no boolean, so the request was refused.", {
+        service,
+        method,
+        returned: typeof isAllowed,
+        remedy: "Return true to allow a request, and false to refuse it.",
+      });
+    }
     const subject = `${service}/${method}${key === undefined ? "" : ` for ${JSON.stringify(key)}`}`;
     throw new CallError("permission_denied", `${client.name} may not call ${subject}`, {
       remedy: "Use the credentials of a client that the server's `authorize` function allows.",

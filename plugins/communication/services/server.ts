@@ -295,7 +295,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
         // A gateway's node sends the control method by itself, to have a shard moved.
         check: method === controlMethod && isSessionType(definition)
           ? undefined
-          : authorize && callCheck(authorize, name, method, declared),
+          : authorize && callCheck(authorize, name, method, declared, this.host.log),
         lasting: declared.stream !== undefined || declared.upload !== undefined ||
           isAsyncFunction(handler),
         handler: handler.bind(handlers),

@@ -171,9 +171,10 @@ Deno.test("the newest worker answers for a job's result, and ends its waits when
 });
 
 Deno.test("only true allows a request, also past middleware and across a reload", async () => {
+  const lines = [];
   await using node = await createNode({
     config: false,
-    log() {},
+    log: (...line) => lines.push(JSON.stringify(line)),
     plugins: { "public-gateway": gateway },
   });
   const url = authenticate(node);
@@ -185,6 +186,7 @@ Deno.test("only true allows a request, also past middleware and across a reload"
     verdict = () => result;
     await assert.rejects(pay(), denied);
   }
+  assert.equal(lines.filter((it) => /returned no boolean/.test(it)).length, 1);
   verdict = () => Promise.reject(new Error("a secret"));
   await assert.rejects(pay(), (it) => it.code === "internal" && !/secret/.test(it.message));
   verdict = () => Promise.reject(new CallError("not_found", "no such payee"));

@@ -8,6 +8,8 @@ import { type Config, covers } from "./config.ts";
 /** The wait before the first check, in ms. It lets a program add its middleware. */
 const firstCheckMs = 1000;
 const maxCheckMs = 60_000;
+/** A name that is still missing after this wait is reported, about 15 s after the start. */
+const missingCheckMs = 8 * firstCheckMs;
 
 /** What a check reads, besides the configuration. */
 export interface ListedNamesDependencies {
@@ -50,6 +52,7 @@ export class ListedNames implements Disposable {
     this.#timer = this.#dependencies.host.after(waitMs, () => {
       for (const name of this.#unchecked) {
         if (this.#check(name)) this.#unchecked.delete(name);
+        else if (waitMs === missingCheckMs) this.#reportMissing(name);
       }
       this.#checkAfter(Math.min(2 * waitMs, maxCheckMs));
     });
@@ -71,6 +74,15 @@ export class ListedNames implements Disposable {
       remedy: publishQueueRemedy,
     });
     return true;
+  }
+
+  #reportMissing(name: string): void {
+    const { host, services } = this.#dependencies;
+    const known = services.list().map((it) => it.service.name);
+    host.log.warn("The gateway lists a service that no node serves.", {
+      problem: `there is no service "${name}"${didYouMean(name, known)}`,
+      remedy: "Start its server, or correct plugins.public-gateway. A queue needs `authorize`.",
+    });
   }
 
   #checkMethods(name: string, versions: readonly ServiceDescription[]): void {
