@@ -12,7 +12,6 @@ import type {
   WorkflowResult,
   WorkflowSignals,
 } from "./workflow_definitions.ts";
-import type { Logger } from "../kernel/host.ts";
 
 export type * from "./workflow_definitions.ts";
 
@@ -103,7 +102,7 @@ export interface StepChangeOptions {
 }
 
 /** The options of a step. Durations are `"1h"` or milliseconds. */
-export interface StepOptions<T, Context = StepContext & HandlerLog> extends StepChangeOptions {
+export interface StepOptions<T, Context = StepContext> extends StepChangeOptions {
   /** How often the step is tried. An attempt whose host fails counts. Default 5. */
   readonly attempts?: number;
   /** The wait before the first retry. It doubles, up to an hour, with jitter. Default 1 s. */
@@ -114,17 +113,18 @@ export interface StepOptions<T, Context = StepContext & HandlerLog> extends Step
   readonly undo?: (result: T, context: Context) => unknown;
 }
 
-/** The second argument of a workflow's body. The body may await only these methods' promises. */
-export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> {
+/**
+ * The second argument of a workflow's body. The body may await only these methods' promises. For
+ * steps that log, `Extra` is {@linkcode HandlerLog}.
+ */
+export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition, Extra = unknown> {
   /** The run's id. */
   readonly id: string;
-  /** Writes to the node's log. A replay does not repeat the body's lines. */
-  readonly log: Logger;
   /** Runs `work` with retries, and stores its outcome under a name that is unique in the run. */
   step<T>(
     name: string,
-    work: (context: StepContext & StepEmitter<D> & HandlerLog) => T,
-    options?: StepOptions<Awaited<T>> & AbortOptions,
+    work: (context: StepContext & StepEmitter<D> & Extra) => T,
+    options?: StepOptions<Awaited<T>, StepContext & Extra> & AbortOptions,
   ): Promise<Awaited<T>>;
   /** Runs a step as a transaction, which takes effect exactly once. So does its undo. */
   transaction<T>(
@@ -140,7 +140,7 @@ export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> 
     options?:
       & AbortOptions
       & Pick<JobOptions, "key" | "priority">
-      & Pick<StepOptions<JobResult<Q>>, "undo">
+      & Pick<StepOptions<JobResult<Q>, StepContext & Extra>, "undo">
       & StepChangeOptions,
   ): Promise<JobResult<Q>>;
   /** Starts a run of a workflow, by default with a new id, and waits for its result. */
@@ -150,7 +150,7 @@ export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> 
     input: WorkflowInput<C>,
     options?:
       & { readonly id?: string }
-      & Pick<StepOptions<WorkflowResult<C>>, "undo">
+      & Pick<StepOptions<WorkflowResult<C>, StepContext & Extra>, "undo">
       & StepChangeOptions,
   ): Promise<WorkflowResult<C>>;
   /** Waits for a duration, or until a date. */
@@ -189,10 +189,13 @@ export interface WorkflowRun<D extends WorkflowDefinition = WorkflowDefinition> 
   continueAsNew<N extends WorkflowDefinition>(input: WorkflowInput<N>, version: N): Promise<never>;
 }
 
-/** The body of a workflow. It runs again after each wait, so its effects belong in steps. */
-export type WorkflowBody<D> = D extends WorkflowDefinition<infer I, infer O> ? (
+/**
+ * The body of a workflow. It runs again after each wait, so its effects belong in steps. For a body
+ * or steps that log, `Extra` is {@linkcode HandlerLog}.
+ */
+export type WorkflowBody<D, Extra = unknown> = D extends WorkflowDefinition<infer I, infer O> ? (
     input: SchemaOutput<I>,
-    run: WorkflowRun<D>,
+    run: WorkflowRun<D, Extra> & Extra,
   ) => O extends AnySchema ? SchemaInput<O> | Promise<SchemaInput<O>> : unknown
   : never;
 
@@ -402,7 +405,7 @@ export interface Workflows {
   /** Hosts one version of a workflow until disposed. @throws `duplicate_handler`. */
   host<D extends WorkflowDefinition>(
     definition: D,
-    body: NoInfer<WorkflowBody<D>>,
+    body: NoInfer<WorkflowBody<D, HandlerLog>>,
     options?: HostWorkflowOptions,
   ): AsyncDisposable & ReadinessProbe;
   /** Returns the client of one run. */

@@ -338,7 +338,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
   host<D extends SessionDefinition | WorkflowDefinition>(
     definition: D,
     // With overloads, the literal types that handlers return would widen.
-    handlers: NoInfer<SessionHandlers<D, SessionJobs & SessionRuns & HandlerLog> | WorkflowBody<D>>,
+    handlers: NoInfer<
+      SessionHandlers<D, SessionJobs & SessionRuns & HandlerLog> | WorkflowBody<D, HandlerLog>
+    >,
     options: NoInfer<WithAuthorize<HostSessionOptions, D>> = {},
   ): Serving {
     const untyped = options as HostSessionOptions;

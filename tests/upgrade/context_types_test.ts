@@ -1,4 +1,4 @@
-// Code that was typed against the contexts of release 3. `deno task check` is the test.
+// Code that was typed against the contexts of releases 3 and 4. `deno task check` is the test.
 import type { z } from "zod";
 import type {
   CallContext,
@@ -13,11 +13,18 @@ import type {
   SessionContext,
   SessionDefinition,
   SessionHandlers,
+  StepContext,
+  StepEmitter,
+  StepOptions,
   TransactionContext,
+  WorkflowBody,
+  WorkflowDefinition,
+  WorkflowRun,
 } from "../../mod.ts";
 import type { account } from "./programs/accounts.ts";
 
 type Greeter = ServiceDefinition<{ hello: { input: z.ZodString; output: z.ZodString } }>;
+type Flow = WorkflowDefinition<z.ZodString, z.ZodString>;
 
 Deno.test("a transaction's test double needs no queue", () => {
   type Members = "id" | "attempt" | "signal" | "deadline" | "session" | "use";
@@ -68,4 +75,27 @@ Deno.test("generic code passes on handlers that know of no log", () => {
   ) => node.serve(type, handlers));
   void (<D extends QueueDefinition>(node: Node, type: D, handler: JobHandler<D>) =>
     node.work(type, handler));
+});
+
+Deno.test("a run's test double needs no log, and inline bodies and steps have one", () => {
+  void ((options: StepOptions<string>, context: StepContext) => options.undo?.("id", context));
+  void ((parts: Omit<WorkflowRun, "log">, context: StepContext & StepEmitter): WorkflowRun => ({
+    ...parts,
+    step: (_name, work) => Promise.resolve(work(context)),
+  }));
+  void ((body: WorkflowBody<Flow>, run: WorkflowRun<Flow>) => body("Ada", run));
+  void (<D extends WorkflowDefinition>(node: Node, type: D, body: WorkflowBody<D>) =>
+    node.host(type, body));
+  void ((node: Node, type: Flow, old: WorkflowBody<Flow>, options: StepOptions<void>) => [
+    node.host(type, old),
+    node.host(type, async (input, run) => {
+      run.log.info(input);
+      await run.step("old", (_: StepContext) => {}, options);
+      await run.step("new", ({ log }) => log.info("Doing"), {
+        undo: (_, { log }) => log.info("Undoing"),
+      });
+      await run.child("child", type, input, { undo: (_, { log }) => log.info("Undoing") });
+      return old(input, run);
+    }),
+  ]);
 });

@@ -1,5 +1,6 @@
 /** The `run` object of a body. It checks the arguments, and describes each step to the replay. */
 import type { QueueDefinition } from "../../../../core/contracts/queues.ts";
+import type { HandlerLog } from "../../../../core/contracts/services.ts";
 import {
   type WorkflowDefinition,
   workflowLimits,
@@ -61,10 +62,10 @@ const signalNames: OptionRule = {
   accepts: (it) => option.strings.accepts(it) && (it as string[]).length > 0,
 };
 
-const withLog = lazyFields<Pick<WorkflowRun, "log">>("log");
+const withLog = lazyFields<HandlerLog>("log");
 
 /** Returns the `run` object. Its methods may be destructured. */
-export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
+export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun & HandlerLog {
   const effects = new EffectCalls(replay, owner.record);
   const calls = new BodyCalls(owner, replay, effects);
   const local =
@@ -85,7 +86,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
       const input = encodeValue(value, () => `the input of the step "${name}"`);
       return { kind, name, target, input, options, context: replay.rejections.stepContext() };
     });
-  const api: Record<Exclude<keyof WorkflowRun, "log">, unknown> = {
+  const api: Record<keyof WorkflowRun, unknown> = {
     id: owner.record.id,
     step: local("step"),
     transaction: local("transaction"),
@@ -109,7 +110,7 @@ export function runApi(owner: BodyOwner, replay: Replay): WorkflowRun {
         replay.end ??= { state: "continued", value, next };
       }),
   };
-  return withLog(api, calls) as WorkflowRun;
+  return withLog(api, calls) as WorkflowRun & HandlerLog;
 }
 
 class BodyCalls {
