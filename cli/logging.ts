@@ -12,8 +12,8 @@ import {
   type LogRecord,
 } from "@logtape/logtape";
 import type { LogFields, LogLevel, LogSink } from "../core/kernel/host.ts";
+import { printable, printableStack } from "../core/kernel/printable.ts";
 import type { CliWriter } from "./io.ts";
-import { printable } from "./output.ts";
 
 /** The format of log lines. */
 export type LogFormat = "text" | "json";
@@ -55,7 +55,7 @@ export function textLine({ timestamp, level, message, properties }: LogRecord): 
     ...parts,
   ].map(printable).join(" ");
   if (level !== "error" || typeof stack !== "string") return `${head}\n`;
-  return `${head}\n${stack.split("\n").map((it) => `    ${printable(it)}`).join("\n")}\n`;
+  return `${head}\n${printableStack(stack)}\n`;
 }
 
 /** The reserved keys of a JSON log line. */

@@ -5,31 +5,16 @@
 import { textOf } from "@mycnet/protocols/text";
 import { styleText } from "node:util";
 import { codeOf, type ErrorCode, errorCodes, partsOf } from "../core/kernel/errors.ts";
+import { printable, printableJson } from "../core/kernel/printable.ts";
 import type { CliIo, CliWriter } from "./io.ts";
+
+export { printable, printableJson };
 
 /** A text style. */
 export type Style = "bold" | "dim" | "red" | "green" | "yellow" | "cyan";
 
-/**
- * Control characters that could move the cursor, or hide or reverse text. Names and reasons come
- * from other nodes, and are untrusted.
- */
-const controls =
-  // deno-lint-ignore no-control-regex -- control characters are what it is for.
-  /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
 /** The longest cell of a table, in UTF-16 code units: all the tags of a member fit. */
 const maxCell = 600;
-
-/** Sanitizes untrusted text for one terminal line. */
-export function printable(text: string): string {
-  return text.replace(controls, "\ufffd").replaceAll(/[\t\n]/g, " ");
-}
-
-/** Serializes to JSON, and also escapes the control characters that JSON allows. */
-export function printableJson(value: unknown, indent?: number): string {
-  const escaped = (it: string) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return (JSON.stringify(value, undefined, indent) ?? "").replace(controls, escaped);
-}
 
 /** A table cell: untrusted text, optionally with a style. */
 export type Cell = string | readonly [style: Style, text: string];

@@ -19,6 +19,7 @@ import {
   type Timer,
   type Topic,
 } from "./host.ts";
+import { printable, printableStack } from "./printable.ts";
 import { StarvationMeter } from "./starvation.ts";
 
 /** The longest delay that the platform's timers take, in ms. */
@@ -45,8 +46,9 @@ export function createHost(options: HostOptions = {}): Host {
 const consoleSink: LogSink = (level, message, { stack, ...fields }) => {
   if (level !== "warn" && level !== "error") return;
   const parts = Object.entries(fields).map(([name, value]) => `${name}=${asText(value)}`);
-  const line = [level.toUpperCase(), message, ...parts].join(" ");
-  console.error(level === "error" && typeof stack === "string" ? `${line}\n${stack}` : line);
+  const line = printable([level.toUpperCase(), message, ...parts].join(" "));
+  const hasStack = level === "error" && typeof stack === "string";
+  console.error(hasStack ? `${line}\n${printableStack(stack)}` : line);
 };
 
 function asText(value: unknown): string {

@@ -177,12 +177,14 @@ Deno.test("unless told otherwise, warnings and errors go to standard error, one 
     const circular: Record<string, unknown> = {};
     circular.self = circular;
     log.error("Broken", { circular, big: 1n, stack: "at x.ts:1" });
+    log.error("a\nb", { "c\rd": "e\nERROR \x1b[2J", list: ["\x9b"], stack: "f\nERROR g\x1b" });
   } finally {
     console.error = error;
   }
   assert.deepEqual(printed, [
     `WARN Certificate expires plugin=tls days=3 names=["a"]`,
-    "ERROR Broken circular=[object Object] big=1\nat x.ts:1",
+    "ERROR Broken circular=[object Object] big=1\n    at x.ts:1",
+    'ERROR a b c\ufffdd=e ERROR \ufffd[2J list=["\ufffd"]\n    f\n    ERROR g\ufffd',
   ]);
 });
 

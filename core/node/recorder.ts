@@ -250,5 +250,5 @@ function boundedFields(fields: LogFields): LogFields {
     }
   };
   const given = Object.entries(fields).filter(([, it]) => it !== undefined).slice(0, 16);
-  return Object.fromEntries(given.map(([name, it]) => [name, copy(it)]));
+  return Object.fromEntries(given.map(([name, it]) => [truncate(name), copy(it)]));
 }
