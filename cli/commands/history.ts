@@ -2,6 +2,7 @@
 import type { ClusterEvent, LogLine } from "../../core/contracts/views.ts";
 import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
+import { printableStack } from "../../core/kernel/printable.ts";
 import type { NodeEvent } from "../../core/node/events.ts";
 import { requestIdHeader, requestIdPattern } from "../../core/kit/request_id.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
@@ -185,7 +186,7 @@ function printLine(context: Context, { at, node, level, message, fields }: LogLi
   const style = levelStyles[level] ?? "bold";
   print(context, at, node, style, `${level} ${message}`, hasStack ? others : fields);
   if (!hasStack) return;
-  for (const frame of stack.split("\n")) context.out.line(`    ${printable(frame)}`);
+  context.out.line(printableStack(stack));
 }
 
 export const logs: Command = defineCommand({
@@ -215,14 +216,18 @@ export const logs: Command = defineCommand({
       const message = `--request: expected the value of a response's header ${requestIdHeader}`;
       throw new MycnetError("usage", message);
     }
-    let isEmpty = true;
+    let isFound = false;
     for await (const line of readLogs(context, { level, node: target }, request)) {
-      isEmpty = false;
+      // The others are notices, such as of nodes that could not be asked.
+      if (line.fields.requestId === request) isFound = true;
       if (context.out.json) context.out.value(line);
       else printLine(context, line);
     }
-    if (isEmpty && request !== undefined) {
-      context.out.note("No node has a line of this request. Nodes keep only their latest lines.");
+    if (!isFound && request !== undefined) {
+      context.out.note(
+        "No node that answered has a line of this request. Nodes keep only their latest lines, " +
+          "and lose them when they stop.",
+      );
     }
     return exitCodes.ok;
   },

@@ -93,7 +93,7 @@ clusterTest("a bug in a nested call on another node is found from its request id
   assert.match(found, / b error Service handler failed\. .*service=stock .*no shelf for plum/);
   assert.match(found, /^ +at plantedBug .*application_test\.ts/m);
   assert.doesNotMatch(found, /for fig|for date/);
-  assert.match(await it.mycnet("logs", "--request", "0"), /^0 No node has a line/);
+  assert.match(await it.mycnet("logs", "--request", "0"), /^0 No node that answered has a line/);
   assert.match(await it.mycnet("logs", "--request", "a b"), /^2 .*mycnet-request-id/);
 });
 

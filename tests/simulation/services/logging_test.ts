@@ -137,3 +137,23 @@ scenario("a search says which node's log it could not read", once, async (sim) =
     "Could not read this node's log",
   ]]);
 });
+
+scenario("a search names the dead nodes, which it does not ask", once, async (sim) => {
+  const { linesOf } = await start(sim, () => 1);
+  sim.crash("w");
+  await sim.run(60_000);
+  assert.deepEqual((await linesOf("q1")).map((it) => [it.message, it.fields]), [[
+    "Could not ask these nodes for their logs",
+    { nodes: "w (dead)" },
+  ]]);
+});
+
+scenario("the history cuts long names of fields", once, async (sim) => {
+  const { run, linesOf } = await start(sim, (_node, fields, { log }) => {
+    log.warn("Bad order", fields);
+    return 1;
+  });
+  await run({ ["k".repeat(5000)]: 1 }, of("q1"));
+  const [{ fields }] = await linesOf("q1");
+  assert.equal(Object.keys(fields).at(-1), `${"k".repeat(1000)}…`);
+});

@@ -45,6 +45,8 @@ import { currentRelease } from "../../../shared/node/release.ts";
 const name = "node.views";
 /** How long another node has to answer, in ms. */
 const timeouts = { digest: digestMs, lines: 2000, view: 12_000, action: 30_000 };
+/** The most nodes that a notice among log lines names. */
+const maxNamedNodes = 20;
 
 /** The plugin. It is always present. */
 const plugin: Plugin<Views> = definePlugin({
@@ -220,10 +222,23 @@ class NodeViews implements Views {
         refusing.add(ids[i]);
         return notice("Not permitted to read this node's log");
       }).sort((a, b) => a.at - b.at);
+      if (isFirst && request !== undefined && !node) lines.push(...this.#unaskedNotice(ids));
       yield* isFirst ? lines.slice(Math.max(0, lines.length - tail)) : lines;
       if (follow === undefined) return;
       await host.sleep(roundMs, ends).catch(() => {});
     }
+  }
+
+  /** Returns a line that names the members that a search has left out, if there are any. */
+  #unaskedNotice(asked: readonly string[]): LogLine[] {
+    const { host, settings } = this.#deps;
+    const unasked = this.#members().filter((it) => it.type !== "hyphae" && !asked.includes(it.id));
+    if (unasked.length === 0) return [];
+    const names = unasked.slice(0, maxNamedNodes).map((it) => `${it.id} (${it.state})`);
+    if (unasked.length > maxNamedNodes) names.push(`and ${unasked.length - maxNamedNodes} more`);
+    const message = "Could not ask these nodes for their logs";
+    const fields = { nodes: names.join(", ") };
+    return [{ node: settings.id, at: host.wallTime(), level: "warn", message, fields }];
   }
 
   /** Handles a request from another node. Never rejects. */
