@@ -7,9 +7,9 @@ import type { NodeReport, RollingRestartProgress } from "../../core/contracts/no
 import type { ServiceListing } from "../../core/contracts/services.ts";
 import { parseDuration } from "../../core/kernel/config.ts";
 import {
+  mayBeRetired,
   type RestartChannel,
   RollingRestart,
-  waitingForServices,
 } from "../../plugins/operations/admin/maintenance/rolling_restart.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
@@ -73,7 +73,7 @@ async function adminChannel(
   context: Context,
   releases: Map<string, ReleaseChange>,
 ): Promise<RestartChannel> {
-  let client = await AdminClient.open(context);
+  let client = await AdminClient.open(context, { actsOnNode: true });
   const firstGenerations = new Map<string, number>();
   return {
     async nodes() {
@@ -118,7 +118,7 @@ function printProgress(
   if (waitingFor !== undefined) {
     if (out.json) out.value({ event: "waiting", id, waitingFor, tookMs });
     else {
-      const hint = waitingFor.startsWith(waitingForServices) ? " (unless named by --retired)" : "";
+      const hint = mayBeRetired(waitingFor) ? " (unless named by --retired)" : "";
       out.line(`      ${id} still has ${printable(waitingFor)}${hint}`);
     }
   } else if (out.json) out.value({ event: "back", id, tookMs, release });

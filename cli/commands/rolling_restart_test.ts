@@ -197,3 +197,18 @@ Deno.test("a retired service is not awaited, and any other that is gone stops it
   assert.match(broken.err, /timed out waiting for "b" to serve greeter\./);
   assert.match(broken.err, /Then continue with: mycnet rolling-restart --only b,a --retired old$/m);
 });
+
+Deno.test("--retired is not suggested for the runtime's own services", async () => {
+  const deploy = async (services: readonly string[]) => {
+    await using nodes = new FakeNodes("a", "b");
+    for (const [id, it] of nodes.nodes) nodes.nodes.set(id, { ...it, services });
+    nodes.back = (it) => ({ ...it, services: [] });
+    return await nodes.run();
+  };
+  const own = await deploy(["mycnet.coordination"]);
+  assert.match(own.out, /b still has to serve mycnet\.coordination$/m);
+  assert.doesNotMatch(own.err, /retire/);
+  const mixed = await deploy(["mycnet.coordination", "old"]);
+  assert.match(mixed.out, /b still has to serve mycnet\.coordination$/m);
+  assert.doesNotMatch(mixed.err, /--retired \S*mycnet/);
+});

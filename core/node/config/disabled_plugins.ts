@@ -38,11 +38,19 @@ export class DisabledPlugins {
       if (value !== false || Object.hasOwn(this.#catalog.builtIns, id)) continue;
       if (this.#known.has(id) || this.#known.size >= maxIds) continue;
       this.#known.add(id);
-      this.#log.warn("Ignoring false for an unknown plugin", {
+      this.#log.warn(this.#message(id), {
         key: `mycnet.plugins.${id}`,
         remedy: this.#remedy(id),
       });
     }
+  }
+
+  #message(id: string): string {
+    const { builtIns, required } = this.#catalog;
+    const prefixed = `mycnet.${id}`;
+    if (!Object.hasOwn(builtIns, prefixed)) return "Ignoring false for an unknown plugin";
+    if (required.includes(prefixed)) return "Ignoring false for a plugin that is always on";
+    return 'Ignoring false for a plugin whose name lacks "mycnet."';
   }
 
   #remedy(id: string): string {

@@ -20,6 +20,17 @@ Deno.test("false for an unknown plugin gets one warning with its remedy", () => 
   ]);
 });
 
+Deno.test("false for a built-in plugin's short name is not called unknown", () => {
+  const messages: string[] = [];
+  const disabled = new DisabledPlugins(catalog, { warn: (it) => messages.push(it) });
+  disabled.check({ plugins: { cron: false, queues: false, promethues: false } });
+  assert.deepEqual(messages, [
+    "Ignoring false for a plugin that is always on",
+    'Ignoring false for a plugin whose name lacks "mycnet."',
+    "Ignoring false for an unknown plugin",
+  ]);
+});
+
 Deno.test("a node starts with the warning, and has none for an instance of its file", async () => {
   const folder = await Deno.makeTempDir();
   try {
@@ -33,7 +44,7 @@ Deno.test("a node starts with the warning, and has none for an instance of its f
     await using _node = await createNode({
       config,
       plugins: { lan: false, cron: false },
-      log: (_, message, fields) => void (/unknown plugin/.test(message) && keys.push(fields.key)),
+      log: (_, message, fields) => void (/^Ignoring false/.test(message) && keys.push(fields.key)),
     });
     assert.deepEqual(keys, ["mycnet.plugins.cron"]);
   } finally {

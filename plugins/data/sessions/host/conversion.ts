@@ -95,10 +95,12 @@ export class Conversion implements AsyncDisposable {
     const shards = ShardRows.allOf(database);
     await Promise.all(shards.map((it) => it.idle));
     const left = shards.filter((it) => it.needsConversion);
+    // A new cluster's shards may have a checkpoint before its format is known. That is no news.
+    const hasData = left.some((it) => it.table.hasRows());
     let nextProgressMs = host.now();
     this.shardsLeft = left.length;
     for (const shard of left) {
-      if (host.now() >= nextProgressMs) {
+      if (hasData && host.now() >= nextProgressMs) {
         nextProgressMs = host.now() + progressEveryMs;
         const fields = { shardsLeft: this.shardsLeft, shards: shards.length };
         host.log.info("Converting the session database.", fields);
@@ -108,7 +110,7 @@ export class Conversion implements AsyncDisposable {
       this.#converted();
       this.problem = undefined;
     }
-    if (left.length > 0) {
+    if (hasData) {
       host.log.info("Converted the session database.", { shards: left.length });
     }
   }

@@ -31,3 +31,21 @@ Deno.test("a conversion logs its progress every 10 s, with only the counts of sh
   await finished.promise;
   assert.deepEqual(progress, [{ shardsLeft: 5, shards: 5 }, { shardsLeft: 2, shards: 5 }]);
 });
+
+Deno.test("a conversion of shards without rows logs nothing", async () => {
+  using file = new DatabaseSync(":memory:");
+  const database = sessionsIn(file);
+  const rows = ShardRows.of(database, "t", 0);
+  await rows.write([], rows.table.putCheckpoint({ ...row, key: "" }, ""), false);
+  const messages: string[] = [];
+  const log = { info: (message: string) => messages.push(message) };
+  const converted = Promise.withResolvers<void>();
+  const conversion = new Conversion(database, {
+    host: { now: () => 0, sleep: () => Promise.resolve(), log } as never,
+    format: () => 5,
+    converted: converted.resolve,
+  });
+  await converted.promise;
+  await conversion[Symbol.asyncDispose]();
+  assert.deepEqual(messages, []);
+});

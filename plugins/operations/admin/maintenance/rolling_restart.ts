@@ -40,7 +40,15 @@ const fatalCodes = ["unsupervised", "restart_running", "permission_denied", "una
 const severity = ["healthy", "degraded", "unhealthy"];
 
 /** The start of `waitingFor` while a restarted node lacks services. */
-export const waitingForServices = "to serve ";
+const waitingForServices = "to serve ";
+/** The start of the names of the runtime's own services, which no deploy retires. */
+const runtimePrefix = "mycnet.";
+
+/** True if `waitingFor` names services of the application, which the deploy may have retired. */
+export function mayBeRetired(waitingFor: string | undefined): boolean {
+  if (!waitingFor?.startsWith(waitingForServices)) return false;
+  return !waitingFor.startsWith(waitingForServices + runtimePrefix);
+}
 
 /**
  * Describes what a node still has to do. Returns undefined if the node is back.
@@ -235,7 +243,12 @@ export class RollingRestart {
     );
     if (gone.length === 0) return gone;
     const offered = await this.#ask(() => this.#offered()) ?? new Map<string, number>();
-    return gone.filter((it) => (offered.get(it) ?? 0) < (this.#offers.get(it) ?? Infinity));
+    const lacking = gone.filter((it) =>
+      (offered.get(it) ?? 0) < (this.#offers.get(it) ?? Infinity)
+    );
+    // The runtime's come first and alone: without them, naming the others as retired would not help.
+    const ofRuntime = lacking.filter((it) => it.startsWith(runtimePrefix));
+    return ofRuntime.length > 0 ? ofRuntime : lacking;
   }
 
   async #offered(): Promise<ReadonlyMap<string, number>> {
@@ -253,7 +266,7 @@ export class RollingRestart {
       const option = names.length === 0 ? "" : ` --retired ${names.join(",")}`;
       return `mycnet rolling-restart --only ${left.join(",")}${option}`;
     };
-    const ifRetired = this.#waitingFor?.startsWith(waitingForServices)
+    const ifRetired = mayBeRetired(this.#waitingFor)
       ? `If this deploy retires ${this.#lacking.join(", ")}, continue with ` +
         `\`${command([...retired, ...this.#lacking])}\`. Otherwise check`
       : "Check";
