@@ -14,7 +14,7 @@ import {
 } from "../plugins/shared/http/token_files.ts";
 import { codeOf, type ErrorCode, errorCodes, MycnetError } from "../core/kernel/errors.ts";
 import type { Host } from "../core/kernel/host.ts";
-import { entriesIn, readSecret } from "../plugins/shared/storage/state_files.ts";
+import { clusterPaths, entriesIn, readSecret } from "../plugins/shared/storage/state_files.ts";
 import { fetchWithSystemRoots } from "../plugins/shared/http/system_roots.ts";
 import type { CommandContext, OptionSpecs } from "./command.ts";
 import { stateFolder } from "./state_folder.ts";
@@ -45,6 +45,12 @@ export interface AdminTarget {
   /** `http://host:port`. */
   readonly address: string;
   readonly token: string | undefined;
+}
+
+/** How a command selects among the nodes of `mycnet dev`. By default, any running one will do. */
+export interface NodeChoice {
+  /** True if the command changes or stops a node, so that the user has to select one. */
+  readonly actsOnNode?: boolean;
 }
 
 /** The default timeout for a response, in ms. */
@@ -79,7 +85,7 @@ async function localNodes(stateDir: string): Promise<readonly LocalNode[]> {
     if (note === undefined) continue;
     found.push({ id: name, address: note.address, token: await readToken(stateDir, name) });
   }
-  return found;
+  return found.sort((a, b) => a.id < b.id ? -1 : 1);
 }
 
 /** How long an endpoint gets to show that it speaks HTTP/2, in ms. */
@@ -140,11 +146,15 @@ function originOf(text: string): string {
   throw new MycnetError("usage", `--admin ${JSON.stringify(text)}: expected http://host:port`);
 }
 
-/** Chooses the node named by `--node`, or else the only one that is running. */
+/**
+ * Chooses the node named by `--node`, or else the only one that is running.
+ * @param takesAny true if the first of several running nodes will do.
+ */
 async function chooseNode(
   context: Context,
   nodes: readonly LocalNode[],
   stateDir: string,
+  takesAny: boolean,
 ): Promise<LocalNode> {
   const { node } = context.options;
   if (node !== undefined) {
@@ -171,7 +181,7 @@ async function chooseNode(
   if (nodes.length === 1) return nodes[0];
   const running = await Promise.all(nodes.map((it) => responds(context, it)));
   const alive = nodes.filter((_, at) => running[at]);
-  if (alive.length === 1) return alive[0];
+  if (alive.length === 1 || (takesAny && alive.length > 1)) return alive[0];
   const ids = (alive.length === 0 ? nodes : alive).map((it) => it.id).join(", ");
   throw alive.length === 0
     ? new MycnetError("node_unreachable", `none of ${ids} responds`)
@@ -182,7 +192,7 @@ async function chooseNode(
  * Finds the admin endpoint that a command connects to.
  * @throws `node_unreachable`, `node_ambiguous` or `usage`.
  */
-export async function findAdmin(context: Context): Promise<AdminTarget> {
+export async function findAdmin(context: Context, choice: NodeChoice = {}): Promise<AdminTarget> {
   const { io, options } = context;
   const given = options.admin ?? io.env("MYCNET_ADMIN");
   const token = unquote(options.token ?? io.env("MYCNET_TOKEN") ?? "") || undefined;
@@ -195,7 +205,9 @@ export async function findAdmin(context: Context): Promise<AdminTarget> {
     const address = originOf(given);
     return { address, token: nodes.find((it) => it.address === address)?.token };
   }
-  const { address, token: own } = await chooseNode(context, nodes, stateDir);
+  const isDev = stateDir === clusterPaths(folder).dev;
+  const takesAny = isDev && !choice.actsOnNode;
+  const { address, token: own } = await chooseNode(context, nodes, stateDir, takesAny);
   return { address, token: token || own };
 }
 
@@ -281,8 +293,8 @@ export class AdminClient {
   }
 
   /** Creates a client for the node that the command's options select. */
-  static async open(context: Context): Promise<AdminClient> {
-    return new AdminClient(await findAdmin(context), context.runtime.host, context.signal);
+  static async open(context: Context, choice?: NodeChoice): Promise<AdminClient> {
+    return new AdminClient(await findAdmin(context, choice), context.runtime.host, context.signal);
   }
 
   /** Sends a request and returns a successful response with its body unread. */

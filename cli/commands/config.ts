@@ -78,7 +78,8 @@ export const config: Command = defineCommand({
       throw new MycnetError("usage", "--all works only with set and unset, and not with --target");
     }
     const value = verb === "set" ? parseValue(words[1]) : undefined;
-    const client = await AdminClient.open(context);
+    const actsOnNode = !reads && !all && target === undefined;
+    const client = await AdminClient.open(context, { actsOnNode });
     const { seenFrom, nodes } = await client.get<ClusterView>("/api/v1/cluster");
     const node = target ?? seenFrom;
     const read = (id: string) => client.get<ConfigView>(`${pathOf(id)}/config`);

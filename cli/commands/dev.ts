@@ -137,7 +137,7 @@ export const dev: Command = defineCommand({
   details:
     "The nodes a, b and c are a cluster of their own in .mycnet/dev, which is created if it is\n" +
     "missing. Delete that folder to start without data. Node a has the configured ports, and b and c\n" +
-    "the next ones. While they run, other commands reach them: mycnet status --node a.",
+    "the next ones. While they run, other commands reach them: mycnet status.",
   maxPositionals: 1,
   options,
   handlesSignals: true,

@@ -27,7 +27,7 @@ export const drain: Command = defineCommand({
   },
   async run(context) {
     const { out, runtime, signal, options: { timeout }, positionals: [id] } = context;
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: true });
     const { self } = id === undefined
       ? await client.get<{ readonly self: string }>(maintenancePath)
       : { self: id };

@@ -314,7 +314,7 @@ export const forceLeave: Command = defineCommand({
     if (id === undefined) {
       throw new MycnetError("usage", "name the member: mycnet force-leave <id>");
     }
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: true });
     const body = { id, prune: options.prune };
     const done = await client.post("/api/v1/network/gossip/force-leave", body);
     if (out.json) out.value(done);

@@ -45,7 +45,7 @@ export const leave: Command = defineCommand({
   async run(context) {
     const { out, runtime: { host }, signal, options: { force }, positionals: [id] } = context;
     if (id === undefined) throw new MycnetError("usage", "name the node: mycnet leave <node>");
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: true });
     const path = `${maintenancePath}/${encodeURIComponent(id)}`;
     const { generation } = await client.get<NodeReport>(path).catch((cause) => {
       if (codeOf(cause) === "unknown_peer" || !goneCodes.includes(codeOf(cause) ?? "")) throw cause;

@@ -102,7 +102,7 @@ export const outbox: Command = defineCommand({
     if (operation === "drop" && rest.length !== 1) {
       throw new MycnetError("usage", "outbox drop: name the node that is gone");
     }
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: operation !== "list" });
     if (operation === "list") {
       const all = await client.get<Outbox>(path);
       if (out.json) out.value(all);

@@ -65,7 +65,7 @@ export const remove: Command = defineCommand({
   },
   async run(context) {
     const { out, options: { yes, certified, unknown }, positionals: [id] } = context;
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: id !== undefined });
     if (id === undefined) {
       const all = await client.get<{ readonly removed: readonly RemovedNode[] }>(path);
       if (out.json) out.value(all);

@@ -150,7 +150,7 @@ export const route: Command = defineCommand({
       ...(balancer !== undefined && { balancer }),
       ...(weight.length > 0 && { weights: weightsOf(weight) }),
     };
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: changes });
     const path = service === undefined
       ? "/api/v1/route"
       : `/api/v1/services/${encodeURIComponent(service)}/route`;

@@ -138,7 +138,7 @@ export const spores: Command = defineCommand({
         `spores ${operation}: ${subject ? "takes no" : "name the"} subject`,
       );
     }
-    const client = await AdminClient.open(context);
+    const client = await AdminClient.open(context, { actsOnNode: operation === "exchange" });
     if (operation === "exchange") {
       return await exchange(client, out) ? exitCodes.ok : exitCodes.failed;
     }

@@ -80,7 +80,8 @@ export const vm: Command = defineCommand({
     if (name === "" && operation !== "list") {
       throw new MycnetError("usage", `vm ${operation}: name the virtual machine`);
     }
-    const client = await AdminClient.open(context);
+    const actsOnNode = !["list", "status", "console"].includes(operation);
+    const client = await AdminClient.open(context, { actsOnNode });
     try {
       return await operations[operation]({ ...context, client, name });
     } catch (error) {

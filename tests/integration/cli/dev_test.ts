@@ -80,6 +80,11 @@ clusterTest("dev runs three nodes with merged logs, and Ctrl-C stops them all", 
     assert.equal(await client.client(greeter).hello(), "Hello");
   });
 
+  await t.step("a command about the cluster needs no --node", async () => {
+    await using logs = startMycnet(["logs", "--request", "0"], { cwd });
+    assert.equal((await logs.ended()).code, 0);
+  });
+
   await t.step("a change restarts every node", async () => {
     await Deno.writeTextFile(`${cwd}/app.tmp`, app("Welcome"));
     await Deno.rename(`${cwd}/app.tmp`, `${cwd}/app.ts`);
