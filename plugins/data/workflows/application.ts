@@ -1,7 +1,10 @@
 /** The workflows' part of the application's status. */
 import { textOf } from "@mycnet/protocols/text";
+import type { Peers } from "../../../core/contracts/peers.ts";
+import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
 import type { Services } from "../../../core/contracts/services.ts";
 import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import {
   type ApplicationSource,
   type ApplicationStatus,
@@ -9,20 +12,67 @@ import {
 } from "../../shared/views/application_status.ts";
 import type { Connection } from "./connection.ts";
 
+type Unavailable = ApplicationStatus["unavailable"];
+
+/** The dependencies of {@linkcode workflowsSource}. */
+export interface SourceDependencies {
+  readonly identity: { readonly self: { readonly id: string } };
+  readonly peers: Peers;
+  readonly services: Services;
+  readonly logs: Iterable<ReplicationLog>;
+}
+
 /** Reports the runs that need attention. One unavailable workflow does not hide the others. */
-export function workflowsSource(connection: Connection, services: Services): ApplicationSource {
+export function workflowsSource(
+  connection: Connection,
+  deps: SourceDependencies,
+): ApplicationSource {
   return {
     part: "workflows",
     async read(options) {
-      const names = services.list().filter((it) => it.service.workflow).map((it) =>
-        it.service.name
-      );
-      const all = await Promise.all(names.map((it) => readWorkflow(connection, it, options)));
-      const unavailable = all.flatMap((it) => it.unavailable ?? []);
-      if (unavailable.length === names.length) return { unavailable };
-      return { troubledRuns: all.flatMap((it) => it.troubledRuns ?? []), unavailable };
+      const hosted = deps.services.list().filter((it) => it.service.workflow);
+      const [all, unhosted] = await Promise.all([
+        Promise.all(hosted.map((it) => readWorkflow(connection, it.service.name, options))),
+        findUnhosted(connection.host, deps, options.timeout),
+      ]);
+      const failures = all.flatMap((it) => it.unavailable ?? []);
+      // Without a quorum the logs cannot be listed either, which would only repeat the reason.
+      const others = unhosted.filter((it) => it.name !== undefined || failures.length === 0);
+      const unavailable = [...failures, ...others];
+      const troubledRuns = all.flatMap((it) => it.troubledRuns ?? []);
+      // An empty list says that all runs are well.
+      const areAllRead = hosted.length > 0 && unavailable.length === 0;
+      return areAllRead || troubledRuns.length > 0
+        ? { troubledRuns, unavailable }
+        : { unavailable };
     },
   };
+}
+
+/**
+ * Finds the stored logs whose hosts are all down, which the service directory no longer lists. Only
+ * a host knows whether a log is a workflow's, so session types are among them.
+ */
+async function findUnhosted(
+  host: Host,
+  deps: SourceDependencies,
+  limitMs: number,
+): Promise<Unavailable> {
+  const [log] = deps.logs;
+  if (log === undefined) return [];
+  const listing = log.status().catch((error) => textOf(error));
+  const logs = await raceTimeout(host, limitMs, listing, () => `no answer within ${limitMs} ms`);
+  if (typeof logs === "string") return [{ part: "workflows", reason: logs }];
+  const served = new Set(deps.services.list().map((it) => it.service.name));
+  const isRunning = (id: string): boolean => {
+    const state = deps.peers.get(id)?.state ?? "left";
+    return id === deps.identity.self.id || (state !== "dead" && state !== "left");
+  };
+  const reason = "no running node hosts this workflow or session type; see `mycnet sessions`";
+  return logs
+    .filter(({ name }) => !served.has(name) && !name.startsWith("mycnet."))
+    .filter(({ hosts }) => !hosts.some(isRunning))
+    .map(({ name }) => ({ part: "workflows", name, reason }));
 }
 
 async function readWorkflow(

@@ -9,6 +9,7 @@ import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { type Coordination, coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { drainHooks, settings } from "../../../core/contracts/node.ts";
+import { peers } from "../../../core/contracts/peers.ts";
 import { queues } from "../../../core/contracts/queues.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
@@ -52,6 +53,7 @@ const plugin: Plugin<Workflows> = definePlugin({
   provides: workflows,
   needs: {
     identity,
+    peers,
     policy,
     services,
     suspects,
@@ -91,7 +93,7 @@ const plugin: Plugin<Workflows> = definePlugin({
     own(parts.tracing.follow(needs.tracers));
     contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
     contribute(runningWork, () => hosting.hasRunningSteps);
-    contribute(applicationSources, workflowsSource(connection, needs.services));
+    contribute(applicationSources, workflowsSource(connection, needs));
     contribute(
       adminRoutes,
       workflowRoutes(connection, needs.services, (entry) => {

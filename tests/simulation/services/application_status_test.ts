@@ -75,3 +75,21 @@ scenario("a single node says once that it has only one copy", once, async (sim) 
 function logged(sim) {
   return sim.logs.map((it) => JSON.stringify(it)).filter((it) => it.includes("only one copy"));
 }
+
+for (const end of ["crashed", "stopped"]) {
+  scenario(`the status names a workflow whose only host has ${end}`, once, async (sim) => {
+    const cluster = await Cluster.start(sim, "a", (node) => node.host(flow, () => {}), plugins);
+    const { value: worker } = await cluster.add("w");
+    const lonely = workflowOf({}, "lonely");
+    worker.host(lonely, giveUp);
+    await assert.rejects(worker.workflow(lonely, "r").execute(null), { code: "run_failed" });
+    await sim.run(5000);
+    assert.deepEqual((await statusOf(cluster.node)).unavailable, []);
+    if (end === "crashed") sim.crash("w");
+    else await worker[Symbol.asyncDispose]();
+    await sim.run(60_000);
+    const { troubledRuns, unavailable } = await statusOf(cluster.node);
+    assert.deepEqual(unavailable.map((it) => [it.part, it.name]), [["workflows", "lonely"]]);
+    assert.equal(troubledRuns, undefined, "it must not say that no run has failed");
+  });
+}
