@@ -25,8 +25,14 @@ import { StreamItem, type StreamItems } from "./stream_item.ts";
 
 /** A feed pauses while each of its followers has this much unread, in bytes. */
 const pauseBytes = 256 * 1024;
-/** A follower with this much unread leaves a feed that others keep going, in bytes. */
-const detachBytes = 1024 * 1024;
+/**
+ * A follower with this much unread leaves a feed that others keep going, in bytes.
+ *
+ * The feed may itself be behind the events that the owner retains, and then the follower cannot
+ * subscribe again. So it stays until it would have failed alone: an owner queues 4 MiB for a
+ * subscriber. The rest allows for the link's window, and for JSON being longer.
+ */
+const detachBytes = 8 * 1024 * 1024;
 /** The shortest pause before a follower that found no owner subscribes again, in ms. */
 const retryMs = 200;
 /** The errors of a subscription that has not reached an owner in time. */

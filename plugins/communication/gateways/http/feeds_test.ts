@@ -24,6 +24,8 @@ class Room {
   readonly calls: string[] = [];
   readonly refused = new Map<string, CallError>();
   feed: string | undefined = "first owner";
+  /** How many of the last events a new subscription can get. */
+  retained = Infinity;
   /** How many events the gateway has read. */
   received = 0;
   readonly #feeds: Feeds;
@@ -45,6 +47,8 @@ class Room {
       step: () => {
         if (this.refused.has(client) && !upstream.isAccepted) {
           upstream.fail(this.refused.get(client)!);
+        } else if (!upstream.isAccepted && position < this.events.length - this.retained) {
+          upstream.fail(new CallError("state_lost", "the events are no longer retained"));
         } else if (!upstream.isAccepted) {
           upstream.isAccepted = true;
           if (this.feed !== undefined) options!.shareable!(this.feed);
@@ -184,17 +188,33 @@ Deno.test("a follower that does not read is bounded, stalls nobody, and misses n
   const slow = await room.join("slow");
   const fast = reading(await room.join("fast"));
   for (let count = 0; count < 100; count++) {
-    room.events.push("x".repeat(64 * 1024));
+    room.events.push("x".repeat(128 * 1024));
     await room.settle();
   }
   assert.deepEqual(numbers(fast), range(0, 100));
   assert.ok(room.received <= 101, `${room.received}`);
-  assert.ok((slow as unknown as { unreadBytes: number }).unreadBytes < 1.2 * 2 ** 20);
+  assert.ok((slow as unknown as { unreadBytes: number }).unreadBytes < 8.2 * 2 ** 20);
   const late = reading(slow);
   await room.settle();
   assert.deepEqual(numbers(late), range(0, 100));
   assert.equal(room.open.size, 1);
 });
+
+for (const joins of ["before", "after"]) {
+  Deno.test(`a paused follower keeps its backlog when one that joins ${joins} it drains the feed`, async () => {
+    const room = new Room();
+    room.retained = 16;
+    const slow = await room.join("slow");
+    const early = joins === "before" ? await room.join("early") : undefined;
+    room.events.push(...Array(64).fill("x".repeat(64 * 1024)));
+    await room.settle();
+    reading(early ?? await room.join("late"));
+    await room.settle();
+    const seen = reading(slow);
+    await room.settle();
+    assert.deepEqual([numbers(seen), seen.error], [range(0, 64), undefined]);
+  });
+}
 
 Deno.test("a feed that has failed by lagging does not fail a follower that joins later", async () => {
   const room = new Room();
