@@ -49,6 +49,8 @@ export interface Peer {
   readonly remoteAddr: { readonly hostname: string };
   /** Tells the connection limiter that the connection is not idle for as long as it is open. */
   readonly keepBusy?: () => void;
+  /** Makes the connection limiter close the connection. */
+  readonly drop?: () => void;
 }
 
 /** A client, and the method that authenticated it. */

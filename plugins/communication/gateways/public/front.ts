@@ -104,6 +104,7 @@ export class ConnectionLimiter implements AsyncDisposable {
       sockets,
       inFlight: 0,
       keepBusy: () => void place.inFlight++,
+      drop: () => sockets.dispose(),
     };
     this.#slots.add(place);
     this.#quota.hold(place.from);

@@ -6,9 +6,9 @@
  * the socket's own buffer is full. A socket whose client has stopped answering pings is closed.
  */
 import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { problem } from "../../../shared/http/problem.ts";
+import { type Problem, problem } from "../../../shared/http/problem.ts";
 import type { ResponseStream } from "../http/response_stream.ts";
-import { type Head, maxHeadLength, parseMessage } from "./messages.ts";
+import { type Head, maxHeadLength, openedId, parseMessage } from "./messages.ts";
 
 /** How much of a stream may be unread at the client, in characters of its messages. */
 const windowLength = 256 * 1024;
@@ -22,6 +22,8 @@ const pollMs = 20;
 const pingMs = 15_000;
 /** A client that sends nothing after this many pings is gone. */
 const maxUnansweredPings = 3;
+/** How long a client may take to answer a close, in ms. Deno would wait for ever. */
+const closeTimeoutMs = 5000;
 
 /** The close codes of RFC 6455 that a script may send are 1000 and those from 3000. */
 const closeCodes = { normal: 1000, malformed: 4400, silent: 4408, tooLarge: 4413 } as const;
@@ -44,9 +46,17 @@ export interface ConnectionOwner {
   limits(): { readonly maxCalls: number; readonly maxBodyBytes: number };
   /** Answers a stream's request. Never rejects. */
   open(head: Head, body: string | null | undefined, signal: AbortSignal): Promise<Opening>;
-  /** The socket has closed, and has freed its buffer. */
+  /** Takes memory for a request that has no answer yet, in characters. False if there is none. */
+  reserve(length: number): boolean;
+  release(length: number): void;
+  /** Ends the TCP connection, where that is possible. */
+  drop(): void;
+  /** The socket has closed, or has been given up. */
   closed(): void;
 }
+
+/** Answers a stream's request. Never rejects. */
+type Answer = (signal: AbortSignal) => Opening | Promise<Opening>;
 
 /** The sending side of one stream. */
 class Channel {
@@ -88,6 +98,7 @@ export class Connection {
   #drained: PromiseWithResolvers<void> | undefined;
   /** True once its streams are cancelled. The socket may take longer to close. */
   #hasEnded = false;
+  #closeTimeout: Timer | undefined;
   #isClosed = false;
 
   constructor(socket: Socket, owner: ConnectionOwner) {
@@ -112,15 +123,22 @@ export class Connection {
   /** Cancels the streams, and closes the socket. */
   close(code: number = closeCodes.normal, reason = ""): void {
     if (this.#hasEnded) return;
+    this.#end();
     // Deno reports nothing about a socket whose client has left before the upgrade.
-    if (this.#socket.readyState === WebSocket.CONNECTING) this.#closed();
-    else this.#end();
+    if (this.#socket.readyState === WebSocket.CONNECTING) this.#giveUp();
+    else this.#closeTimeout = this.#owner.host.after(closeTimeoutMs, () => this.#giveUp());
     this.#socket.close(code, reason);
+  }
+
+  #giveUp(): void {
+    this.#owner.drop();
+    this.#closed();
   }
 
   #closed(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.#closeTimeout?.[Symbol.dispose]();
     this.#end();
     this.#owner.closed();
   }
@@ -145,51 +163,75 @@ export class Connection {
 
   #receive(data: unknown): void {
     if (this.#hasEnded) return;
-    const { maxBodyBytes, maxCalls } = this.#owner.limits();
-    // A body is a string in JSON, where escapes may double its length.
-    if (typeof data === "string" && data.length > 2 * maxBodyBytes + maxHeadLength) {
-      return this.close(closeCodes.tooLarge, "the message exceeds maxBodyBytes");
-    }
-    const message = typeof data === "string" ? parseMessage(data) : undefined;
-    if (message === undefined) return this.close(closeCodes.malformed, "malformed message");
+    if (typeof data !== "string") return this.close(closeCodes.malformed, "malformed message");
     this.#unansweredPings = 0;
+    // A body is a string in JSON, where escapes may double its length.
+    const maxLength = 2 * this.#owner.limits().maxBodyBytes + maxHeadLength;
+    const message = data.length > maxLength ? undefined : parseMessage(data);
+    if (message === undefined) return this.#refuseUnreadable(openedId(data));
     const channel = this.#channels.get(message[0]);
     if (message[1] === "cancel") channel?.cancel();
     else if (message[1] === "credit" && channel !== undefined) {
       channel.credit += message[2];
       channel.wake();
     } else if (message[1] === "open") {
-      if (channel !== undefined) this.close(closeCodes.malformed, "the stream's id is in use");
-      // One client gets half of the calls, so only a flood of requests comes this far.
-      else if (this.#channels.size >= 2 * maxCalls) this.close(closeCodes.tooLarge, "overloaded");
-      else void this.#serve(message[0], message[2], message[3]);
+      this.#open(message[0], message[2], message[3], data.length);
     }
   }
 
-  /** Answers one request. Never rejects. */
-  async #serve(id: number, head: Head, body: string | null | undefined): Promise<void> {
+  /** One bad request must not end the other streams, which may be those of other users. */
+  #refuseUnreadable(id: number | undefined): void {
+    if (id === undefined) return this.close(closeCodes.malformed, "malformed message");
+    const detail = "the request is malformed, or too large for a WebSocket";
+    this.#refuse(id, { ...problem("not_acceptable", detail), remedy: "Use HTTP." });
+  }
+
+  /** The refusal may have to wait for room, and keeps nothing of the request meanwhile. */
+  #refuse(id: number, reason: Problem): void {
+    void this.#serve(id, () => this.#refusal(reason), () => {});
+  }
+
+  /** A request may wait for room or for an authenticator before it counts as a call. */
+  #open(id: number, head: Head, body: string | null | undefined, length: number): void {
+    const owner = this.#owner;
+    if (!owner.reserve(length)) {
+      return this.#refuse(id, problem("overloaded", "too many requests are waiting for an answer"));
+    }
+    const answer: Answer = (signal) =>
+      this.#drained
+        ? this.#refusal(problem("closed", "the gateway is stopping"))
+        : owner.open(head, body, signal);
+    void this.#serve(id, answer, () => owner.release(length));
+  }
+
+  /** Answers one request, and calls `answered` once, when it no longer waits. Never rejects. */
+  async #serve(id: number, answer: Answer, answered: () => void): Promise<void> {
+    if (this.#channels.has(id)) this.close(closeCodes.malformed, "the stream's id is in use");
+    // One client gets half of the calls, so only a flood of requests comes this far.
+    const isFlood = this.#channels.size >= 2 * this.#owner.limits().maxCalls;
+    if (isFlood) this.close(closeCodes.tooLarge, "overloaded");
+    if (this.#hasEnded) return answered();
     const channel = new Channel();
     const { signal } = channel.cancelled;
     this.#channels.set(id, channel);
     // A refusal has to wait for room too, or a client that never reads could pile them up.
     while (this.#congestion !== undefined && !signal.aborted) await channel.changed();
-    if (!signal.aborted) {
-      const opening = this.#drained ? this.#stopping() : await this.#owner.open(head, body, signal);
-      const { requestId, stream } = opening;
-      if (stream === undefined) this.#send(`[${id},"error",${opening.refusal},"${requestId}"]`);
-      else {
-        this.#isUnused = false;
-        this.#send(`[${id},"open",null,"${requestId}"]`);
-        await this.#pump(id, channel, stream);
-      }
+    const opening = signal.aborted ? undefined : await answer(signal);
+    answered();
+    if (opening?.stream !== undefined) {
+      this.#isUnused = false;
+      this.#send(`[${id},"open",null,"${opening.requestId}"]`);
+      await this.#pump(id, channel, opening.stream);
+    } else if (opening !== undefined) {
+      this.#send(`[${id},"error",${opening.refusal},"${opening.requestId}"]`);
     }
     this.#channels.delete(id);
     if (this.#channels.size === 0) this.#drained?.resolve();
   }
 
-  #stopping(): Opening {
-    const refusal = { ...problem("closed", "the gateway is stopping"), mayHaveRun: false };
-    return { requestId: this.#owner.host.id(), refusal: JSON.stringify(refusal) };
+  #refusal(reason: Problem): Opening {
+    const refusal = JSON.stringify({ ...reason, mayHaveRun: false });
+    return { requestId: this.#owner.host.id(), refusal };
   }
 
   /** Sends a stream's items and its end. */

@@ -15,6 +15,7 @@ function connect() {
   const calls = new InFlightCalls(host, limits);
   const item = new StreamItem("item", "x".repeat(10_000));
   const state = { sent: [] as unknown[][], streams: 0, isReading: true, closeCode: 0, closed: 0 };
+  const owner = { reserved: 0, dropped: 0 };
   const socket = {
     readyState: WebSocket.OPEN as number,
     bufferedAmount: 0,
@@ -24,6 +25,7 @@ function connect() {
     },
     close: (code: number) => state.closeCode = code,
     onmessage: (_event: { data: unknown }) => {},
+    onclose: () => {},
   };
   const connection = new Connection(socket as unknown as Socket, {
     host,
@@ -36,6 +38,13 @@ function connect() {
       const stream = new ResponseStream(host, call, items, 2, problemOf);
       return Promise.resolve({ requestId: "r", stream });
     },
+    reserve(length) {
+      if (owner.reserved + length > 10_000) return false;
+      owner.reserved += length;
+      return true;
+    },
+    release: (length) => void (owner.reserved -= length),
+    drop: () => void owner.dropped++,
     closed: () => void state.closed++,
   });
   const receive = (data: unknown) => {
@@ -44,7 +53,7 @@ function connect() {
   };
   const count = (id: number, name = "item") =>
     state.sent.filter((it) => it[0] === id && it[1] === name).length;
-  return { host, calls, socket, connection, state, receive, count };
+  return { host, calls, socket, connection, state, owner, receive, count };
 }
 
 Deno.test("a stream sends its window, and more only for its own credit", async () => {
@@ -77,7 +86,7 @@ Deno.test("a client that gives credit and does not read cannot fill the gateway'
 });
 
 Deno.test("a socket lives while its client answers pings, and is closed a minute after", async () => {
-  const { host, receive, state } = connect();
+  const { host, receive, state, owner } = connect();
   await receive([1, "open", head, null]);
   for (let ping = 0; ping < 10; ping++) {
     await host.advance(15_000);
@@ -85,7 +94,47 @@ Deno.test("a socket lives while its client answers pings, and is closed a minute
     await receive([0, "pong"]);
   }
   await host.advance(60_000);
-  assert.deepEqual([state.closeCode, state.streams, host.pendingTimers], [4408, 0, 0]);
+  assert.deepEqual([state.closeCode, state.streams], [4408, 0]);
+  // A silent client does not answer the close either.
+  await host.advance(5000);
+  assert.deepEqual([state.closed, owner.dropped, host.pendingTimers], [1, 1, 0]);
+});
+
+Deno.test("a socket whose client answers the close is not dropped", () => {
+  const { host, socket, connection, state, owner } = connect();
+  connection.close();
+  socket.onclose();
+  assert.deepEqual([state.closed, owner.dropped, host.pendingTimers], [1, 0, 0]);
+});
+
+Deno.test("a congested socket keeps only the requests for which there is memory", async () => {
+  const { host, socket, receive, count, state, owner } = connect();
+  state.isReading = false;
+  await receive([1, "open", head, null]);
+  await receive([1, "credit", 1e12]);
+  for (const id of [2, 3, 4]) await receive([id, "open", head, "x".repeat(4000)]);
+  await receive([1, "cancel"]);
+  await receive([2, "cancel"]);
+  socket.bufferedAmount = 0;
+  await host.advance(20);
+  assert.deepEqual([count(2, "open"), count(3, "open"), owner.reserved], [0, 1, 0]);
+  const refusal = state.sent.find((it) => it[0] === 4);
+  assert.partialDeepStrictEqual(refusal, [4, "error", { code: "overloaded", mayHaveRun: false }]);
+});
+
+Deno.test("an oversized or malformed request is refused, and the other streams go on", async () => {
+  const { receive, state } = connect();
+  await receive([1, "open", head, null]);
+  const requests = [
+    [head, "x".repeat(20_000)],
+    [{ path: `${head.path}?key=${"k".repeat(16_400)}` }, null],
+    [{ path: "/readyz" }, null],
+  ];
+  for (const [at, request] of requests.entries()) {
+    await receive([2 + at, "open", ...request]);
+    assert.partialDeepStrictEqual(state.sent.at(-1), [2 + at, "error", { code: "not_acceptable" }]);
+  }
+  assert.deepEqual([state.closeCode, state.streams], [0, 1]);
 });
 
 Deno.test("a socket without streams is closed", async () => {
@@ -114,14 +163,12 @@ Deno.test("a draining socket refuses new streams, and tells an unread one that i
   assert.partialDeepStrictEqual(state.sent.at(-1), [1, "error", { code: "closed" }]);
 });
 
-Deno.test("a malformed or oversized message closes the socket and ends its streams", async () => {
+Deno.test("a malformed message closes the socket and ends its streams", async () => {
   const cases: [unknown, number][] = [
     ["{", 4400],
     [new ArrayBuffer(1), 4400],
     [[1, "credit", -1], 4400],
     [[1, "open", head, null], 4400],
-    [[2, "open", { path: "/readyz" }, null], 4400],
-    [[2, "open", head, "x".repeat(20_000)], 4413],
   ];
   for (const [message, code] of cases) {
     const { receive, state } = connect();

@@ -44,6 +44,12 @@ export function parseMessage(text: string): ClientMessage | undefined {
   }
 }
 
+/** Returns the id of the stream that a message opens, without parsing the rest of it. */
+export function openedId(text: string): number | undefined {
+  const match = /^\[\s*([1-9]\d{0,14})\s*,\s*"open"/.exec(text);
+  return match === null ? undefined : Number(match[1]);
+}
+
 /** True if a request asks for a WebSocket with this protocol. */
 export function isHandshake({ method, headers }: Request): boolean {
   return method === "GET" && headers.get("upgrade")?.toLowerCase() === "websocket" &&

@@ -21,6 +21,8 @@ import { firstHead, type Head, subprotocol } from "./messages.ts";
 
 /** How long the sockets may take to close once their streams have ended, in ms. */
 const closingMs = 1000;
+/** The total length of the requests that have no answer yet, in characters. */
+const maxUnansweredLength = 64 * 1024 * 1024;
 
 /** The dependencies of {@linkcode Sockets}. */
 interface SocketsDependencies {
@@ -49,6 +51,8 @@ export class Sockets {
   readonly #connections = new Map<Connection, Promise<void>>();
   /** The sockets that have not closed, by the client of their first stream. */
   readonly #quota: FairShareQuota;
+  /** The length of the requests that have no answer yet, by the same client. */
+  readonly #unanswered = new FairShareQuota(maxUnansweredLength);
   #isDraining = false;
 
   constructor(deps: SocketsDependencies) {
@@ -62,7 +66,7 @@ export class Sockets {
   }
 
   /** Answers a handshake whose origin has been checked. @throws as `Access.callerOf`. */
-  async accept(request: Request, { remoteAddr, keepBusy }: Peer): Promise<Response> {
+  async accept(request: Request, { remoteAddr, keepBusy, drop }: Peer): Promise<Response> {
     const { host, access, config } = this.#deps;
     const peer = { remoteAddr };
     const head = firstHead(request);
@@ -80,6 +84,9 @@ export class Sockets {
       host,
       limits: config,
       open: (head, body, signal) => this.#open(client, head, body, signal),
+      reserve: (length) => this.#unanswered.take(caller.name, length),
+      release: (length) => this.#unanswered.give(caller.name, length),
+      drop: () => drop?.(),
       closed: () => {
         this.#connections.delete(connection);
         this.#quota.give(caller.name);
