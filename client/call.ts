@@ -19,6 +19,12 @@ const idleTimeoutMs = 45_000;
 /** The statuses of transient failures; undefined stands for no response. */
 const transientStatuses = [undefined, 429, 502, 503, 504];
 
+/**
+ * True in a browser's pages and workers. Elsewhere a socket is not the default, because Deno does
+ * not exit while a socket waits for the answer to its close, and no script can end that wait.
+ */
+const isBrowser = "isSecureContext" in globalThis;
+
 /** True for a failure that a retry may overcome. */
 export function isTransient({ status, error, code }: Problem): boolean {
   return !error && transientStatuses.includes(status) &&
@@ -71,6 +77,8 @@ export class Call {
   readonly #gateways: Gateways;
   /** The URL of the latest attempt. */
   #url = "";
+  /** The gateway's id of the latest attempt, once it has been accepted. */
+  #requestId: string | undefined;
   readonly #method: string;
   readonly #options: ClientOptions & CallOptions;
   /** The session's key, for a call to a session. */
@@ -159,6 +167,7 @@ export class Call {
     for (let made = 1;; made++) {
       let isAsking = !isSession && failure?.mayHaveRun;
       this.#url = pinned ?? gateways.current;
+      this.#requestId = undefined;
       try {
         if (isAsking && !(await this.#describe()).idempotent) break;
         isAsking = false;
@@ -216,11 +225,22 @@ export class Call {
         body: this.#gateways.urls.length > 1 ? sentOnce(body) : body,
         duplex: "half",
       });
-    const { signal } = this.#abort;
-    const response = this.isStream && !uploads && !this.#options.fetch
-      ? await this.#unlessAborted(openStream({ url, headers, body, credentials, signal }, overHttp))
+    const { webSocket = isBrowser && !this.#options.fetch } = this.#options;
+    const response = this.isStream && !uploads && webSocket
+      ? await this.#unlessAborted(openStream({
+        url,
+        headers,
+        body: body as string | null,
+        credentials,
+        patienceMs: this.#leftMs() / 2,
+        signal: this.#abort.signal,
+      }, overHttp))
       : await overHttp();
-    if (!("headers" in response)) return this.#items(response);
+    if ("events" in response) {
+      this.#requestId = response.requestId;
+      return this.#items(response.events);
+    }
+    this.#requestId = requestIdOf(response);
     if (hasType(response, "text/event-stream")) return this.#items(this.#events(response));
     const answer = decode(await response.text());
     this.#options.signal?.removeEventListener("abort", this.cancel);
@@ -258,7 +278,9 @@ export class Call {
       hasType(response, "text/event-stream");
     if (response.ok && isAnswer) return response;
     const text = await response.text();
-    if (hasType(response, "application/problem+json")) throw new CallError(decode(text) as Problem);
+    if (hasType(response, "application/problem+json")) {
+      throw new CallError({ ...decode(text) as Problem, requestId: requestIdOf(response) });
+    }
     const { ok, status } = response; // From a proxy, or a site that serves a page for every path.
     const type = response.headers.get("content-type") ?? "no content type";
     const detail = `${this.#url} is not a mycnet gateway: it responded ${status} with ${type}`;
@@ -287,7 +309,9 @@ export class Call {
         this.#abort.signal.throwIfAborted();
         if (name === "lost") break;
         if (name === "end") return;
-        if (name === "error") throw new CallError(value as Problem);
+        if (name === "error") {
+          throw new CallError({ ...value as Problem, requestId: this.#requestId });
+        }
         if (name === "position") this.onPosition?.(value as number);
         if (name === "item") yield value;
       }
@@ -316,7 +340,8 @@ export class Call {
 
   #end(code: string, why: string, cause?: unknown): void {
     this.#options.signal?.removeEventListener("abort", this.cancel);
-    this.#abort.abort(new CallError({ code, detail: `${this.#method}: ${why}` }, cause));
+    const detail = `${this.#method}: ${why}`;
+    this.#abort.abort(new CallError({ code, detail, requestId: this.#requestId }, cause));
   }
 
   #failure(error: unknown): CallError {
@@ -327,8 +352,13 @@ export class Call {
       code: "unreachable",
       detail: `${this.#url}: ${error}`,
       mayHaveRun: this.#gateways.urls.length === 1 || !neverConnected(error),
+      requestId: this.#requestId,
     }, error);
   }
+}
+
+function requestIdOf({ headers }: Response): string | undefined {
+  return headers.get("mycnet-request-id") ?? undefined;
 }
 
 function hasType({ headers }: Response, type: string): boolean {

@@ -13,6 +13,8 @@ export class CallError extends Error {
   readonly errorName: string | undefined;
   /** The data of a declared service error. */
   readonly data: unknown;
+  /** The id under which the cluster logs the request. Undefined if no gateway has answered. */
+  readonly requestId: string | undefined;
   /** The full problem document, with status, remedy and invalid fields. */
   readonly problem: Problem;
 
@@ -23,6 +25,7 @@ export class CallError extends Error {
     this.mayHaveRun = problem.mayHaveRun ?? (problem.status ?? 500) >= 500;
     this.errorName = problem.error;
     this.data = problem.data;
+    this.requestId = problem.requestId;
     this.problem = problem;
   }
 }

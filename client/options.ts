@@ -19,6 +19,7 @@ const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
   headers: isObject,
   token: (it) => isNotObject(it) || "then" in Object(it),
   credentials: (it) => /^(include|same-origin|omit)$/.test(it as string),
+  webSocket: (it) => typeof it === "boolean",
   fetch: (it) => typeof it === "function",
 };
 

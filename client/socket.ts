@@ -16,7 +16,7 @@ export interface Head {
 }
 
 /** A message or a server-sent event of a stream. */
-export type StreamEvent = [name: string, value: unknown];
+export type StreamEvent = [name: string, value: unknown, requestId?: string];
 
 interface Channel {
   /** The message that opens it. */
@@ -30,10 +30,11 @@ interface Channel {
 export class Socket {
   /** False once new streams need another socket. */
   isUsable = true;
+  /** True once the handshake has succeeded. */
+  hasOpened = false;
   readonly #socket: WebSocket;
   readonly #channels = new Map<number, Channel>();
   #lastId = 0;
-  #hasOpened = false;
   #heardAtMs = 0;
   #timer: ReturnType<typeof setTimeout>;
 
@@ -44,7 +45,7 @@ export class Socket {
     const socket = this.#socket = new WebSocket(url, ["mycnet.v1", base64url]);
     this.#timer = setTimeout(() => this.#watch(), connectMs);
     socket.onopen = () => {
-      this.#hasOpened = true;
+      this.hasOpened = true;
       this.#heardAtMs = performance.now();
       for (const { opening } of this.#channels.values()) this.#send(opening);
     };
@@ -83,6 +84,11 @@ export class Socket {
     }
   }
 
+  /** Fails the handshake if it has no answer yet. */
+  stopConnecting(): void {
+    if (!this.hasOpened) this.#close();
+  }
+
   #receive(text: string): void {
     this.#heardAtMs = performance.now();
     let message;
@@ -91,10 +97,11 @@ export class Socket {
     } catch {
       return this.#close();
     }
-    const [id, name, value] = message;
+    const [id, ...event] = message;
+    const [name] = event;
     if (name === "ping") this.#send([0, "pong"]);
     if (name === "drain") this.isUsable = false;
-    this.#push(id, [name, value], text.length);
+    this.#push(id, event, text.length);
     if (name === "end" || name === "error") this.#remove(id);
   }
 
@@ -114,14 +121,14 @@ export class Socket {
 
   #watch(): void {
     const leftMs = this.#heardAtMs + idleMs - performance.now();
-    if (this.#hasOpened && leftMs > 0) this.#timer = setTimeout(() => this.#watch(), leftMs);
+    if (this.hasOpened && leftMs > 0) this.#timer = setTimeout(() => this.#watch(), leftMs);
     else this.#close();
   }
 
   #close(): void {
     this.isUsable = false;
     clearTimeout(this.#timer);
-    const name = this.#hasOpened ? "lost" : "unconnected";
+    const name = this.hasOpened ? "lost" : "unconnected";
     for (const id of this.#channels.keys()) this.#push(id, [name, null], 0);
     this.#channels.clear();
     // Node reports an error from within `close`.

@@ -13,6 +13,10 @@ import type { Problem } from "./types.ts";
 const httpOnlyMs = 60_000;
 /** How many sockets one stream tries. */
 const maxSockets = 3;
+/** The longest head on a socket. A handshake has it in base64, and proxies allow 8 KiB a header. */
+const maxHeadLength = 5000;
+/** The longest body on a socket. A large message would hold up those of the other streams. */
+const maxBodyLength = 64 * 1024;
 
 interface Route {
   socket?: Socket;
@@ -30,30 +34,44 @@ const routes: Record<string, Route> = {};
 export interface StreamRequest {
   readonly url: string;
   readonly headers: Headers;
-  readonly body: unknown;
+  readonly body: string | null;
   readonly credentials: string | undefined;
+  /** How long it waits for a handshake before it uses HTTP, in ms. */
+  readonly patienceMs: number;
   /** Must abort when the stream is left. */
   readonly signal: AbortSignal;
 }
 
-/** Returns the events of an accepted stream, or the response from `overHttp`. */
+/** A stream that the gateway has accepted over a socket. */
+export interface SocketStream {
+  readonly events: AsyncIterable<StreamEvent>;
+  readonly requestId: string | undefined;
+}
+
+/** Returns an accepted stream, or the response from `overHttp`. */
 export async function openStream(
-  { url, headers, body, credentials, signal }: StreamRequest,
+  { url, headers, body, credentials, patienceMs, signal }: StreamRequest,
   overHttp: () => Promise<Response>,
-): Promise<AsyncIterable<StreamEvent> | Response> {
+): Promise<SocketStream | Response> {
   const page = globalThis.location;
   const target = new URL(url, page?.href);
   const [, base, path] = /^http(.*)(\/services\/[^/]+\/[^/]+)$/.exec(target.href) ?? [];
-  if (!base) return overHttp();
   const isOwnOrigin = target.origin === page?.origin;
   const cookies = credentials === "include" || (credentials !== "omit" && isOwnOrigin);
   const head: Head = { path, headers: Object.fromEntries(headers), cookies };
+  const isLarge = JSON.stringify(head).length > maxHeadLength ||
+    (body ?? "").length > maxBodyLength;
+  if (!base || isLarge) return overHttp();
+  const reliesOnCookies = cookies && !headers.has("authorization");
   const route = routes[base] ??= { misses: 0, httpUntilMs: 0 };
+  const untilMs = performance.now() + patienceMs;
   for (let tried = 0; tried < maxSockets; tried++) {
-    await route.probe;
+    if (route.probe) await waitUntil(untilMs, route.probe);
     signal.throwIfAborted();
     if (performance.now() < route.httpUntilMs) break;
-    const isFirst = !route.socket?.isUsable;
+    if (performance.now() >= untilMs) break;
+    // A socket has the cookies of its handshake, and a page cannot see whether they have changed.
+    const isFirst = !route.socket?.isUsable || (reliesOnCookies && route.socket.hasOpened);
     try {
       if (isFirst) route.socket = new Socket(`ws${base}/services/`, head);
     } catch {
@@ -61,23 +79,34 @@ export async function openStream(
     }
     const socket = route.socket!;
     const events = socket.stream(head, body, signal);
-    const [name, value] = (await events.next()).value as StreamEvent;
+    const answer = events.next();
+    await waitUntil(untilMs, answer);
+    socket.stopConnecting();
+    const [name, value, requestId] = (await answer).value as StreamEvent;
     if (name === "lost") throw new Error("the WebSocket closed");
     if (name === "unconnected") {
       if (isFirst) return probe(route, overHttp(), signal);
       continue;
     }
     route.misses = 0;
-    if (name === "open") return events;
+    if (name === "open") return { events, requestId };
     const problem = value as Problem;
     if (problem.code === "not_acceptable") break;
-    // A socket has the cookies of its handshake, and the user may have signed in since.
-    if (problem.status !== 401 || isFirst || !cookies || headers.has("authorization")) {
-      throw new CallError(problem);
+    // The user may have signed in during the handshake.
+    if (problem.status !== 401 || isFirst || !reliesOnCookies) {
+      throw new CallError({ ...problem, requestId });
     }
     socket.isUsable = false;
   }
   return overHttp();
+}
+
+/** Waits for `work`, but not beyond a time. */
+function waitUntil(untilMs: number, work: Promise<unknown>): Promise<unknown> {
+  const leftMs = Math.max(0, untilMs - performance.now());
+  let timer: ReturnType<typeof setTimeout>;
+  const late = new Promise((resolve) => timer = setTimeout(resolve, leftMs));
+  return Promise.race([work, late]).finally(() => clearTimeout(timer));
 }
 
 function probe(route: Route, response: Promise<Response>, signal: AbortSignal): Promise<Response> {

@@ -36,7 +36,12 @@ export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" 
   readonly version?: number;
   /** Additional headers for each request. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** The `fetch` implementation, which then also carries all streams. Default: the global one. */
+  /**
+   * Whether streams share a WebSocket, or use server-sent events. Default: true in a browser's pages
+   * and workers, unless `fetch` is set.
+   */
+  readonly webSocket?: boolean;
+  /** The `fetch` implementation. Default: the global one. */
   readonly fetch?: (url: string, init: RequestInit) => Promise<Response>;
 }
 
@@ -247,4 +252,6 @@ export interface Problem {
   readonly data?: unknown;
   /** How long to wait before the next call, in ms. */
   readonly retryAfterMs?: number;
+  /** The gateway's id of the request. */
+  readonly requestId?: string | undefined;
 }

@@ -74,6 +74,7 @@ async function start(hostCount = 1) {
     /** Subscribes from the first event, over the socket or with `fetch`, and reads that event. */
     async follow(token: string, options: { fetch?: typeof fetch } = {}) {
       const session = sessions<typeof room>(`${gateway.address}/services/room`, {
+        webSocket: options.fetch === undefined,
         token,
         ...options,
       });

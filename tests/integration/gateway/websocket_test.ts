@@ -1,13 +1,17 @@
 /** Streams of `@mycnet/client` over the public gateway's WebSocket, and the fallback to HTTP. */
-import { client, type ClientOptions } from "@mycnet/client";
+import { type CallError, client as anyClient, type ClientOptions } from "@mycnet/client";
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { Socket } from "../../../client/socket.ts";
+import { openStream } from "../../../client/streams.ts";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { defineService } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { openShop, type shop, token } from "./shop.ts";
+
+/** A client that chooses the socket, as one in a browser does. */
+const client: typeof anyClient = (url, options) => anyClient(url, { webSocket: true, ...options });
 
 /** Records the sockets and the HTTP requests of this process. */
 function watchTransports() {
@@ -136,12 +140,12 @@ Deno.test("a refused first stream does not keep the others from the socket", asy
   for (const items of open) await items.return!();
 });
 
-Deno.test("streams use HTTP without a socket at the gateway or in the runtime, and with a custom fetch", async () => {
+Deno.test("streams use HTTP without a socket at the gateway or in the runtime, and by default outside browsers", async () => {
   await using it = await openShop({ webSocket: false });
   using seen = watchTransports();
   const count = (options?: ClientOptions) =>
     Array.fromAsync(client<typeof shop>(it.url, { token, ...options }).count(2));
-  assert.deepEqual(await count({ fetch }), [0, 1]);
+  assert.deepEqual(await Array.fromAsync(anyClient<typeof shop>(it.url, { token }).count(1)), [0]);
   const { WebSocket: watched } = globalThis;
   globalThis.WebSocket = undefined as never;
   assert.deepEqual(await count(), [0, 1]);
@@ -207,6 +211,59 @@ Deno.test("a client gives up a socket that has been silent for 45 s, but answers
   assert.deepEqual([(await next).value, socket.readyState], [["lost", null], 3]);
 });
 
+Deno.test("a large request uses HTTP, and one that is too large ends no other stream", async () => {
+  await using it = await openShop({ maxBodyBytes: 100 });
+  using seen = watchTransports();
+  const items = await follow(it.url, { token });
+  const { count } = client<typeof shop>(it.url, { token });
+  for (const length of [20_000, 100_000]) {
+    const input = "x".repeat(length) as never;
+    await assert.rejects(Array.fromAsync(count(input)), { code: "too_large" });
+  }
+  const padded = client<typeof shop>(it.url, { token, headers: { "mycnet-x": "x".repeat(6000) } });
+  assert.deepEqual(await Array.fromAsync(padded.count(1)), [0]);
+  assert.deepEqual([seen.sockets.map((it) => it.readyState), seen.requests.length], [[1], 3]);
+  await items.return!();
+});
+
+Deno.test("a stream that relies on cookies shares only a socket that is still connecting", async () => {
+  await using it = await openShop({ anonymous: ["shop"] });
+  using seen = watchTransports();
+  const withCookies = () => follow(it.url, { credentials: "include" });
+  const open = await Promise.all([withCookies(), withCookies()]);
+  open.push(await follow(it.url, {}), await follow(it.url, { token, credentials: "include" }));
+  assert.equal(seen.sockets.length, 1);
+  open.push(await withCookies());
+  assert.deepEqual([seen.sockets.length, seen.requests], [2, []]);
+  for (const items of open) await items.return!();
+});
+
+Deno.test("streams use HTTP within their timeout when a handshake gets no answer", async () => {
+  using _restore = watchTransports();
+  let handshakes = 0;
+  class UnansweredSocket {
+    constructor() {
+      handshakes++;
+    }
+    close() {}
+  }
+  Object.assign(globalThis, { WebSocket: UnansweredSocket });
+  const url = "http://unanswered.invalid/services/shop/count";
+  const response = new Response();
+  const open = (patienceMs: number) => {
+    const { signal } = new AbortController();
+    const request = { url, headers: new Headers(), body: null, credentials: "omit", signal };
+    return openStream({ ...request, patienceMs }, () => Promise.resolve(response));
+  };
+  // The clock stands still, so only the timers of the impatient streams can end a handshake.
+  const { performance } = globalThis;
+  using restore = new DisposableStack();
+  restore.defer(() => Object.assign(globalThis, { performance }));
+  Object.assign(globalThis, { performance: { now: () => 1 } });
+  for (let count = 0; count < 3; count++) assert.equal(await open(1), response);
+  assert.equal(handshakes, 2);
+});
+
 const ticker = defineService("ticker", {
   version: 1,
   methods: {
@@ -214,6 +271,29 @@ const ticker = defineService("ticker", {
     endless: { input: z.void(), stream: z.int(), endless: true },
   },
 });
+
+for (const webSocket of [true, false]) {
+  Deno.test(`an error has the id of its request (webSocket: ${webSocket})`, async () => {
+    const config = { bindAddress: "127.0.0.1:0", services: ["ticker"], anonymous: ["ticker"] };
+    await using cluster = await createTestCluster(1, {
+      node: () => ({ log() {}, plugins: { raft: false, "public-gateway": config } }),
+    });
+    const [node] = cluster.nodes;
+    const ids: string[] = [];
+    node.serve(ticker, {
+      async *finite(_, { metadata }) {
+        ids.push(metadata["request.id"]!);
+        if (ids.length > 1) yield 1;
+        throw new Error("broken");
+      },
+      async *endless() {},
+    });
+    const url = `${node.get(publicGateway).address}/services/ticker`;
+    const { finite } = client<typeof ticker>(url, { webSocket });
+    const failedId = () => Array.fromAsync(finite()).catch((it: CallError) => it.requestId);
+    assert.deepEqual([await failedId(), await failedId()], ids);
+  });
+}
 
 for (const maxConnections of [false, 16]) {
   Deno.test(`a stopping gateway ends endless streams, and lets others finish (maxConnections: ${maxConnections})`, async () => {
