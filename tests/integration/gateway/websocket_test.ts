@@ -255,13 +255,30 @@ Deno.test("streams use HTTP within their timeout when a handshake gets no answer
     const request = { url, headers: new Headers(), body: null, credentials: "omit", signal };
     return openStream({ ...request, patienceMs }, () => Promise.resolve(response));
   };
-  // The clock stands still, so only the timers of the impatient streams can end a handshake.
-  const { performance } = globalThis;
+  const { performance, setTimeout, clearTimeout } = globalThis;
   using restore = new DisposableStack();
-  restore.defer(() => Object.assign(globalThis, { performance }));
-  Object.assign(globalThis, { performance: { now: () => 1 } });
-  for (let count = 0; count < 3; count++) assert.equal(await open(1), response);
-  assert.equal(handshakes, 2);
+  restore.defer(() => Object.assign(globalThis, { performance, setTimeout, clearTimeout }));
+  let nowMs = 0;
+  const timers = new Map<() => void, number>();
+  Object.assign(globalThis, {
+    performance: { now: () => nowMs },
+    setTimeout(run: () => void, ms: number) {
+      timers.set(run, nowMs + ms);
+      return run;
+    },
+    clearTimeout: (run: () => void) => timers.delete(run),
+  });
+  for (let count = 0; count < 3; count++) {
+    const opened = open(500);
+    await new Promise((resolve) => setTimeout(resolve));
+    const [earliest] = [...timers].sort((a, b) => a[1] - b[1]);
+    if (earliest !== undefined) {
+      nowMs = earliest[1];
+      earliest[0]();
+    }
+    assert.equal(await opened, response);
+  }
+  assert.deepEqual([handshakes, nowMs], [2, 1000]);
 });
 
 const ticker = defineService("ticker", {
