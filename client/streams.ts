@@ -11,6 +11,8 @@ import type { Problem } from "./types.ts";
 
 /** How long a gateway without WebSockets is not asked for one, in ms. */
 const httpOnlyMs = 60_000;
+/** How long a gateway may take to return the digest of the cookies, in ms. */
+const digestMs = 5000;
 /** How many sockets one stream tries. */
 const maxSockets = 3;
 /** The longest head on a socket. A handshake has it in base64, and proxies allow 8 KiB a header. */
@@ -20,6 +22,10 @@ const maxBodyLength = 64 * 1024;
 
 interface Route {
   socket?: Socket;
+  /** The digest of the page's cookies from before that socket's handshake, if it is known. */
+  socketCookies?: unknown;
+  /** The request for the present digest, which the streams of one moment share. */
+  cookies?: Promise<unknown> | undefined;
   /** Set while a stream tries HTTP. Rejects if the gateway is unreachable. */
   probe?: Promise<unknown> | undefined;
   /** How often in a row HTTP has worked after a handshake had failed. */
@@ -65,15 +71,20 @@ export async function openStream(
   const reliesOnCookies = cookies && !headers.has("authorization");
   const route = routes[base] ??= { misses: 0, httpUntilMs: 0 };
   const untilMs = performance.now() + patienceMs;
+  const digest = reliesOnCookies && performance.now() >= route.httpUntilMs
+    ? await waitUntil(untilMs, cookieDigest(route, `http${base}/services/?cookies`, credentials))
+    : undefined;
   for (let tried = 0; tried < maxSockets; tried++) {
     if (route.probe) await waitUntil(untilMs, route.probe);
     signal.throwIfAborted();
     if (performance.now() < route.httpUntilMs) break;
     if (performance.now() >= untilMs) break;
-    // A socket has the cookies of its handshake, and a page cannot see whether they have changed.
-    const isFirst = !route.socket?.isUsable || (reliesOnCookies && route.socket.hasOpened);
+    const isFirst = !route.socket?.isUsable || (reliesOnCookies && hasOldCookies(route, digest));
     try {
-      if (isFirst) route.socket = new Socket(`ws${base}/services/`, head);
+      if (isFirst) {
+        route.socket = new Socket(`ws${base}/services/`, head);
+        route.socketCookies = digest;
+      }
     } catch {
       break; // The runtime has no WebSocket, or the page may not open one.
     }
@@ -99,6 +110,24 @@ export async function openStream(
     socket.isUsable = false;
   }
   return overHttp();
+}
+
+/** A socket has the cookies of its handshake. Only the gateway can see whether they have changed. */
+function cookieDigest(
+  route: Route,
+  url: string,
+  credentials: string | undefined,
+): Promise<unknown> {
+  const init = { credentials, signal: AbortSignal.timeout(digestMs) } as RequestInit;
+  return route.cookies ??= fetch(url, init)
+    .then((response) => response.json())
+    .then((answer) => answer.cookies)
+    .catch(() => {})
+    .finally(() => route.cookies = undefined);
+}
+
+function hasOldCookies({ socket, socketCookies }: Route, digest: unknown): boolean {
+  return digest === undefined ? socket!.hasOpened : digest !== socketCookies;
 }
 
 /** Waits for `work`, but not beyond a time. */

@@ -100,8 +100,12 @@ browserTest("a socket works over TLS, and a new cookie gets a new socket", async
   assert.equal(sockets.length, 1);
   const cookie = { name: "user", value: "ann", domain: "127.0.0.1", path: "/" };
   await page.context().addCookies([{ ...cookie, sameSite: "None", secure: true }]);
-  assert.equal(await follow({ credentials: "include" }), "open");
+  for (let count = 0; count < 10; count++) {
+    assert.equal(await follow({ credentials: "include" }), "open");
+  }
   assert.equal(await follow({}), "unauthenticated");
   assert.deepEqual([sockets.length, eventStreams], [2, []]);
+  await page.context().clearCookies();
+  assert.equal(await follow({ credentials: "include" }), "unauthenticated");
   await page.context().close();
 });

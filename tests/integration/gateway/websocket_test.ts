@@ -226,7 +226,7 @@ Deno.test("a large request uses HTTP, and one that is too large ends no other st
   await items.return!();
 });
 
-Deno.test("a stream that relies on cookies shares only a socket that is still connecting", async () => {
+Deno.test("streams that rely on cookies share a socket while those are the same", async () => {
   await using it = await openShop({ anonymous: ["shop"] });
   using seen = watchTransports();
   const withCookies = () => follow(it.url, { credentials: "include" });
@@ -234,7 +234,7 @@ Deno.test("a stream that relies on cookies shares only a socket that is still co
   open.push(await follow(it.url, {}), await follow(it.url, { token, credentials: "include" }));
   assert.equal(seen.sockets.length, 1);
   open.push(await withCookies());
-  assert.deepEqual([seen.sockets.length, seen.requests], [2, []]);
+  assert.equal(seen.sockets.length, 1);
   for (const items of open) await items.return!();
 });
 

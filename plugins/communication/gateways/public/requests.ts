@@ -8,6 +8,7 @@ import { isInternal, problemOf, problemResponse } from "../../../shared/http/pro
 import { isReady } from "../../../shared/node/readiness.ts";
 import type { HttpCalls } from "../http/calls.ts";
 import { pathOf } from "../http/routes.ts";
+import { cookieDigest } from "../socket/handshake.ts";
 import { isHandshake } from "../socket/messages.ts";
 import { Sockets } from "../socket/sockets.ts";
 import type { Access } from "./access.ts";
@@ -55,7 +56,9 @@ export class Requests {
       origin = access().originOf(request);
       if (isHandshake(request)) return await this.sockets.accept(request, peer);
       if (request.method === "OPTIONS") response = preflight(request);
-      else {
+      else if (request.method === "GET" && request.url.endsWith("/services/?cookies")) {
+        response = cookieDigest(request);
+      } else {
         const caller = access().callerOf(request, peer);
         const known = caller instanceof Promise ? await caller : caller;
         response = await calls.answer(request, known, requestId);

@@ -8,6 +8,7 @@
  *
  * A browser sends cookies with every handshake. They count only where `fetch` would have sent them.
  */
+import { hash } from "node:crypto";
 import { invalidFields } from "../../../shared/http/body.ts";
 import { type Head, needsHttp } from "./messages.ts";
 
@@ -51,6 +52,15 @@ export class Handshake {
     const init = { method: "POST", headers, signal, body: bytes.length > 0 ? bytes : null };
     return new Request(this.#origin + head.path, init);
   }
+}
+
+/**
+ * Lets a page see whether its cookies are still those of its socket. The digest is short, because
+ * the page may not be allowed to read them.
+ */
+export function cookieDigest({ headers }: Request): Response {
+  const cookies = hash("sha256", headers.get("cookie") ?? "").slice(0, 12);
+  return Response.json({ cookies }, { headers: { "cache-control": "no-store" } });
 }
 
 function isCrossOrigin(headers: Headers): boolean {
