@@ -7,7 +7,7 @@ import type { RestorePlan } from "./restore_plan.ts";
 import { countOpenShards, lostShards, type Target } from "./restore_targets.ts";
 
 /** The most that a type's journal and the write-ahead log hold of a load at a time, in bytes. */
-const transientBytes = 120_000_000;
+const transientBytes = 24_000_000;
 
 /** Checks the free space of each node that holds a copy. */
 export async function checkDisks(

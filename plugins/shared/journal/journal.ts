@@ -41,9 +41,6 @@ import {
 const defaultSegmentBytes = 4 * 1024 * 1024;
 /** A segment of variable length is this many times as long as the latest summary, or longer. */
 const summariesPerSegment = 3;
-/** It is longer still, up to a limit, since a summary repeats the large writes that are in flight. */
-const wantedSummariesPerSegment = 12;
-const maxWantedBytes = 16 * 1024 * 1024;
 /** The maximum number of bytes queued for the disk. */
 export const maxWaitingBytes: number = 64 * 1024 * 1024;
 /** The retry interval while the disk is full, in ms. */
@@ -278,9 +275,7 @@ export class Journal implements AsyncDisposable {
   get #nextSegmentBytes(): number {
     const wanted = this.#options.nextSegmentBytes?.();
     if (wanted === undefined) return this.#segmentBytes;
-    const needed = summariesPerSegment * this.#summaryBytes;
-    const roomy = Math.min(maxWantedBytes, wantedSummariesPerSegment * this.#summaryBytes);
-    return Math.max(this.#segmentBytes, wanted, needed, roomy);
+    return Math.max(this.#segmentBytes, wanted, summariesPerSegment * this.#summaryBytes);
   }
 
   /** Decrypts the records of the group at an offset, and takes out the segment's length. */

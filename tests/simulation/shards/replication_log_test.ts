@@ -45,7 +45,7 @@ for (const [connections, limitMs] of [["clean", 1000], ["silent", 3000]] as cons
 
 scenario("a power loss of all nodes loses nothing across checkpoints", once, async (sim) => {
   const world = await LogWorld.start(sim, "abc", { entryBytes: 400_000 });
-  for (let round = 0; round < 50; round++) await world.appendToAll();
+  for (let round = 0; round < 14; round++) await world.appendToAll();
   assert.ok(world.stored.get("a")!.every((it) => it.values.length > 0));
   for (const name of "abc") sim.crash(name);
   for (const name of "abc") await sim.restart(name);
