@@ -52,6 +52,8 @@ const shardBatch = messageTypes["shards.batch"];
  * handles about 300 MB/s on the thread that also commits, and a datacenter's network is faster.
  */
 const shardDataTypes: readonly number[] = [shardBatch, messageTypes["sessions.data"]];
+/** A link with longer round trips is distant or congested, and compresses those types too. In ms. */
+const slowRoundTripMs = 50;
 /** Consecutive failures to shrink after which a message type is skipped. */
 const maxFailures = 4;
 /** A body above this size, one default slice, is charged to the input budget as expensive. */
@@ -170,6 +172,8 @@ export class LinkCompressor implements LinkCompression {
   cpuMs = 0;
   /** True between two datacenters. */
   isWan = false;
+  /** The number of consecutive round trips that were too long for a datacenter's network. */
+  #slowRoundTrips = 0;
   #clock: CompressionLoad | undefined;
   #algorithm: string;
   #adaptiveLevel: AdaptiveLevel;
@@ -202,6 +206,11 @@ export class LinkCompressor implements LinkCompression {
     return this.#algorithm === "zstd" ? this.#adaptiveLevel.level : 0;
   }
 
+  /** Notes the time that a ping has taken. */
+  measured(roundTripMs: number): void {
+    this.#slowRoundTrips = roundTripMs > slowRoundTripMs ? this.#slowRoundTrips + 1 : 0;
+  }
+
   /** Applies a renegotiated algorithm and level to outgoing bodies. */
   use(algorithm: string, level: CompressionLevel): void {
     this.#clock = this.#load;
@@ -229,7 +238,7 @@ export class LinkCompressor implements LinkCompression {
       return this.#leave();
     }
     const level = this.#adaptiveLevel.levelFor(bytes.length);
-    if (!this.isWan && isFasterUncompressed(type, bytes.length, level)) return this.#leave();
+    if (this.#isFasterUncompressed(type, bytes.length, level)) return this.#leave();
     // After a failure, try a sample first.
     if (known.failures > 0 && bytes.length > 4 * sampleBytes) {
       const sample = bytes.subarray(0, sampleBytes);
@@ -262,6 +271,14 @@ export class LinkCompressor implements LinkCompression {
       counters.bytesExpanded += whole.length;
     }
     return whole;
+  }
+
+  /** True if the network carries such a body in less time than compressing it takes. */
+  #isFasterUncompressed(type: number, size: number, level: number): boolean {
+    if (this.isWan || level === steps[2]) return false;
+    if (type === shardBatch && size < smallBatchBytes) return true;
+    // A few slow round trips may be pauses of either process.
+    return level === steps[0] && shardDataTypes.includes(type) && this.#slowRoundTrips < 5;
   }
 
   #deflate(bytes: Uint8Array, level: number, zstd = deflate): Uint8Array {
@@ -329,12 +346,6 @@ export function compressionOf(
     default:
       return new LinkCompressor(wanted.compression, shared, load);
   }
-}
-
-/** True if a datacenter's network carries such a body in less time than compressing it takes. */
-function isFasterUncompressed(type: number, size: number, level: number): boolean {
-  if (level === steps[0]) return shardDataTypes.includes(type);
-  return level < steps[2] && type === shardBatch && size < smallBatchBytes;
 }
 
 function deflate(bytes: Uint8Array, level: number): Uint8Array {

@@ -256,3 +256,19 @@ Deno.test("level low compresses the data of shards only between datacenters", ()
     assert.ok(compressor.compress(text(50_000), messageTypes[name]));
   }
 });
+
+Deno.test("level low also compresses the data of shards while round trips stay long", () => {
+  const compressor = new LinkCompressor("low");
+  const isCompressedAfter = (roundTripMs: number): boolean => {
+    compressor.measured(roundTripMs);
+    return compressor.compress(text(50_000), messageTypes["shards.batch"]) !== undefined;
+  };
+  assert.deepEqual([200, 200, 200, 200, 200, 1].map(isCompressedAfter), [
+    false,
+    false,
+    false,
+    false,
+    true,
+    false,
+  ]);
+});

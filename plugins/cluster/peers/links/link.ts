@@ -535,6 +535,7 @@ export class Link implements ExchangeLink {
 
   /** See {@linkcode LinkEvents}. */
   checked(tookMs: number | undefined): void {
+    if (tookMs !== undefined) this.#compression?.measured(tookMs);
     if (this.#isWan && tookMs !== undefined) this.#writer.measuredWan(tookMs);
     this.#events.checked(this, tookMs);
   }
