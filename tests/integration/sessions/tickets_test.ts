@@ -97,7 +97,8 @@ browserTest(
       { env: { MYCNET_CONFIG_OVERLAY: cluster.configPath("a") } },
     );
     await running(node, cluster.stateDir);
-    const [buyer, watcher] = [await browser.newPage(), await browser.newPage()];
+    const buyer = await browser.newPage();
+    const watcher = await browser.newPage();
     for (const [user, page] of Object.entries({ ada: buyer, bob: watcher })) {
       page.setDefaultTimeout(patienceMs);
       await page.goto(`${site.url}/?user=${user}`);

@@ -170,7 +170,8 @@ Deno.test("nothing is shared without the owner's id", async () => {
 
 Deno.test("after a failover each follower is admitted again, however long that takes", async () => {
   const room = new Room();
-  const [ann, bob] = [reading(await room.join("ann")), reading(await room.join("bob"))];
+  const ann = reading(await room.join("ann"));
+  const bob = reading(await room.join("bob"));
   room.refused.set("ann", new CallError("permission_denied", "no"));
   room.refused.set("bob", new CallError("unavailable", "no owner"));
   room.failOver();
