@@ -57,7 +57,7 @@ Deno.test("slow members make plain SWIM err, and Lifeguard not", async () => {
 });
 
 Deno.test("with the guide's settings, 100 members know of a crash within 5 s", async () => {
-  const guide = await Deno.readTextFile(new URL("../docs/gossip.md", import.meta.url));
+  const guide = await Deno.readTextFile(new URL("../docs/operations/gossip.md", import.meta.url));
   assert.ok(guide.replaceAll(" ", "").includes(JSON.stringify(fastDetection)));
   const { rows } = await benchFastDetection({ ...tiny, crashes: 10 });
   const row = rows.find(({ what }) => what === "% known to all within 5 s");

@@ -16,7 +16,11 @@ Deno.test("the launcher sets flags only under a limit, and keeps the user's own"
 
 Deno.test("the guide and the Dockerfiles name the flags that the manifests set", async () => {
   for (
-    const path of ["docs/memory-limit.md", "examples/deploy/Dockerfile", "cli/new/template.ts"]
+    const path of [
+      "docs/operations/memory-limit.md",
+      "examples/deploy/Dockerfile",
+      "cli/new/template.ts",
+    ]
   ) {
     const text = await Deno.readTextFile(new URL(`../${path}`, import.meta.url));
     for (const [name, value] of Object.entries(memoryEnvironment(512 * mebibyte))) {

@@ -17,7 +17,9 @@ export const periodMs = preset.probeIntervalMs;
  */
 const shared = { ...preset, compressStreams: false };
 
-/** The `swim` settings of docs/gossip.md that detect a crash within 5 s among 100 nodes. */
+/**
+ * The `swim` settings of docs/operations/gossip.md that detect a crash within 5 s among 100 nodes.
+ */
 export const fastDetection = {
   probeInterval: "300ms",
   probeTimeout: "150ms",

@@ -1,6 +1,7 @@
 /**
- * `mycnet demo --disaster`: every full node is lost with its disk. The commands of docs/spores.md
- * rebuild the cluster from one rhizomorph, the seed file, the root key and a backup.
+ * `mycnet demo --disaster`: every full node is lost with its disk. The commands of
+ * docs/guides/spores.md rebuild the cluster from one rhizomorph, the seed file, the root key and a
+ * backup.
  *
  * Nodes and commands are real processes. No configuration contains another node's address, and each
  * process listens on an ephemeral port.

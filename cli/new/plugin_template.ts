@@ -157,7 +157,7 @@ A mycnet plugin. ${/summary: "(.*)"/.exec(source)![1]}
 ## Test it
 
 \`npm test\` checks \`plugin.ts\` against the rules of its contract, which are in
-\`${runtime}/docs/plugins.md\`.
+\`${runtime}/docs/guides/plugins.md\`.
 
 ## Use it
 

@@ -1,4 +1,7 @@
-/** A chunk: a few pages, or a piece of an attachment, as one message. docs/WIRE.md has the layout. */
+/**
+ * A chunk: a few pages, or a piece of an attachment, as one message. docs/reference/WIRE.md has the
+ * layout.
+ */
 
 /** Bytes of a page. */
 export const pageBytes = 4096;

@@ -107,6 +107,6 @@ function summaryOf({ state, steps }: RunInfo): object {
 function failure(message: string, cause?: unknown): MycnetError {
   return new MycnetError("simulation_failed", message, {
     cause,
-    remedy: 'See "Test a workflow" in docs/testing.md.',
+    remedy: 'See "Test a workflow" in docs/guides/testing.md.',
   });
 }

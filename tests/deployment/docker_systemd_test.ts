@@ -38,7 +38,7 @@ function environment(name: string): string {
 
 /** The rest of the line of the guide that begins with `command`. */
 function guide(command: string): string {
-  const text = Deno.readTextFileSync(`${rootPath}docs/production.md`);
+  const text = Deno.readTextFileSync(`${rootPath}docs/operations/production.md`);
   const match = new RegExp(`^${command} (.*)$`, "m").exec(text);
   assert.ok(match, `the guide has no line with ${command}`);
   return match[1];

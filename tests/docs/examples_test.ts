@@ -86,7 +86,7 @@ clusterTest(
     ]);
     const example = await Deno.readTextFile(`${rootPath}examples/heavy_jobs/main.ts`);
     const [handler] = /^node\.work[^]*?^\}.*$/m.exec(example);
-    assert.ok((await Deno.readTextFile(`${rootPath}docs/queues.md`)).includes(handler));
+    assert.ok((await Deno.readTextFile(`${rootPath}docs/guides/queues.md`)).includes(handler));
   },
 );
 

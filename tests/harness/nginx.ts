@@ -1,4 +1,4 @@
-/** A real nginx in front of gateways, configured as docs/restarts.md shows. */
+/** A real nginx in front of gateways, configured as docs/operations/restarts.md shows. */
 import { existsSync } from "node:fs";
 import { freePort } from "./ports.ts";
 import { Child, rootPath } from "./processes.ts";
@@ -17,7 +17,7 @@ export async function startNginx(
   upstreams: readonly string[],
 ): Promise<AsyncDisposable & { readonly url: string; readonly stderr: readonly string[] }> {
   const address = `127.0.0.1:${freePort()}`;
-  const guide = await Deno.readTextFile(`${rootPath}docs/restarts.md`);
+  const guide = await Deno.readTextFile(`${rootPath}docs/operations/restarts.md`);
   const site = guide.split("```nginx\n")[1].split("```")[0]
     .replace(
       /( *server 10\.\S+(.*)\n)+/,

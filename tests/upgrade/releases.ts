@@ -25,12 +25,12 @@ export function hasWork(release: Release): boolean {
   return release >= 4;
 }
 
-/** Looks up a release's commit in the table of docs/upgrading.md. */
+/** Looks up a release's commit in the table of docs/operations/upgrading.md. */
 function commitOf(release: Release): string {
-  const page = Deno.readTextFileSync(`${rootPath}docs/upgrading.md`);
+  const page = Deno.readTextFileSync(`${rootPath}docs/operations/upgrading.md`);
   const commit = new RegExp(`^\\| \\[${release}\\]\\S* +\\| \`([0-9a-f]+)\``, "m").exec(page)?.[1];
   if (commit === undefined) {
-    throw new Error(`docs/upgrading.md has no commit for release ${release}`);
+    throw new Error(`docs/operations/upgrading.md has no commit for release ${release}`);
   }
   return commit;
 }

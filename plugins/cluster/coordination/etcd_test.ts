@@ -121,7 +121,9 @@ etcdTest(
       await server.call("auth/role/add", { name });
       await server.call("auth/user/grant", { user: name, role: name });
     }
-    const guide = await Deno.readTextFile(new URL("../../../docs/etcd.md", import.meta.url));
+    const guide = await Deno.readTextFile(
+      new URL("../../../docs/operations/etcd.md", import.meta.url),
+    );
     const lines = guide.replaceAll("$P", guide.match(/^P=(\S+)/m)![1]);
     for (
       const [, name, right, from, to] of lines.matchAll(/grant-permission (\S+) (\S+) (\S+) (\S+)/g)

@@ -42,7 +42,7 @@ const settleMs = 10_000;
 /** What a caller or operator can do about a shortage. */
 export const memoryRemedy: string =
   "Retry later. If it lasts, raise the node's memory limit or add nodes, and check that it runs " +
-  "with the flags for its limit (docs/memory-limit.md).";
+  "with the flags for its limit (docs/operations/memory-limit.md).";
 
 /** Watches the memory of a node. */
 export class MemoryGuard implements Disposable {

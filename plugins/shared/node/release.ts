@@ -1,7 +1,7 @@
 /** Release numbers. They are separate from the package's version, which projects pin. */
 import type { Hello } from "@mycnet/protocols/negotiation";
 
-/** The number of this release. docs/upgrading.md lists the earlier ones. */
+/** The number of this release. docs/operations/upgrading.md lists the earlier ones. */
 export const currentRelease = 5;
 
 /** The gossip tag that holds a node's release. */

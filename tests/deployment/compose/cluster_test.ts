@@ -22,7 +22,7 @@ async function call(engine: Engine, method: string, input: unknown): Promise<Jso
   return JSON.parse(body);
 }
 
-/** Runs the command line in a container, as docs/compose.md does. */
+/** Runs the command line in a container, as docs/operations/compose.md does. */
 function mycnet(engine: Engine, ...args: string[]): Promise<string> {
   const [first] = engine.containers("sclerotia-0");
   return engine.exec(first, ["deno", "run", "-A", "main.ts", ...args]);

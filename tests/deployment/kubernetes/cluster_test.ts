@@ -10,7 +10,7 @@ import { buildImage, outputOf } from "./image.ts";
 import { call, Load } from "./load.ts";
 
 const [sclerotia, workers] = ["shop-sclerotia", "shop-worker"];
-/** The command line in a pod, as docs/kubernetes.md runs it. */
+/** The command line in a pod, as docs/operations/kubernetes.md runs it. */
 const mycnet = ["deno", "run", "-A", "main.ts"];
 
 /** How many workers the scaling step goes up to. The large run sets MYCNET_KUBE_WORKERS=10. */
@@ -64,7 +64,7 @@ const steps: Record<string, (scene: Scene) => Promise<void>> = {
   },
 
   async "the guide's drain command finds nothing that blocks it"({ cluster }) {
-    const guide = await Deno.readTextFile(`${rootPath}docs/kubernetes.md`);
+    const guide = await Deno.readTextFile(`${rootPath}docs/operations/kubernetes.md`);
     const flags = /^kubectl drain NODE (.*)$/m.exec(guide)![1].split(" ");
     for (const node of zones) await cluster.kubectl(["drain", node, ...flags, "--dry-run=client"]);
   },
@@ -113,7 +113,7 @@ const steps: Record<string, (scene: Scene) => Promise<void>> = {
   async "a canary gets the share that the guide's rule gives it, until it is removed"(scene) {
     const { cluster } = scene;
     const [first] = cluster.pods(sclerotia);
-    const guide = await Deno.readTextFile(`${rootPath}docs/kubernetes.md`);
+    const guide = await Deno.readTextFile(`${rootPath}docs/operations/kubernetes.md`);
     await first.exec([...mycnet, "route", "greeter", "--set-rules", /'(\[.*\])'/.exec(guide)![1]]);
     await scene.apply("shop:2", "--canary-image", "shop:1");
     const [canary] = await cluster.untilReady("shop-canary", 1);

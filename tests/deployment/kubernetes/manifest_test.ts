@@ -121,7 +121,7 @@ async function install(server: KubeApiServer, cwd: string, namespace: string, ..
 
 /** The arguments of the kubectl command in the guide that starts with these words. */
 async function guideCommand(start: string): Promise<string[]> {
-  const guide = await Deno.readTextFile(`${rootPath}docs/kubernetes.md`);
+  const guide = await Deno.readTextFile(`${rootPath}docs/operations/kubernetes.md`);
   const [, line] = new RegExp(`^kubectl (${start}[^>\\n]*)`, "m").exec(guide)!;
   return line.trim().split(" ").map((it) => it.replaceAll("'", ""));
 }

@@ -11,6 +11,7 @@ import { dialToJoin } from "../../../cli/start.ts";
 import { catalog } from "../../../plugins/mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { readTree } from "../../lint/tree.ts";
 
 const greeter = defineService("greeter", {
   version: 1,
@@ -116,20 +117,11 @@ Deno.test("the documents name no verb that a node does not have", async () => {
     }),
   });
   const [node] = cluster.nodes;
-  const root = new URL("../../../", import.meta.url);
+  // The wire protocol names settings such as `node.connectionTimeout`, not verbs.
+  const pages = readTree().filter(({ path }) => !path.endsWith("/WIRE.md") && path.endsWith(".md"));
   let named = 0;
-  for (
-    const path of [
-      "README.md",
-      "ARCHITECTURE.md",
-      "CONTRIBUTING.md",
-      "CHANGELOG.md",
-      ...Array.from(Deno.readDirSync(new URL("docs", root)), ({ name }) => `docs/${name}`).filter((
-        it,
-      ) => /\/[a-z-]+\.md$/.test(it)),
-    ]
-  ) {
-    const [text] = (await Deno.readTextFile(new URL(path, root))).split(aboutKeys);
+  for (const { path, text: page } of pages) {
+    const [text] = page.split(aboutKeys);
     for (
       const [verb, first, second] of text.matchAll(/\bnode\.([a-z]\w*)(?:\.([a-z]\w*))?[(`\]]/g)
     ) {

@@ -12,7 +12,7 @@ async function run(source: string, name: string, ...flags: string[]) {
 }
 
 Deno.test("the guide's scenario passes, behind a progress bar", async () => {
-  const guide = await Deno.readTextFile(`${rootPath}docs/testing.md`);
+  const guide = await Deno.readTextFile(`${rootPath}docs/guides/testing.md`);
   const source = guide.split("// scenario.ts\n")[1].split("```")[0];
   const { code, out, err } = await run(source, "scenario.ts", "--seeds", "3");
   assert.equal(code, 0, err);

@@ -42,7 +42,9 @@ Deno.test("the endpoint passes every audit of GraphQL over HTTP", async () => {
 
 Deno.test("the documents of the guide run, and tell what REST tells", async () => {
   await using it = await open(2);
-  const guide = await Deno.readTextFile(new URL("../../../docs/graphql.md", import.meta.url));
+  const guide = await Deno.readTextFile(
+    new URL("../../../docs/operations/graphql.md", import.meta.url),
+  );
   const [query, mutation, subscription] = guide.match(/(?<=```graphql)[^`]+/g)!;
   assert.equal((await it.query(mutation)).errors, undefined);
   await seen(it.first, ({ nodes }) => nodes[1]?.state === "alive");

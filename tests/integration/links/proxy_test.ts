@@ -88,7 +88,7 @@ Deno.test("a cluster works through the guide's TCP proxy, with no direct path", 
   await using network = await Namespaces.create([...ids, "proxy"]);
   await using cluster = await createCluster();
   for (const [one, other] of ["ab", "ac", "bc"]) await network.cut(one, other);
-  const guide = await Deno.readTextFile(`${rootPath}docs/proxies.md`);
+  const guide = await Deno.readTextFile(`${rootPath}docs/operations/proxies.md`);
   const block = (language: string) =>
     guide.split(`\`\`\`${language}\n`)[1].split("```")[0]
       .replace(/10\.0\.0\.(\d)/g, (_, last) => network.address(ids[last - 1] ?? "proxy"));

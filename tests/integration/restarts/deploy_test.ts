@@ -16,7 +16,8 @@ const [oldIds, newIds] = [["a", "b", "c"], ["d", "e", "f"]];
 const ids = [...oldIds, ...newIds];
 /**
  * Closing a port resets a connection that arrives in that millisecond, and nginx answers 502
- * (docs/restarts.md). The test closes eight busy ports. Such a request must not have run.
+ * (docs/operations/restarts.md). The test closes eight busy ports. Such a request must not have
+ * run.
  */
 const maxResets = 3;
 

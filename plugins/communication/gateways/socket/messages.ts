@@ -1,4 +1,4 @@
-/** Reads what clients send over a WebSocket. docs/live-updates.md has the protocol. */
+/** Reads what clients send over a WebSocket. docs/guides/live-updates.md has the protocol. */
 import { z } from "zod";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { parseJsonInput } from "../../../../core/kit/json_input.ts";
