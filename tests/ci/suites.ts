@@ -23,6 +23,7 @@ const systemHarness =
 export const quickSample: readonly string[] = [
   "tests/integration/services/failure_test.ts",
   "tests/ci/suites_test.ts",
+  "tests/docs/links_test.ts",
   "tests/simulation/coordination/hostile_test.ts",
   "tests/simulation/links/health_test.ts",
   "tests/simulation/membership/seeds_test.ts",

@@ -1,7 +1,5 @@
-// What `deno test --doc` cannot see of the guides: their commands, their links, and what is generated.
+// What `deno test --doc` cannot see of the guides: their commands, and what is generated.
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
-import { dirname, join } from "node:path";
 import { clusterTest } from "../harness/leaks.ts";
 import {
   nodeArguments,
@@ -50,27 +48,8 @@ clusterTest("the options are what the schemas say, and each is explained", async
   assert.equal((await schema.ended()).code, 0, schema.stderr.join("\n"));
   assert.deepEqual(schema.stdout.filter((line) => line.endsWith("|  |")), []);
   assert.deepEqual(
-    read("docs/options.md").split("\n").filter(Boolean),
+    read("docs/reference/options.md").split("\n").filter(Boolean),
     schema.stdout.filter(Boolean),
-    "renew it: deno run -A mod.ts schema --markdown > docs/options.md",
+    "renew it: deno run -A mod.ts schema --markdown > docs/reference/options.md",
   );
-});
-
-Deno.test("every link of the documents leads to a file, and to a heading there", () => {
-  const pages = ["", "docs/"].flatMap((folder) =>
-    Array.from(Deno.readDirSync(rootPath + folder), ({ name }) => folder + name)
-  ).filter((path) => path.endsWith(".md"));
-  const anchorsOf = (path: string) =>
-    Array.from(
-      read(path).matchAll(/^#+ (.*)/gm),
-      ([, it]) => it.toLowerCase().replace(/[^\w -]/g, "").replaceAll(" ", "-"),
-    );
-  const broken = pages.flatMap((page) =>
-    [...read(page).matchAll(/\]\(([\w./-]*)(?:#([\w-]+))?\)/g)].filter(([, file, anchor]) => {
-      const path = file === "" ? page : join(dirname(page), file);
-      return !existsSync(rootPath + path) ||
-        anchor !== undefined && !anchorsOf(path).includes(anchor);
-    }).map(([link]) => `${page}: ${link}`)
-  );
-  assert.deepEqual(broken, []);
 });

@@ -30,15 +30,22 @@ const readNames = /(^|\/)(Dockerfile|LICENSE-[A-Z]+|\.gitignore|run)$/;
 /** The root of the repository, with a slash at its end. */
 export const root: URL = new URL("../../", import.meta.url);
 
-/** Reads every text file below the root, in the order of their paths. */
-export function readTree(): SourceFile[] {
+function isCheckedByRules(path: string): boolean {
+  return readExtensions.test(path) || readNames.test(path);
+}
+
+/**
+ * Reads the files below the root, in the order of their paths.
+ * @param isWanted selects the files. Default: the kinds of text file that the rules check.
+ */
+export function readTree(isWanted: (path: string) => boolean = isCheckedByRules): SourceFile[] {
   const files: SourceFile[] = [];
   const walk = (folder: string) => {
     for (const entry of Deno.readDirSync(new URL(folder, root))) {
       const path = folder + entry.name;
       if (entry.isDirectory) {
         if (!skippedFolders.has(entry.name)) walk(`${path}/`);
-      } else if (entry.isFile && (readExtensions.test(path) || readNames.test(path))) {
+      } else if (entry.isFile && isWanted(path)) {
         files.push({ path, text: Deno.readTextFileSync(new URL(path, root)) });
       }
     }
