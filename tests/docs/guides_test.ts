@@ -1,5 +1,6 @@
 // What `deno test --doc` cannot see of the guides: their commands, and what is generated.
 import assert from "node:assert/strict";
+import { catalog } from "../../plugins/mod.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import {
   nodeArguments,
@@ -52,4 +53,11 @@ clusterTest("the options are what the schemas say, and each is explained", async
     schema.stdout.filter(Boolean),
     "renew it: deno run -A mod.ts schema --markdown > docs/reference/options.md",
   );
+});
+
+Deno.test("the plugins guide lists exactly the plugins that cannot be switched off", () => {
+  const [, section] = read("docs/guides/plugins.md").split("\n## Use a built-in plugin\n");
+  const [table] = /(^\|.*\n)+/m.exec(section)!;
+  const listed = Array.from(table.matchAll(/^\| `([^`]+)`/gm), ([, name]) => name);
+  assert.deepEqual(listed.toSorted(), catalog.required.toSorted());
 });
