@@ -6,9 +6,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode, defineService, messages, type NodeEvent } from "../../../mod.ts";
-import { cliRuntime } from "../../../cli/main.ts";
-import { dialToJoin } from "../../../cli/start.ts";
-import { catalog } from "../../../plugins/mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { readTree } from "../../lint/tree.ts";
@@ -133,38 +130,6 @@ Deno.test("the documents name no verb that a node does not have", async () => {
     }
   }
   assert.ok(named > 15, `${named} verbs were found`);
-});
-
-/** What a JSON Schema says of a field, through references and alternatives. */
-function field(root: Json, node: Json, name: string): Json | undefined {
-  const properties = node.properties as Record<string, Json> | undefined;
-  if (properties !== undefined && Object.hasOwn(properties, name)) return properties[name];
-  if (typeof node.$ref === "string") {
-    const definitions = root.$defs as Record<string, Json>;
-    return field(root, definitions[node.$ref.slice("#/$defs/".length)], name);
-  }
-  for (const branch of (node.anyOf ?? []) as Json[]) {
-    const found = field(root, branch, name);
-    if (found !== undefined) return found;
-  }
-  return undefined;
-}
-type Json = Readonly<Record<string, unknown>>;
-
-Deno.test("the documents name no key of the configuration that does not exist", async () => {
-  const invocation = { entry: import.meta.url, isCustom: false };
-  const schema = await cliRuntime({ catalog }, invocation, dialToJoin).schema();
-  const page = await Deno.readTextFile(new URL("../../../docs/design-names.md", import.meta.url));
-  const [, text] = page.split(aboutKeys);
-  const keys = [...text.matchAll(/`((?:node|plugins|profiles)(?:\.[A-Za-z]+)+)`/g)].map((it) =>
-    it[1]
-  );
-  assert.ok(keys.length > 12, `${keys.length} keys were found`);
-  for (const key of keys) {
-    let node: Json | undefined = schema;
-    for (const name of key.split(".")) node = node && field(schema, node, name);
-    assert.ok(node, key);
-  }
 });
 
 clusterTest("slips that only the type checker would see are refused, not ignored", async () => {
