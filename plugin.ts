@@ -118,6 +118,7 @@ export * from "./core/contracts/queues.ts";
 export * from "./core/contracts/workflows.ts";
 export * from "./core/contracts/replication_log.ts";
 export * from "./core/contracts/services.ts";
+export * from "./core/contracts/session_indexes.ts";
 export * from "./core/contracts/sessions.ts";
 export * from "./core/contracts/shared_stores.ts";
 export * from "./core/contracts/spores.ts";

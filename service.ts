@@ -31,6 +31,11 @@ export type { Authorize, GatewayRequest } from "./core/contracts/authorize.ts";
 export type { AuthenticatedClient } from "./core/contracts/gateway.ts";
 export type {
   HostSessionOptions,
+  IndexedSessions,
+  IndexPage,
+  IndexPageOptions,
+  IndexQuery,
+  IndexWatchOptions,
   RepeatingSessionTimer,
   SessionCallOptions,
   SessionClient,
@@ -45,9 +50,17 @@ export type {
   SessionMethods,
   SessionQueryOptions,
   SessionRuns,
+  SessionsOf,
   SessionTimer,
   SubscribeInput,
 } from "./core/contracts/sessions.ts";
+export type {
+  IndexConditions,
+  IndexDefinition,
+  IndexRange,
+  IndexValue,
+  SessionIndexes,
+} from "./core/contracts/session_indexes.ts";
 export type {
   AddedJob,
   AddOptions,

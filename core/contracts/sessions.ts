@@ -20,6 +20,7 @@ import type {
   ServiceParts,
   UnaryMethod,
 } from "./services.ts";
+import type { IndexConditions, SessionIndexes } from "./session_indexes.ts";
 
 /** The limits of sessions. */
 export const sessionLimits = {
@@ -66,6 +67,7 @@ export interface SessionParts<
   M extends SessionMethods,
   E extends ErrorSchemas,
   V extends AnySchema | undefined,
+  I extends SessionIndexes = SessionIndexes,
 > extends ServiceParts<M, E>, Omit<LogDefinition, "name" | "version" | "keepsEpochs"> {
   /** The schema of the state. */
   readonly state: S;
@@ -75,6 +77,8 @@ export interface SessionParts<
   readonly events?: V;
   /** Deletes a session that has had no call for this long: `"30d"` or milliseconds. */
   readonly expireAfter?: number | string;
+  /** The indexes that find sessions by the values in their state. */
+  readonly indexes?: I;
 }
 
 /** The contract shared by a session type's clients and hosts. Created by `defineSession`. */
@@ -83,9 +87,10 @@ export interface SessionDefinition<
   M extends SessionMethods = SessionMethods,
   E extends ErrorSchemas = ErrorSchemas,
   V extends AnySchema | undefined = AnySchema | undefined,
+  I extends SessionIndexes = SessionIndexes,
 > extends ServiceDefinition<M, E> {
   /** Marks the definition as a session type, and holds the settings that a service lacks. */
-  readonly session: Omit<SessionParts<S, M, E, V>, keyof ServiceParts<M, E>>;
+  readonly session: Omit<SessionParts<S, M, E, V, I>, keyof ServiceParts<M, E>>;
 }
 
 /** An event that a session published. */
@@ -261,6 +266,59 @@ export interface SessionCollection<State = unknown> {
   bytes(options?: SessionQueryOptions): Promise<number>;
 }
 
+/** Options of {@linkcode IndexQuery.watch}. */
+export interface IndexWatchOptions extends SessionQueryOptions {
+  /** The direction of the index's order. Default `"asc"`. */
+  readonly order?: "asc" | "desc" | undefined;
+  /** The most sessions in the page, up to 1,000. Default 100. */
+  readonly limit?: number | undefined;
+}
+
+/** Options of {@linkcode IndexQuery.page}. */
+export interface IndexPageOptions extends IndexWatchOptions {
+  /** The `next` of the previous page. */
+  readonly after?: string | undefined;
+}
+
+/** Some consecutive results of a query. */
+export interface IndexPage<State> {
+  /** The sessions, in the order that was asked for. */
+  readonly items: SessionEntry<State>[];
+  /** The cursor to pass as `after` for the next page. Undefined on the last page. */
+  readonly next: string | undefined;
+}
+
+/** The sessions that match some conditions. A read sees all changes that were answered before it. */
+export interface IndexQuery<State = unknown> {
+  /** Returns a page of the sessions. */
+  page(options?: IndexPageOptions): Promise<IndexPage<State>>;
+  /** Returns the first session, if there is one. Use it to look up a unique value. */
+  first(options?: Omit<IndexWatchOptions, "limit">): Promise<SessionEntry<State> | undefined>;
+  /** Counts the sessions. */
+  count(options?: SessionQueryOptions): Promise<number>;
+  /** Yields the first page now, and again whenever it changes. A slow reader gets the latest one. */
+  watch(options?: IndexWatchOptions): AsyncIterableIterator<SessionEntry<State>[]>;
+}
+
+/** All sessions of one type, with its indexes. */
+export interface IndexedSessions<State = unknown, Indexes extends SessionIndexes = SessionIndexes>
+  extends SessionCollection<State> {
+  /**
+   * Returns a query of one of the type's indexes.
+   * @throws `invalid_argument` for an unknown index, or conditions that do not fit it.
+   */
+  index<Name extends keyof Indexes & string>(
+    name: Name,
+    conditions: IndexConditions<State, Indexes[Name]>,
+  ): IndexQuery<State>;
+}
+
+/** The result of `node.sessions` for a definition. */
+export type SessionsOf<D extends SessionDefinition> = IndexedSessions<
+  SchemaOutput<D["session"]["state"]>,
+  NonNullable<D["session"]["indexes"]>
+>;
+
 /** Hosts and calls sessions. */
 export interface Sessions {
   /**
@@ -277,6 +335,8 @@ export interface Sessions {
   session<D extends SessionDefinition>(definition: D, key: string): SessionClient<D>;
   /** Returns all sessions of a type. */
   collection?(definition: SessionDefinition): SessionCollection;
+  /** See {@linkcode IndexedSessions.index}. */
+  query?(definition: SessionDefinition, index: string, conditions: object): IndexQuery;
 }
 
 /** The capability token of {@linkcode Sessions}. */

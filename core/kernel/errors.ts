@@ -93,6 +93,7 @@ export const errorCodes = {
   // Sessions and transactions
   state_lost:
     "Bring back a node that has a copy, or give the data up with `mycnet sessions accept-loss`.",
+  unique_violation: "Nothing was changed. Use another value, or change the session that has it.",
   transaction_aborted: "Nothing was changed. Run the transaction again, or raise its attempts.",
   transaction_unknown:
     "It commits everywhere or nowhere. Repeat it only with an idempotencyKey, or read the data first.",

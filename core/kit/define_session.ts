@@ -2,9 +2,11 @@
 import { logLimits } from "../contracts/replication_log.ts";
 import type { AnySchema, ErrorSchemas, JsonSchema, StreamMethod } from "../contracts/services.ts";
 import type { SessionDefinition, SessionMethods, SessionParts } from "../contracts/sessions.ts";
+import type { IndexesOfState, SessionIndexes } from "../contracts/session_indexes.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import type { SchemaResult } from "../kernel/schema.ts";
+import type { SchemaOutput, SchemaResult } from "../kernel/schema.ts";
+import { checkIndexes } from "./define_indexes.ts";
 import { checkSchema, defineWithRules, jsonSchema, methodRules } from "./define_service.ts";
 import { parseValue } from "./parsing.ts";
 import { oneOf, option, type OptionRules, validateStrictly } from "./options.ts";
@@ -19,6 +21,7 @@ const partRules: OptionRules<AnyParts> = {
   state: option.delegated,
   events: option.delegated,
   expireAfter: option.delegated,
+  indexes: option.object,
   stateVersion: {
     expected: "an integer of at least 1",
     accepts: (it) => Number.isSafeInteger(it) && Number(it) >= 1,
@@ -46,7 +49,7 @@ const reserved: readonly string[] = ["create", "migrate", "subscribe", "mycnetTr
  * @example
  * ```ts
  * import { z } from "zod";
- * import { defineSession } from "./define_session.ts";
+ * import { defineSession } from "@mycnet/runtime";
  *
  * const account = defineSession("account", {
  *   version: 1,
@@ -61,7 +64,13 @@ export function defineSession<
   M extends SessionMethods,
   E extends ErrorSchemas = Readonly<Record<never, never>>,
   V extends AnySchema | undefined = undefined,
->(name: string, parts: SessionParts<S, M, E, V>): SessionDefinition<S, M, E, V> {
+  const I extends SessionIndexes = SessionIndexes,
+>(
+  name: string,
+  parts: SessionParts<S, M, E, V, I> & {
+    readonly indexes?: NoInfer<IndexesOfState<SchemaOutput<S>, I>>;
+  },
+): SessionDefinition<S, M, E, V, I> {
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
   const { version, methods: given, errors, httpStatuses, ...session } = parts;
   const methods = withoutSubscribe(given);
@@ -70,6 +79,7 @@ export function defineSession<
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
   if (session.expireAfter !== undefined) parseDuration(session.expireAfter, `${name}: expireAfter`);
+  if (session.indexes !== undefined) checkIndexes(name, parts as AnyParts);
   for (const [method, declared] of Object.entries(methods)) {
     const problem = reserved.includes(method)
       ? "has a name that sessions reserve; choose another"

@@ -33,11 +33,11 @@ import {
 import type {
   HostSessionOptions,
   SessionClient,
-  SessionCollection,
   SessionDefinition,
   SessionHandlers,
   SessionJobs,
   SessionRuns,
+  SessionsOf,
 } from "../contracts/sessions.ts";
 import type { NodeHealth } from "../contracts/telemetry.ts";
 import {
@@ -73,7 +73,7 @@ import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
 import type { Capability } from "../kernel/plugin.ts";
-import type { Schema, SchemaOutput } from "../kernel/schema.ts";
+import type { Schema } from "../kernel/schema.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { bindSession, type KeyedClient } from "../kit/session_call.ts";
 import { bindAndCacheMethods } from "../kit/bind_methods.ts";
@@ -364,12 +364,28 @@ export class Node extends NodeMessages implements AsyncDisposable {
   }
 
   /**
-   * Returns all sessions of a type, to list or count them.
+   * Returns all sessions of a type, to list or count them, or to query their indexes.
+   *
+   * @example
+   * ```ts
+   * import { defineSession, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const ticket = defineSession("ticket", {
+   *   version: 1,
+   *   state: z.object({ owner: z.string(), openedAt: z.date() }),
+   *   indexes: { byOwner: { on: ["owner"], orderBy: "openedAt" } },
+   *   methods: { close: { input: z.void(), output: z.void() } },
+   * });
+   *
+   * async function newestTickets(node: Node, owner: string) {
+   *   const query = node.sessions(ticket).index("byOwner", { owner });
+   *   return (await query.page({ order: "desc", limit: 20 })).items;
+   * }
+   * ```
    * @throws `plugin_missing` without the sessions plugin.
    */
-  sessions<D extends SessionDefinition>(
-    definition: D,
-  ): SessionCollection<SchemaOutput<D["session"]["state"]>> {
+  sessions<D extends SessionDefinition>(definition: D): SessionsOf<D> {
     return sessionCollection(this.#context, definition);
   }
 

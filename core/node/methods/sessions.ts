@@ -3,13 +3,14 @@ import { replicationLog } from "../../contracts/replication_log.ts";
 import type { Serving } from "../../contracts/services.ts";
 import {
   type HostSessionOptions,
+  type IndexQuery,
   type SessionCollection,
   type SessionDefinition,
   type Sessions,
   sessions,
+  type SessionsOf,
 } from "../../contracts/sessions.ts";
 import { MycnetError } from "../../kernel/errors.ts";
-import type { SchemaOutput } from "../../kernel/schema.ts";
 import { validateStrictly } from "../../kit/options.ts";
 import { checkSessionType, type KeyedClient } from "../../kit/session_call.ts";
 import * as rules from "../option_rules.ts";
@@ -45,17 +46,46 @@ export function sessionTypeClient(
 export function sessionCollection<D extends SessionDefinition>(
   context: MethodContext,
   definition: D,
-): SessionCollection<SchemaOutput<D["session"]["state"]>> {
+): SessionsOf<D> {
   checkSessionType("node.sessions", definition);
   // Looked up for each use, because a reload replaces the plugin.
   const current = (): SessionCollection => {
     const collection = context.node.get(sessions).collection?.(definition);
-    if (collection !== undefined) return collection;
-    throw new MycnetError("plugin_missing", "node.sessions needs the built-in sessions plugin");
+    return collection ?? needsBuiltIn();
   };
   return {
     list: (options = {}) => current().list(options) as never,
     count: async (options) => await current().count(options),
     bytes: async (options) => await current().bytes(options),
+    index: (name, conditions) => indexQuery(context, definition, name, conditions) as never,
   };
+}
+
+function indexQuery(
+  { node }: MethodContext,
+  definition: SessionDefinition,
+  name: string,
+  conditions: object,
+): IndexQuery {
+  const fixed = { ...conditions };
+  const create = (plugin: Sessions): IndexQuery =>
+    plugin.query?.(definition, name, fixed) ?? needsBuiltIn();
+  let plugin = node.get(sessions);
+  let query = create(plugin);
+  const current = (): IndexQuery => {
+    if (node.get(sessions) === plugin) return query;
+    plugin = node.get(sessions);
+    query = create(plugin);
+    return query;
+  };
+  return {
+    page: async (options) => await current().page(options),
+    first: async (options) => await current().first(options),
+    count: async (options) => await current().count(options),
+    watch: (options) => current().watch(options),
+  };
+}
+
+function needsBuiltIn(): never {
+  throw new MycnetError("plugin_missing", "node.sessions needs the built-in sessions plugin");
 }

@@ -16,18 +16,20 @@ import { sessionBranches, transactions } from "../../../core/contracts/transacti
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { nativeMemory } from "../../shared/node/memory_shortage.ts";
-import { isRunning, type OpenShards, sessionShards } from "../../shared/backup/shard_requests.ts";
+import { isRunning, sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { sessionClients } from "./client.ts";
-import { openShards } from "./data/client.ts";
+import { type OpenClient, shardOpener } from "./data/client.ts";
 import { lossRoutes } from "./data/losses.ts";
 import { collectionOf, dataHandler, dataRoutes } from "./data_access.ts";
 import { dropRoutes } from "./drop.ts";
 import { SessionHost } from "./host/session_host.ts";
 import type { AnyHandlers } from "./host/session_type.ts";
 import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
+import { IndexClient } from "./indexes/client.ts";
+import { indexRoutes } from "./indexes/routes.ts";
 import { transactionalSessions } from "./participant/branches.ts";
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
@@ -57,7 +59,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       const { cluster, type, id } = identity.self;
       return { cluster, type, id };
     };
-    const hosting = own(
+    const hosting: SessionHost = own(
       new SessionHost({
         host,
         services,
@@ -70,14 +72,17 @@ const plugin: Plugin<Sessions> = definePlugin({
         transactions,
         signal,
         isRunning: (run) => isRunning([...needs.engines][0], run),
+        openIndexHosts: (type, options) => open(type, options),
       }),
     );
     const access = { ...needs, host, signal, hosting };
-    const open: OpenShards = (type, options) => openShards(access, type, options);
+    const open: OpenClient = shardOpener(access);
+    const indexes = new IndexClient({ host, log, open, signal });
     own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(access)));
     contribute(sessionShards, open);
     contribute(engineHosts, (type, engine, options) => hosting.hostEngine(type, engine, options));
     contribute(adminRoutes, dataRoutes(open, () => host.id()));
+    contribute(adminRoutes, indexRoutes({ host, log, open }));
     contribute(adminRoutes, lossRoutes(open));
     contribute(adminRoutes, dropRoutes(access));
     if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));
@@ -94,6 +99,7 @@ const plugin: Plugin<Sessions> = definePlugin({
         hosting.host(definition, handlers as unknown as AnyHandlers, options),
       session: sessionClients(services),
       collection: (definition) => collectionOf(open, definition),
+      query: (definition, name, conditions) => indexes.query(definition, name, conditions),
     };
   },
 });

@@ -67,6 +67,8 @@ export interface HostFacts {
   readonly freeBytes: number | undefined;
   /** The number of shards that it leads and that no restore has closed. */
   readonly openShards: number;
+  /** The signatures of the indexes that it declares. */
+  readonly indexes?: readonly string[];
 }
 
 /** What a shard has lost in its last accepted loss. */

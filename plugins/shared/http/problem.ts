@@ -57,6 +57,7 @@ const statuses: Readonly<Partial<Record<ErrorCode, number>>> = {
   method_not_allowed: 405,
   already_exists: 409,
   conflict: 409,
+  unique_violation: 409,
   not_finalized: 409,
   lock_held: 409,
   unsupervised: 409,

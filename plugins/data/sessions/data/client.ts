@@ -5,14 +5,15 @@ import { textOf } from "@mycnet/protocols/text";
 import type { Identity } from "../../../../core/contracts/identity.ts";
 import type { Messenger, RequestOptions } from "../../../../core/contracts/messenger.ts";
 import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { LogRoutes } from "../../../../core/contracts/replication_log.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { codeOf, errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort, orAborted } from "../../../../core/kit/timeout.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type {
   HostFacts,
   InputOf,
@@ -21,6 +22,14 @@ import type {
   ShardsOptions,
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
+import type {
+  HostAnswer,
+  IndexHosts,
+  IndexInput,
+  IndexRequests,
+  IndexResult,
+} from "../indexes/requests.ts";
+import { indexesFormat } from "../indexes/spec.ts";
 import {
   answer,
   type DataRequest,
@@ -35,7 +44,7 @@ const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
 /** The requests that carry a backup's blocks. They must not delay calls or lease renewals. */
-const bulkRequests: readonly (keyof ShardRequests)[] = ["read", "load"];
+const bulkRequests: readonly DataRequest["request"][] = ["read", "load"];
 /** Their timeout, in ms. On a slow link they queue, and a retry would only add to the queue. */
 const bulkMs = 120_000;
 const inspectMs = 5000;
@@ -45,7 +54,7 @@ export const concurrentShards = 32;
 /** The codes with which a host asks for a retry. */
 const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed"];
 
-/** The dependencies of {@linkcode openShards}. */
+/** The dependencies of {@linkcode shardOpener}. */
 export interface ClientDependencies extends ServerDependencies {
   readonly host: Host;
   readonly identity: Identity;
@@ -55,29 +64,40 @@ export interface ClientDependencies extends ServerDependencies {
   readonly signal: AbortSignal;
 }
 
-/** See `OpenShards`. */
-export async function openShards(
-  dependencies: ClientDependencies,
+/** Like `OpenShards`, for indexes too. */
+export type OpenClient = (
   type: string,
-  options: ShardsOptions = {},
-): Promise<TypeShards> {
+  options?: ShardsOptions,
+) => Promise<TypeShards & IndexHosts>;
+
+/** Returns the function that finds the shards of a type. */
+export function shardOpener(dependencies: ClientDependencies): OpenClient {
   const { log } = dependencies;
   // A mistyped name must not start a watch, which would last until the node stops.
-  let count = log.hosts?.(type) ? log.routes(type).shards : undefined;
-  if (count === undefined) {
-    const logs = await log.status();
-    count = logs.find((it) => it.name === type)?.shards.length;
-    if (count === undefined) {
-      const hint = didYouMean(type, logs.map((it) => it.name));
-      throw new MycnetError("not_found", `no node has hosted the session type "${type}"${hint}`, {
-        remedy: "`mycnet sessions` lists the types. After node.host(), await whenReady().",
-      });
-    }
-  }
-  return new ShardClient(dependencies, type, count, options);
+  const existing = new Set<string>();
+  return async (type, options = {}) => {
+    const isFollowed = existing.has(type) || log.hosts?.(type);
+    const count = (isFollowed ? log.routes(type).shards : undefined) ??
+      await countShards(log, type);
+    existing.add(type);
+    return new ShardClient(dependencies, type, count, options);
+  };
 }
 
-class ShardClient implements TypeShards {
+async function countShards(log: ReplicationLog, type: string): Promise<number> {
+  const logs = await log.status();
+  const count = logs.find((it) => it.name === type)?.shards.length;
+  if (count !== undefined) return count;
+  const hint = didYouMean(type, logs.map((it) => it.name));
+  throw new MycnetError("not_found", `no node has hosted the session type "${type}"${hint}`, {
+    remedy: "`mycnet sessions` lists the types. After node.host(), await whenReady().",
+  });
+}
+
+/** A request without its address. */
+type Request = Pick<DataRequest, "request" | "operation" | "input">;
+
+class ShardClient implements TypeShards, IndexHosts {
   readonly type: string;
   readonly all: readonly number[];
   readonly #dependencies: ClientDependencies;
@@ -110,22 +130,64 @@ class ShardClient implements TypeShards {
     request: R,
     input: InputOf<R>,
   ): Promise<ResultOf<R>> {
+    const [answer] = await this.#askOwners([shard], () => ({ request, input }), isBulk(request));
+    return answer.result as ResultOf<R>;
+  }
+
+  askHosts<R extends keyof IndexRequests>(
+    shards: readonly number[],
+    operation: R,
+    inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
+  ): Promise<HostAnswer<IndexResult<R>>[]> {
+    const requestFor = (shards: readonly number[], node: string): Request => {
+      const release = this.#dependencies.peers.get(node)?.release ?? indexesFormat;
+      if (release < indexesFormat) throw notFinalized(indexesFormat, "An index");
+      return { request: "index", operation, input: inputFor(shards, node) };
+    };
+    return this.#askOwners(shards, requestFor, false) as Promise<HostAnswer<IndexResult<R>>[]>;
+  }
+
+  async askNode<R extends keyof IndexRequests>(
+    node: string,
+    operation: R,
+    input: IndexInput<R>,
+  ): Promise<IndexResult<R>> {
+    const [result] = await this.#send(node, [], { request: "index", operation, input }, attemptMs);
+    return result as IndexResult<R>;
+  }
+
+  /** Asks the owner of each shard, and asks again for the shards of a host that has failed. */
+  async #askOwners(
+    shards: readonly number[],
+    requestFor: (shards: readonly number[], node: string) => Request,
+    isBulk: boolean,
+  ): Promise<HostAnswer<unknown>[]> {
     const { host, signal } = this.#dependencies;
-    const isBulk = bulkRequests.includes(request);
     const { timeoutMs = isBulk ? bulkMs : defaultTimeoutMs } = this.#options;
     const untilMs = host.now() + timeoutMs;
-    for (let failures = 0;; failures++) {
+    const answers: HostAnswer<unknown>[] = [];
+    const ask = async (node: string | undefined, shards: readonly number[], failures: number) => {
       try {
+        this.#checkWanted();
+        if (node === undefined) throw noOwner();
         const leftMs = Math.max(Math.min(timeoutMs, 1000), untilMs - host.now());
         const limitMs = Math.min(isBulk ? bulkMs : attemptMs, leftMs);
-        return (await this.#send([shard], request, input, limitMs))[0];
+        const [result] = await this.#send(node, shards, requestFor(shards, node), limitMs);
+        answers.push({ node, shards, result });
       } catch (error) {
         this.#checkWanted();
         if (!transientCodes.includes(codeOf(error))) throw error;
-        if (host.now() >= untilMs) throw this.#unanswered(shard, timeoutMs, error);
+        if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
+        await backOff(host, retries, failures, signal);
+        await askAll(shards, failures + 1);
       }
-      await backOff(host, retries, failures, signal);
-    }
+    };
+    const askAll = (shards: readonly number[], failures: number): Promise<unknown> => {
+      const groups = Map.groupBy(shards, (it) => this.ownerOf(it));
+      return Promise.all(Array.from(groups, ([node, own]) => ask(node, own, failures)));
+    };
+    await askAll(shards, 0);
+    return answers;
   }
 
   async inspect(node: string): Promise<HostFacts | undefined> {
@@ -160,25 +222,24 @@ class ShardClient implements TypeShards {
     input: InputOf<R>,
   ): Promise<ResultOf<R>[]> {
     const results: ResultOf<R>[] = [];
-    const groups = Map.groupBy(this.all, (it) => this.ownerOf(it)).values();
-    await Promise.all(groups.map(async (shards) => {
-      const answers = await this.#send(shards, request, input, attemptMs);
-      shards.forEach((shard, at) => results[shard] = answers[at]);
+    const groups = Map.groupBy(this.all, (it) => this.ownerOf(it)).entries();
+    await Promise.all(groups.map(async ([owner, shards]) => {
+      if (owner === undefined) throw noOwner();
+      const answers = await this.#send(owner, shards, { request, input }, attemptMs);
+      shards.forEach((shard, at) => results[shard] = answers[at] as ResultOf<R>);
     }));
     return results;
   }
 
   /** Makes one attempt on the owner of some shards. It ends as soon as they have another. */
-  async #send<R extends keyof ShardRequests>(
+  async #send(
+    owner: string,
     shards: readonly number[],
-    request: R,
-    input: InputOf<R>,
+    request: Request,
     timeoutMs: number,
-  ): Promise<ResultOf<R>[]> {
+  ): Promise<readonly unknown[]> {
     this.#checkWanted();
     const { by, signal } = this.#options;
-    const owner = this.ownerOf(shards[0]);
-    if (owner === undefined) throw new MycnetError("unavailable", "the shard has no owner");
     const ended = new AbortController();
     const end = (why: string): void => ended.abort(new Error(why));
     using _timer = this.#dependencies.host.after(timeoutMs, () => end("it did not respond"));
@@ -186,12 +247,12 @@ class ShardClient implements TypeShards {
     using _watch = this.#routes.onChange(() => {
       if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
     });
-    const body = encode({ type: this.type, shards, request, input, by } satisfies DataRequest);
-    const priority = bulkRequests.includes(request) ? "low" : "normal";
+    const body = encode({ type: this.type, shards, ...request, by } satisfies DataRequest);
+    const priority = isBulk(request.request) ? "low" : "normal";
     const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;
     const sent = withoutCallContext(() => this.#deliver(owner, body, options));
     const response = decodeViews(await sent) as DataResponse;
-    if ("results" in response) return response.results as ResultOf<R>[];
+    if ("results" in response) return response.results;
     const { code, message, remedy } = response;
     throw new MycnetError(code, `on "${owner}": ${message}`, { remedy });
   }
@@ -230,7 +291,14 @@ class ShardClient implements TypeShards {
     throw new MycnetError("closed", "this node is stopping or reloading");
   }
 
-  #unanswered(shard: number, timeoutMs: number, cause: unknown): MycnetError {
+  #unanswered(shards: readonly number[], timeoutMs: number, cause: unknown): MycnetError {
+    const shard = shards.find((it) => this.#routes.isLost(it)) ?? shards[0];
+    const { remedy = errorCodes.unavailable } = partsOf(cause, "remedy");
+    // A host that names a remedy has answered, and knows better what is wrong.
+    if (codeOf(cause) === "unavailable" && remedy !== errorCodes.unavailable) {
+      const message = `${textOf(cause)}; waited for ${timeoutMs} ms`;
+      return new MycnetError("unavailable", message, { remedy: String(remedy) });
+    }
     const message = `shard ${shard} of "${this.type}" did not answer within ${timeoutMs} ms ` +
       `(${textOf(cause)}); ${this.#routes.describe(shard)}`;
     return new MycnetError(this.#routes.isLost(shard) ? "state_lost" : "unavailable", message, {
@@ -239,4 +307,12 @@ class ShardClient implements TypeShards {
         : `Check \`mycnet status\` and \`mycnet sessions ${this.type}\`.`,
     });
   }
+}
+
+function isBulk(request: DataRequest["request"]): boolean {
+  return bulkRequests.includes(request);
+}
+
+function noOwner(): MycnetError {
+  return new MycnetError("unavailable", "the shard has no owner");
 }

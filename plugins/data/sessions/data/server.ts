@@ -10,7 +10,10 @@ import { codeOf, type ErrorCode, MycnetError, partsOf } from "../../../../core/k
 import type { LiveList } from "../../../../core/kernel/plugin.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
+import type { HostedType } from "../host/hosted_type.ts";
 import type { SessionHost } from "../host/session_host.ts";
+import type { IndexRequests, IndexWrites } from "../indexes/requests.ts";
+import { indexReads, indexWrites } from "../indexes/server.ts";
 import { shardBackup } from "./shard_backup.ts";
 import type { ShardHandlers } from "./shard_handlers.ts";
 import { shardReads } from "./shard_reads.ts";
@@ -39,17 +42,24 @@ const requestSchema = z.lazy(() =>
   z.object({
     type: z.string().max(100),
     shards: z.array(z.int()).max(logLimits.shards),
-    request: z.enum([...Object.keys(handlers) as (keyof ShardRequests)[], "inspect"]),
+    request: z.enum([...Object.keys(handlers) as (keyof ShardRequests)[], "inspect", "index"]),
+    operation: z.enum(Object.keys({ ...indexReads, ...indexWrites }) as (keyof IndexRequests)[])
+      .optional(),
     input: z.record(z.string(), z.unknown()).nullable(),
     by: z.string().max(255).optional(),
   })
 );
 
-/** The same request for some shards of a type. `inspect` is for the host, and names no shard. */
+/**
+ * The same request for some shards of a type. `inspect` is for the host, and names no shard. `index`
+ * has one result for all its shards.
+ */
 export interface DataRequest {
   readonly type: string;
   readonly shards: readonly number[];
-  readonly request: keyof ShardRequests | "inspect";
+  readonly request: keyof ShardRequests | "inspect" | "index";
+  /** The name of a request about indexes. */
+  readonly operation?: keyof IndexRequests | undefined;
   readonly input: unknown;
   readonly by?: string | undefined;
 }
@@ -65,7 +75,9 @@ const pageSchema = z.lazy(() =>
 );
 
 /** The requests that the audit log records, with the action and the reason of their lines. */
-const audited: Partial<Record<keyof ShardRequests, readonly ["read" | "write", string]>> = {
+const audited: Partial<
+  Record<keyof ShardRequests | keyof IndexRequests, readonly ["read" | "write", string]>
+> = {
   list: ["read", "listed sessions"],
   get: ["read", "read a session"],
   lossReport: ["read", "read the names of lost data"],
@@ -73,6 +85,10 @@ const audited: Partial<Record<keyof ShardRequests, readonly ["read" | "write", s
   replace: ["write", "deleted or restored a session"],
   retryTimers: ["write", "retried parked timers"],
   clear: ["write", "restored a backup"],
+  page: ["read", "queried an index"],
+  check: ["read", "checked an index"],
+  startDrop: ["write", "dropped an index"],
+  rebuild: ["write", "rebuilt an index"],
 };
 
 /** Answers an encoded request with an encoded response. It never rejects. */
@@ -89,37 +105,63 @@ export async function answer(
   }
 }
 
-function resultsOf(
-  { hosting, log, policy, audits, databases }: ServerDependencies,
+async function resultsOf(
+  dependencies: ServerDependencies,
   from: Principal,
   body: Uint8Array,
 ): Promise<unknown[]> {
-  policy.demand(from, "read", "sessions");
-  const { type, shards, request, input, by } = requestSchema.parse(decodeViews(body));
-  if (from.type !== "sclerotia" && !(request in shardReads && shards.length === 1)) {
-    const reason = `"${from.id}" is a ${from.type}, which may only read sessions`;
-    const remedy = "Send the request from a full node (sclerotia).";
-    policy.refused(from, "send", "sessions.data", reason, remedy);
-    throw new MycnetError("permission_denied", reason, { remedy });
-  }
+  const parsed = requestSchema.parse(decodeViews(body));
+  const { type, shards, request, operation = "status", input, by } = parsed;
+  authorize(dependencies.policy, from, { ...parsed, operation });
   if (request === "list") pageSchema.parse(input);
-  const hosted = hosting.find(type);
-  if (hosted === undefined) {
-    throw log.hosts?.(type)
-      ? new MycnetError("not_found", `"${type}" is a replication log, not a session type`)
-      : new MycnetError("unavailable", notHosted);
-  }
+  const hosted = findHosted(dependencies, type);
   if (request === "inspect") {
-    return Promise.resolve([
-      { ...hosted.facts, freeBytes: databases.freeBytes?.() } satisfies HostFacts,
-    ]);
+    const freeBytes = dependencies.databases.freeBytes?.();
+    return [{ ...hosted.facts, freeBytes } satisfies HostFacts];
   }
   const primaries = shards.map((it) => hosted.primaryAt(it));
-  if (audited[request] !== undefined) {
-    const [act, reason] = audited[request];
+  const noted = audited[request === "index" ? operation : request];
+  if (noted !== undefined) {
+    const [act, reason] = noted;
     const key = typeof input?.key === "string" ? `/${input.key.slice(0, 256)}` : "";
     const line = { node: from.id, type: from.type, act, what: `sessions/${type}${key}`, reason };
-    for (const audit of audits) audit.note({ ...line, allowed: true, token: by });
+    for (const audit of dependencies.audits) audit.note({ ...line, allowed: true, token: by });
   }
-  return Promise.all(primaries.map(async (it) => await handlers[request](it, input as never)));
+  if (request === "index") {
+    const target = { shared: hosted.indexes, primaries, from: from.id };
+    const handler = isWrite(operation) ? indexWrites[operation] : indexReads[operation];
+    return [await handler(target, input as never)];
+  }
+  return await Promise.all(
+    primaries.map(async (it) => await handlers[request](it, input as never)),
+  );
+}
+
+/** @throws `permission_denied`. */
+function authorize(
+  policy: Policy,
+  from: Principal,
+  { type, shards, request, operation }: DataRequest,
+): void {
+  // The hosts of a type maintain its indexes together, and may be workers.
+  if (request === "index" && isWrite(operation!)) return policy.demand(from, "serve", type);
+  policy.demand(from, "read", "sessions");
+  const isRead = request === "index" || (request in shardReads && shards.length === 1);
+  if (from.type === "sclerotia" || isRead) return;
+  const reason = `"${from.id}" is a ${from.type}, which may only read sessions`;
+  const remedy = "Send the request from a full node (sclerotia).";
+  policy.refused(from, "send", "sessions.data", reason, remedy);
+  throw new MycnetError("permission_denied", reason, { remedy });
+}
+
+function isWrite(operation: keyof IndexRequests): operation is keyof IndexWrites {
+  return operation in indexWrites;
+}
+
+function findHosted({ hosting, log }: ServerDependencies, type: string): HostedType {
+  const hosted = hosting.find(type);
+  if (hosted !== undefined) return hosted;
+  throw log.hosts?.(type)
+    ? new MycnetError("not_found", `"${type}" is a replication log, not a session type`)
+    : new MycnetError("unavailable", notHosted);
 }

@@ -8,6 +8,7 @@ import {
   recordRow,
   type Row,
   sessionOfRow,
+  type SessionRecord,
   viewRecord,
 } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
@@ -54,6 +55,8 @@ export const shardRestore: ShardHandlers<Names> = {
     const record = term.recordOf(key);
     const existed = record !== undefined;
     if (existed ? overwrite : image !== undefined) {
+      using _claims = image && await admitImage(primary, image, record);
+      checkServing(primary);
       const rows: Row[] = [];
       deleteSession(key, record?.events, term.read, rows);
       if (image) restoreSession(primary, image, record?.events?.[2], rows);
@@ -102,6 +105,7 @@ export const shardRestore: ShardHandlers<Names> = {
     const { type, term, subscriptions } = primary;
     await untilIdle(primary);
     if (phaseOf(primary, run) !== "closed") return await term.answer(true);
+    primary.indexes.own.makeVoid();
     const time = type.host.wallTime();
     if (
       deleteRecords(primary, time) ||
@@ -154,6 +158,16 @@ export const shardRestore: ShardHandlers<Names> = {
     return primary.term.answer(undefined);
   },
 };
+
+/** @throws `unique_violation` if another session has one of its unique values by now. */
+function admitImage(
+  { indexes }: Primary,
+  [key, stateVersion, state]: SessionImage,
+  before: SessionRecord | undefined,
+): Promise<Disposable> | undefined {
+  const after = { state, stateVersion };
+  return indexes.admission.admit({ key, before, after, deadline: () => lockWaitMs });
+}
 
 /** Takes a session's idempotency keys back too, or a call that was undone would count as done. */
 async function replaceResults(
@@ -217,6 +231,7 @@ function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[
   scheduler.scanAt(1);
   primary.outbox.resume();
   primary.repair.restart();
+  primary.indexes.resume();
   primary.engine?.restart();
 }
 

@@ -8,7 +8,7 @@ import {
   storedJson,
   timeJson,
 } from "../../../shared/backup/json.ts";
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { groupOf } from "../../../shared/shards/placement.ts";
 import { type ListQuery, listSessions } from "./listing.ts";
 
@@ -24,24 +24,32 @@ export async function pageOf(
   const sessions: SessionPage["sessions"][number][] = [];
   let size = 0;
   for await (const batch of listSessions(shards, query)) {
-    for (const [key, bytes, changedAt, timers, stateVersion, state] of batch) {
+    for (const session of batch) {
       if (sessions.length >= limit || size >= pageBytes) {
         return { sessions, next: sessions.at(-1)!.key };
       }
-      size += state?.length ?? 0;
-      sessions.push({
-        key,
-        bytes,
-        changedAt: timeJson(changedAt),
-        stateVersion,
-        timers: timers.map(([name, due, method, failures, isParked]) => (
-          { name, method, dueAt: timeJson(due), failures, parked: isParked || undefined }
-        )),
-        ...state && { state: storedJson(state) },
-      });
+      size += session[5]?.length ?? 0;
+      sessions.push(listedJson(session, true));
     }
   }
   return { sessions };
+}
+
+/** Converts a listed session. */
+export function listedJson(
+  [key, bytes, changedAt, timers, stateVersion, state]: ListedSession,
+  includesState: boolean,
+): SessionPage["sessions"][number] {
+  return {
+    key,
+    bytes,
+    changedAt: timeJson(changedAt),
+    stateVersion,
+    timers: timers.map(([name, due, method, failures, isParked]) => (
+      { name, method, dueAt: timeJson(due), failures, parked: isParked || undefined }
+    )),
+    ...includesState && state && { state: storedJson(state) },
+  };
 }
 
 /** Returns one session. @throws `not_found`. */

@@ -13,10 +13,12 @@ import {
   type SessionCall,
   type SessionCallContext,
 } from "../../../../core/kit/session_call.ts";
+import type { Admission } from "../indexes/admission.ts";
 import { checkLimit, Effects } from "./draft.ts";
 import { HandlerRun } from "./handler_run.ts";
 import type { Outbox } from "./outbox.ts";
 import {
+  andThen,
   type Eventual,
   hasOutsideEffects,
   type Invocation,
@@ -59,6 +61,18 @@ export interface Counters {
   expired: number;
 }
 
+/** Returns counters that start at 0. */
+export function newCounters(): Counters {
+  return {
+    changes: 0,
+    duplicates: 0,
+    timersFired: 0,
+    timersFailed: 0,
+    timersStopped: 0,
+    expired: 0,
+  };
+}
+
 /** The calls of one term. */
 export class Calls {
   readonly outbox: Outbox;
@@ -66,6 +80,7 @@ export class Calls {
   readonly #term: Term;
   readonly #subscriptions: Subscriptions;
   readonly #counters: Counters;
+  readonly #admission: Admission;
 
   constructor(
     type: SessionType,
@@ -73,7 +88,9 @@ export class Calls {
     subscriptions: Subscriptions,
     counters: Counters,
     outbox: Outbox,
+    admission: Admission,
   ) {
+    this.#admission = admission;
     this.outbox = outbox;
     this.#type = type;
     this.#term = term;
@@ -111,7 +128,7 @@ export class Calls {
 
   /**
    * Runs a handler on a draft, within its deadline. Unless the method is read-only, the caller
-   * holds the key's lock.
+   * holds the key's lock. The outcome has passed the checks of the type's indexes.
    * @param context the context of the call, or undefined for a timer.
    * @param onAsync gets the promise of an asynchronous handler, which may outlast its deadline.
    */
@@ -139,11 +156,29 @@ export class Calls {
     } finally {
       if (!(outcome instanceof Promise)) run.finish();
     }
-    if (!(outcome instanceof Promise)) return outcome;
-    const finish = (): void => run.finish();
-    outcome.then(finish, finish);
-    onAsync?.(outcome);
-    return term.handlers.limit(key, method, run, outcome).finally(() => effects.closed = true);
+    if (outcome instanceof Promise) {
+      const finish = (): void => run.finish();
+      outcome.then(finish, finish);
+      onAsync?.(outcome);
+    }
+    const admitted = this.#admission.isNeeded
+      ? andThen(outcome, (it) => this.#admit(invocation, it))
+      : outcome;
+    if (!(admitted instanceof Promise)) return admitted;
+    const limited = term.handlers.limit(key, method, run, admitted);
+    // A run that was given up stores nothing.
+    if (admitted !== outcome) limited.catch(() => admitted.then(disposeClaims, () => {}));
+    return limited.finally(() => effects.closed = true);
+  }
+
+  #admit(invocation: Invocation, outcome: Outcome): Eventual<Outcome> {
+    const { key, record: before, effects, call, transaction } = invocation;
+    const { state } = outcome;
+    if (state === undefined || effects.deleted) return outcome;
+    const after = { state, stateVersion: this.#type.stateVersion };
+    const deadline = () => call.deadline();
+    const claiming = this.#admission.admit({ key, before, after, transaction, deadline });
+    return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
   }
 
   /** Defers the expiry of a session that was read without its lock. */
@@ -157,6 +192,14 @@ export class Calls {
 
   /** Appends a handler's changes, if it has any, with the result for retries of `context`. */
   store(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
+    try {
+      this.#append(invocation, outcome, context);
+    } finally {
+      disposeClaims(outcome);
+    }
+  }
+
+  #append(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
     const time = this.#type.host.wallTime();
     this.outbox.checkRoom(invocation.effects.sent);
     const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
@@ -349,6 +392,10 @@ export class Calls {
       if (deleted) this.#subscriptions.end(key);
     };
   }
+}
+
+function disposeClaims({ claims }: Outcome): void {
+  claims?.[Symbol.dispose]();
 }
 
 /** Returns the receipt by which a retry of a call gets its result. */

@@ -23,10 +23,12 @@ import type { HostFacts } from "../../../shared/backup/shard_requests.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { listCulprits, type Suspects } from "../../../shared/calls/suspects.ts";
+import type { OpenIndexHosts } from "../indexes/client.ts";
+import { plaintextProblem, TypeIndexes } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
-import type { Counters } from "./calls.ts";
+import { type Counters, newCounters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
 import { restoreProblem } from "./restore_state.ts";
@@ -51,6 +53,9 @@ export interface HostedTypeDependencies extends TransactionDependencies {
   readonly changed: (() => void) | undefined;
   readonly self: () => Principal;
   readonly isRunning: ShardDependencies["isRunning"];
+  readonly openIndexHosts: OpenIndexHosts;
+  /** True if the type's rows are on a disk that has a state key. */
+  readonly isEncrypted: boolean;
 }
 
 /** A session type as the admin endpoint reports it. */
@@ -68,6 +73,7 @@ export interface TypeStatistics extends Readonly<Counters> {
 
 /** Hosts a session type until disposed. */
 export class HostedType implements AsyncDisposable {
+  readonly indexes: TypeIndexes;
   readonly #type: SessionType;
   readonly #placement: Placement;
   readonly #dependencies: ShardDependencies;
@@ -77,6 +83,8 @@ export class HostedType implements AsyncDisposable {
   readonly #routes: LogRoutes;
   readonly #served: AsyncDisposable & ReadinessProbe;
   readonly #hostLog: () => HostedLog;
+  readonly #isEncrypted: boolean;
+  readonly #formatWatch: Disposable;
   #hosted: HostedLog;
   #isStopping = false;
 
@@ -93,22 +101,21 @@ export class HostedType implements AsyncDisposable {
     this.#type = type;
     this.#placement = placementOf(definition);
     this.#clock = new CachedClock(host);
+    this.#isEncrypted = node.isEncrypted;
+    this.indexes = new TypeIndexes(
+      type,
+      (timeoutMs, signal) => node.openIndexHosts(name, { timeoutMs, signal }),
+    );
     this.#dependencies = {
       type,
+      indexes: this.indexes,
       engine,
       self: node.self,
       suspects: node.suspects,
       isRunning: node.isRunning,
       transactions: node.transactions,
       signal: node.signal,
-      counters: {
-        changes: 0,
-        duplicates: 0,
-        timersFired: 0,
-        timersFailed: 0,
-        timersStopped: 0,
-        expired: 0,
-      },
+      counters: newCounters(),
       log: new RateLimitedLogger(host),
       timerSlots: new Semaphore(maxConcurrentTimers),
       deadlines: new Deadlines(host),
@@ -138,15 +145,30 @@ export class HostedType implements AsyncDisposable {
       void this.#served[Symbol.asyncDispose]();
       throw error;
     }
+    this.#formatWatch = this.#routes.onChange(() => this.#startIndexes());
+    this.#startIndexes();
   }
 
-  /** Why the database cannot be written, what a restore has stopped, or why messages or timers wait. */
+  /** Indexes wait for an upgrade to be finalized. */
+  #startIndexes(): void {
+    if (this.indexes.startIfDue()) this.#shards.forEach((it) => it?.primary?.indexes.resume());
+  }
+
+  /** Why the database cannot be written, what a restore has stopped, or why messages, timers or indexes wait. */
   get problem(): string | undefined {
     const ofPrimary = (it: Primary) =>
-      restoreProblem(this.#type.name, it.term.restore) ?? it.repair.problem ?? it.outbox.problem;
+      restoreProblem(this.#type.name, it.term.restore) ?? it.repair.problem ?? it.outbox.problem ??
+        it.indexes.builder.problem ?? this.#plaintextIndex(it);
     return this.#shards.find((it) => it?.copy.problem !== undefined)?.copy.problem ??
       this.#shards.map((it) => it?.primary && ofPrimary(it.primary)).find(Boolean) ??
       this.#parkedTimers;
+  }
+
+  /** The state key may have come after an index that the code no longer declares. */
+  #plaintextIndex({ indexes }: Primary): string | undefined {
+    const recorded = this.#isEncrypted ? indexes.own.catalog.active : [];
+    const problem = recorded.map((it) => plaintextProblem(this.#type.name, it.spec)).find(Boolean);
+    return problem && `${problem}; drop it, or declare it with plaintextOrder: true`;
   }
 
   get #parkedTimers(): string | undefined {
@@ -162,6 +184,7 @@ export class HostedType implements AsyncDisposable {
     return {
       stateVersion: this.#type.definition.session.stateVersion ?? 1,
       openShards: open.length,
+      indexes: this.indexes.declared.map((it) => it.signature),
     };
   }
 
@@ -208,6 +231,8 @@ export class HostedType implements AsyncDisposable {
   /** Hands the shards over first, so that callers are redirected rather than refused. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopping = true;
+    this.#formatWatch[Symbol.dispose]();
+    using _indexes = this.indexes;
     using _deadlines = this.#dependencies.deadlines;
     await using _served = this.#served;
     await this.#close();

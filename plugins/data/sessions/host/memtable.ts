@@ -1,7 +1,14 @@
 /** The writes of a shard that wait for a flush. */
 import type { Row } from "@mycnet/protocols/sessions";
 import { findInBlock, RowCursor, searchKey } from "./lsm/block.ts";
-import { sizeOfRow, sortable } from "./row_order.ts";
+import {
+  groupOfRange,
+  groupOfRow,
+  type RowRange,
+  sizeOfRow,
+  sortable,
+  sortedRows,
+} from "./row_order.ts";
 
 /** A block, with the facts that spare a search or its decoding. */
 interface HeldBlock {
@@ -19,6 +26,8 @@ export class Memtable {
   readonly #rows = new Map<string, Row>();
   /** The oldest first. They are newer than `#rows`. */
   #blocks: HeldBlock[] = [];
+  /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
+  #groups: Map<string, string[]> | undefined;
 
   get(key: string): Row | undefined {
     if (this.#blocks.length === 0) return this.#rows.get(key);
@@ -39,6 +48,7 @@ export class Memtable {
     if (this.#blocks.length > 0 && this.#blocksAround(row.key).length > 0) this.decodeBlocks();
     const before = this.#rows.get(row.key);
     this.#rows.set(row.key, row);
+    if (this.#groups !== undefined && before === undefined) this.#addToGroup(row.key);
     this.bytes += sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
     return before;
   }
@@ -62,6 +72,18 @@ export class Memtable {
     return this.#rows.values();
   }
 
+  /** Returns the writes of a range, in order. */
+  sorted(range: RowRange): Row[] {
+    const group = groupOfRange(range);
+    if (group === undefined) return sortedRows(this.values(), range);
+    if (this.#groups === undefined) {
+      this.#groups = new Map();
+      for (const key of this.#rows.keys()) this.#addToGroup(key);
+    }
+    const keys = this.#groups.get(group);
+    return keys === undefined ? [] : sortedRows(keys.map((it) => this.#rows.get(it)!), range);
+  }
+
   /** Returns at least the writes that have a due time, in no order. */
   dueValues(): IteratorObject<Row> {
     if (this.#blocks.some((it) => it.hasDueRows)) return this.values();
@@ -82,6 +104,11 @@ export class Memtable {
       this.bytes -= bytes.length;
       for (const row of rowsOf(bytes)) this.set(row);
     }
+  }
+
+  #addToGroup(key: string): void {
+    const group = groupOfRow(key);
+    if (group !== undefined) this.#groups!.getOrInsert(group, []).push(key);
   }
 
   /** Returns the blocks that may have a key, the oldest first. */

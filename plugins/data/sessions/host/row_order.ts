@@ -14,6 +14,25 @@ export const recordRows: RowRange = ['"', "#"];
 export const eventRows: RowRange = ['e"', "e#"];
 export const resultRows: RowRange = ['i"', "i#"];
 
+/**
+ * The rows of indexes start with this letter, and their first characters are their _group_. Memtables
+ * and Bloom filters know the groups, so a scan within one skips most of them.
+ */
+export const groupedRowsMark = "x";
+export const groupLength = 24;
+
+/** Returns the group of a row, if it has one. */
+export function groupOfRow(key: string): string | undefined {
+  const isGrouped = key[0] === groupedRowsMark && key.length >= groupLength;
+  return isGrouped ? key.slice(0, groupLength) : undefined;
+}
+
+/** Returns the group that has all rows of a range, if there is one. */
+export function groupOfRange([after, before]: RowRange): string | undefined {
+  const group = groupOfRow(after);
+  return group !== undefined && before.startsWith(group) ? group : undefined;
+}
+
 const highUnit = /[\ud800-\uffff]/;
 
 /** Returns a string that `<` orders by code point. JavaScript puts surrogates before U+E000. */
@@ -60,13 +79,17 @@ export function byOrder(a: { readonly order: string }, b: { readonly order: stri
   return a.order < b.order ? -1 : 1;
 }
 
-/** Applies ordered writes to ordered rows. */
-export function* overlay(rows: Iterable<LiveRow>, writes: Iterable<Row>): Generator<LiveRow> {
+/** Applies ordered writes to rows in the same order. */
+export function* overlay(
+  rows: Iterable<LiveRow>,
+  writes: Iterable<Row>,
+  isBackward = false,
+): Generator<LiveRow> {
   const pending = Iterator.from(writes);
   let write = pending.next().value;
   for (const row of rows) {
     let isReplaced = false;
-    while (write !== undefined && sortable(write.key) <= sortable(row.key)) {
+    while (write !== undefined && !follows(write.key, row.key, isBackward)) {
       isReplaced = write.key === row.key;
       if (isLive(write)) yield write;
       write = pending.next().value;
@@ -74,6 +97,10 @@ export function* overlay(rows: Iterable<LiveRow>, writes: Iterable<Row>): Genera
     if (!isReplaced) yield row;
   }
   for (; write !== undefined; write = pending.next().value) if (isLive(write)) yield write;
+}
+
+function follows(key: string, other: string, isBackward: boolean): boolean {
+  return isBackward ? sortable(key) < sortable(other) : sortable(key) > sortable(other);
 }
 
 function isLive(row: Row): row is LiveRow {

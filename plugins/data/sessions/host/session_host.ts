@@ -13,6 +13,8 @@ import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
+import type { OpenIndexHosts } from "../indexes/client.ts";
+import { checkEncryptable } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
@@ -39,6 +41,7 @@ export interface SessionHostDependencies extends TransactionDependencies {
   readonly self: () => Principal;
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
+  readonly openIndexHosts: OpenIndexHosts;
 }
 
 /** Hosts session types. It opens no database until the first one is hosted. */
@@ -97,14 +100,15 @@ export class SessionHost implements AsyncDisposable {
       format,
       this.#node.receivers,
     );
-    const own = definition.session.durability === "memory"
-      ? new MemoryFile(this.#budget.bytes, () => hosted.reopen())
-      : undefined;
+    const isInMemory = definition.session.durability === "memory";
+    const isEncrypted = !isInMemory && this.#node.databases.sealer !== undefined;
+    if (isEncrypted) checkEncryptable(type);
+    const own = isInMemory ? new MemoryFile(this.#budget.bytes, () => hosted.reopen()) : undefined;
     let hosted: HostedType;
     try {
       const database = own ? () => own.current() : this.#openDurable();
       const changed = own || this.#standIn ? this.#memoryShrinker.changed : this.#changed;
-      const dependencies = { ...this.#node, database, changed, budget: this.#budget };
+      const dependencies = { ...this.#node, database, changed, budget: this.#budget, isEncrypted };
       hosted = withoutCallContext(() => new HostedType(type, dependencies, options, engine));
     } catch (error) {
       void own?.[Symbol.asyncDispose]();

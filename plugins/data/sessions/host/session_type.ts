@@ -63,6 +63,8 @@ export interface Invocation {
   readonly effects: Effects;
   /** True for a repeating timer, which must not keep its session from expiring. */
   readonly keepsExpiry?: boolean;
+  /** The id of the transaction that it is part of. */
+  readonly transaction?: string;
 }
 
 /** The validated outcome of a handler. */
@@ -70,6 +72,8 @@ export interface Outcome {
   readonly result: unknown;
   /** The encoded state, or undefined if the handler changed nothing at all. */
   readonly state: Uint8Array | undefined;
+  /** The unique values that the change has claimed. Dispose of them once it is stored or staged. */
+  readonly claims?: Disposable | undefined;
 }
 
 /** A state that cannot be decoded or migrated. */
@@ -141,6 +145,11 @@ export class SessionType {
   /** Orders the deploys of a type: it rises with `version` and with `stateVersion`. */
   get deployVersion(): number {
     return this.definition.version + this.#version;
+  }
+
+  /** The version of the states that this host stores. */
+  get stateVersion(): number {
+    return this.#version;
   }
 
   /** True if the type has `expireAfter`. */

@@ -6,6 +6,7 @@ import type {
 } from "../../../../core/contracts/replication_log.ts";
 import type { Deadlines } from "../../../../core/kit/time.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
+import { type IndexDependencies, PrimaryIndexes } from "../indexes/primary_indexes.ts";
 import {
   ShardParticipant,
   type TransactionDependencies,
@@ -38,6 +39,7 @@ export interface ShardDependencies
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
   readonly engine?: EngineDefinition | undefined;
+  readonly indexes: IndexDependencies;
 }
 
 /** The state that exists only while this node is the shard's primary. */
@@ -52,6 +54,7 @@ export interface Primary extends Pick<ShardDependencies, "type" | "isRunning"> {
   readonly outbox: Outbox;
   readonly engine: EngineRunner | undefined;
   readonly repair: ShardRepair;
+  readonly indexes: PrimaryIndexes;
 }
 
 /** A copy of a shard, which is a backup unless it has a `primary`. */
@@ -116,8 +119,15 @@ export class Shard implements ShardState {
     const cut = new CutRows(type, term, isRunning);
     const subscriptions = new Subscriptions(type.host, type.name, term);
     const outbox = new Outbox(type, term);
-    const calls = new Calls(type, term, subscriptions, counters, outbox);
-    const participant = new ShardParticipant({ ...this.#dependencies, term, calls, subscriptions });
+    const indexes = new PrimaryIndexes(type, term, this.#dependencies.indexes, () => participant);
+    const calls = new Calls(type, term, subscriptions, counters, outbox, indexes.admission);
+    const participant: ShardParticipant = new ShardParticipant({
+      ...this.#dependencies,
+      term,
+      calls,
+      subscriptions,
+      indexes: indexes.own,
+    });
     const scheduler = new Scheduler({ ...this.#dependencies, term, calls, subscriptions });
     const reads = new Reads(term, calls, participant);
     const engine = definition &&
@@ -132,6 +142,7 @@ export class Shard implements ShardState {
       participant,
       outbox,
       engine,
+      indexes,
     };
     const repair = new ShardRepair({ type, ...parts }, definition?.repair);
     const primary = this.primary = { type, isRunning, repair, ...parts };

@@ -24,7 +24,7 @@ import { bulkBlockOf } from "./bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
 import { Memtable, rowsOf } from "./memtable.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
-import { type LiveRow, overlay, type RowRange, sizeOfRow, sortedRows } from "./row_order.ts";
+import { type LiveRow, overlay, type RowRange, sizeOfRow } from "./row_order.ts";
 import { chunkKinds, Snapshot } from "./snapshot.ts";
 import type { Checkpoint, StoredShard } from "./stored_shard.ts";
 
@@ -197,6 +197,12 @@ export class ShardCopy implements Disposable {
     if (!this.#storedIsStale) await this.#stored.prefetch(after, rows).catch(() => {});
   }
 
+  /** Like `prefetch`, for the first rows of a scan within one group. */
+  prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
+    if (this.#storedIsStale) return undefined;
+    return this.#stored.prefetchGroup(range, isBackward)?.catch(() => {});
+  }
+
   /** Like `get`, but does not cache the row. */
   peek(key: string): Uint8Array | undefined {
     const known = this.#inMemory(key);
@@ -208,9 +214,16 @@ export class ShardCopy implements Disposable {
    * @param expected how many rows the caller is likely to take.
    */
   scan(range: RowRange, expected = 16): Generator<LiveRow> {
-    const flushing = sortedRows(this.#flushing?.values() ?? [], range);
+    const flushing = this.#flushing?.sorted(range) ?? [];
     const stored = this.#storedIsStale ? [] : this.#stored.scan(range, expected);
-    return overlay(overlay(stored, flushing), sortedRows(this.#dirty.values(), range));
+    return overlay(overlay(stored, flushing), this.#dirty.sorted(range));
+  }
+
+  /** Like `scan`, from the end of the range. */
+  scanBackward(range: RowRange): Generator<LiveRow> {
+    const flushing = this.#flushing?.sorted(range).reverse() ?? [];
+    const stored = this.#storedIsStale ? [] : this.#stored.scanBackward(range);
+    return overlay(overlay(stored, flushing, true), this.#dirty.sorted(range).reverse(), true);
   }
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */

@@ -107,6 +107,11 @@ export class ShardRows {
     yield* this.tree?.scan([after, before]) ?? [];
   }
 
+  /** Reads a range from its end. Take the rows before the next write. */
+  scanBackward(range: RowRange): Generator<StoredRow> {
+    return (this.tree ?? this.table).scanBackward(range);
+  }
+
   /** As `LsmTree.earliest`. */
   earliest(limit: number): readonly DueRow[] {
     return (this.tree?.version ?? this.table).earliest(limit);

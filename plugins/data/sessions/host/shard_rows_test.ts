@@ -3,7 +3,7 @@ import { DatabaseSync } from "node:sqlite";
 import { Random } from "../../../../simulator/random.ts";
 import { rotRows, sessionsIn } from "../../../../tests/harness/session_rows.ts";
 import { isDamage, openInMemory } from "./database.ts";
-import { inKeyOrder, sortable } from "./row_order.ts";
+import { groupLength, inKeyOrder, sortable } from "./row_order.ts";
 import { salvage } from "./salvage.ts";
 import { scrub } from "./scrub.ts";
 import { ShardRows } from "./shard_rows.ts";
@@ -12,6 +12,7 @@ const host = { sleep: () => Promise.resolve() } as never;
 const { signal } = new AbortController();
 const checkpoint = { key: "", due: 9, sealed: 0, value: Uint8Array.of(0x90) };
 const all = ["", "~"] as const;
+const groups = ["a", "b"].map((it) => "x".padEnd(groupLength, it));
 
 /** A shard, the map that it must match, and counts of what its database does. */
 class World implements Disposable {
@@ -76,6 +77,13 @@ class World implements Disposable {
     const [after, before] = range.map(sortable);
     const between = expected.filter(({ key }) => sortable(key) > after && sortable(key) < before);
     assert.deepEqual([...rows.scan(range, 8).take(20).map(plain)], between.slice(0, 20));
+    assert.deepEqual(
+      [...rows.scanBackward(range).take(40).map(plain)],
+      between.toReversed().slice(0, 40),
+    );
+    const group = random.pick(groups);
+    const inGroup = expected.filter((it) => it.key.startsWith(group));
+    assert.deepEqual([...rows.scan([group, `${group}~`], 8).map(plain)], inGroup);
     const parts = await Array.fromAsync(rows.totals("count", range));
     assert.equal(parts.reduce((a, b) => a + b, 0), between.length);
     const dues = expected.filter((it) => it.due > 0).sort((a, b) => a.due - b.due).slice(0, 10);
@@ -92,7 +100,7 @@ function plain(row) {
 }
 
 function randomKey(random: Random): string {
-  return random.pick(['"', '"é', '"\uffff', '"😀', "e", "i"]) + random.below(150);
+  return random.pick(['"', '"é', '"\uffff', '"😀', "e", "i", ...groups]) + random.below(150);
 }
 
 function randomWrites(random: Random) {

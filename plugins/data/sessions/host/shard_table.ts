@@ -65,6 +65,8 @@ const sql = {
   deleteOrphans: `DELETE FROM checksums
     WHERE NOT EXISTS (SELECT 1 FROM rows WHERE ${ofShard}) AND ${ofShard} AND key > ''`,
   keys: `SELECT key FROM checksums ${page}`,
+  lastKeys: `SELECT key FROM checksums WHERE ${ofShard} AND key > ?3 AND key < ?4
+    ORDER BY key DESC LIMIT ${pageRows}`,
   unlisted: `SELECT 1 FROM rows r ${sumOf("r.key")}
     WHERE r.type = ?1 AND r.shard = ?2 AND c.key IS NULL LIMIT 1`,
   delete: `DELETE FROM rows WHERE type = ? AND shard = ?
@@ -168,6 +170,19 @@ export class ShardTable implements ShardName {
         if (checked !== undefined) yield checked;
       }
       if (keys.length < limit) return;
+    }
+  }
+
+  /** Reads a range from its end. */
+  *scanBackward([after, end]: RowRange): Generator<StoredRow> {
+    for (let before = end;;) {
+      const keys = this.#all(sql.lastKeys, after, before).map((it) => `${it.key}`);
+      for (const key of keys) {
+        const row = this.row(key);
+        if (row !== undefined) yield row;
+      }
+      if (keys.length < pageRows) return;
+      before = keys.at(-1)!;
     }
   }
 

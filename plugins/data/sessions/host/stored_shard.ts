@@ -70,6 +70,11 @@ export class StoredShard {
     await this.#rows.tree?.version.prefetch(after, rows);
   }
 
+  /** As `LsmTree.prefetchGroup`. */
+  prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
+    return this.#rows.tree?.version.prefetchGroup(range, isBackward);
+  }
+
   /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
   diverged(why: string): Error {
     const { type, shard, label } = this.#table;
@@ -86,6 +91,11 @@ export class StoredShard {
   /** As {@linkcode ShardRows.scan}. */
   scan(range: RowRange, expected: number): Iterable<LiveRow> {
     return this.#rows.scan(range, expected).map(this.#liveRowOf);
+  }
+
+  /** As {@linkcode ShardRows.scanBackward}. */
+  scanBackward(range: RowRange): Iterable<LiveRow> {
+    return this.#rows.scanBackward(range).map(this.#liveRowOf);
   }
 
   /** As {@linkcode ShardRows.totals}. */

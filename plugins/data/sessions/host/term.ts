@@ -58,6 +58,8 @@ export class Term {
   needsRepair: boolean;
   /** Called before each write is appended. It may append other rows. */
   beforeWrite: ((row: Pick<Row, "key">) => void) | undefined;
+  /** Returns a change together with its effects on the shard's indexes. */
+  addIndexRows: ((change: PendingChange) => PendingChange) | undefined;
   readonly #type: string;
   readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
@@ -146,7 +148,8 @@ export class Term {
   }
 
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
-  append(change: PendingChange): void {
+  append(given: PendingChange): void {
+    const change = this.addIndexRows?.(given) ?? given;
     if (this.beforeWrite !== undefined) change.rows.forEach(this.beforeWrite);
     const { receipt } = change;
     const bytes = sizeOf(change);
@@ -210,7 +213,13 @@ export class Term {
     return this.primary.committed().then(() => result, this.#lost);
   }
 
-  /** True if `append` threw the error because the shard takes no changes for now. */
+  /** Marks an error as a refusal: the change was fine, but cannot be taken for now. */
+  refuse(error: CallError): CallError {
+    refusals.add(error);
+    return error;
+  }
+
+  /** True for an error of `refuse`, or if `append` threw it because the shard takes no changes now. */
   isRefusal(error: unknown): boolean {
     return refusals.has(error as object);
   }

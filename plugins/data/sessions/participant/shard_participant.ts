@@ -34,6 +34,8 @@ import {
 } from "../host/session_type.ts";
 import type { Subscriptions } from "../host/subscriptions.ts";
 import type { Term } from "../host/term.ts";
+import type { ShardIndexes } from "../indexes/shard_indexes.ts";
+import type { StagedWork } from "../indexes/unique_terms.ts";
 import { PendingOutcomes } from "./pending_outcomes.ts";
 import { type Notice, PreparedStore, type PreparedWork } from "./prepared_store.ts";
 import { ShardLocks } from "./shard_locks.ts";
@@ -70,6 +72,7 @@ export interface ParticipantDependencies extends TransactionDependencies {
   readonly type: SessionType;
   readonly term: Term;
   readonly calls: Calls;
+  readonly indexes: ShardIndexes;
   readonly subscriptions: Subscriptions;
   readonly deadlines: Deadlines;
   readonly counters: { changes: number };
@@ -185,6 +188,19 @@ export class ShardParticipant {
     return { prepared: [...this.#prepared.keys()], decided: [...this.#store.decisions.keys()] };
   }
 
+  /** Returns the changes of all undecided transactions. */
+  *staged(): Generator<StagedWork> {
+    for (const { id, rows } of this.#branches.values()) {
+      yield { id, isPrepared: false, rows: rows.values() };
+    }
+    for (const { id, rows } of this.#prepared.values()) yield { id, isPrepared: true, rows };
+  }
+
+  /** Aborts a transaction, unless it is prepared. Its body runs again. */
+  wound(id: string, why: string): void {
+    this.#drop(id, why);
+  }
+
   /** Lets a repair replace writes of a transaction, if that is still prepared. */
   amend(id: string, change: (rows: readonly Row[]) => Row[]): void {
     const work = this.#prepared.get(id);
@@ -291,8 +307,17 @@ export class ShardParticipant {
     const stored = this.#read(branch, recordRow(key));
     const record = stored && decodeRecord(stored);
     const effects = new Effects(record?.timers ?? []);
-    const invocation = { key, method, input, call: context, record, effects };
+    const invocation = {
+      key,
+      method,
+      input,
+      call: context,
+      record,
+      effects,
+      transaction: branch.id,
+    };
     const outcome = await calls.run(invocation, context);
+    using _claims = outcome.claims;
     this.#checkLive(branch);
     calls.outbox.checkRoom(effects.sent);
     this.#stage(branch, invocation, outcome);
@@ -306,13 +331,14 @@ export class ShardParticipant {
   }
 
   #stage(branch: Branch, invocation: Invocation, outcome: Outcome): void {
-    const { type } = this.#dependencies;
+    const { type, indexes } = this.#dependencies;
     const read = (key: string) => this.#read(branch, key);
     const rows = type.writesOf(invocation, outcome, type.host.wallTime(), read);
     const { key, effects: { events = [], lastEvent, deleted } } = invocation;
     const hasNotice = outcome.state !== undefined && (events.length > 0 || deleted);
     let { bytes } = branch;
     for (const row of rows) bytes += sizeOf(row) - sizeOf(branch.rows.get(row.key));
+    bytes += indexes.bytesOfWrites(rows, read);
     if (hasNotice) bytes += events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
     checkLimit(`the transaction's changes to ${this.#name}`, bytes, maxBranchBytes, "bytes");
     branch.bytes = bytes;

@@ -183,6 +183,32 @@ export class RowCursor {
   }
 }
 
+/** Walks over the rows of consecutive blocks from the last to the first. */
+export class BackwardCursor extends RowCursor {
+  readonly #read: (blockNumber: number) => Uint8Array;
+  /** The starts of the current block's rows that are still to come. */
+  readonly #starts: number[] = [];
+
+  /** Starts after the last row of block `from`. */
+  constructor(read: (blockNumber: number) => Uint8Array, from: number) {
+    super(read, 0, 0);
+    this.#read = read;
+    this.blockNumber = from + 1;
+  }
+
+  override next(): boolean {
+    while (this.#starts.length === 0) {
+      if (this.blockNumber === 0) return false;
+      this.blockNumber--;
+      this.block = this.#read(this.blockNumber);
+      const rows = RowCursor.over(this.block);
+      while (rows.next()) this.#starts.push(rows.start);
+    }
+    this.end = this.#starts.pop()!;
+    return super.next();
+  }
+}
+
 /** Returns a cursor at a key's row or tombstone in a block, if it has one. */
 export function findInBlock(block: Uint8Array, key: SearchKey): RowCursor | undefined {
   const cursor = RowCursor.over(block);

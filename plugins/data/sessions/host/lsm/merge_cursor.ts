@@ -15,16 +15,18 @@ interface Source {
 export class MergeCursor {
   /** Ordered by their current keys, and the newest first among equal ones. */
   readonly #sources: Source[] = [];
+  readonly #compare: (a: Source, b: Source) => number;
   #hasStarted = false;
 
-  /** Starts after a key. */
-  constructor(runs: readonly SortedRun[], after: string) {
+  /** Starts after a key. @param isBackward true if the runs' cursors walk backward. */
+  constructor(runs: readonly SortedRun[], after: string, isBackward = false) {
+    this.#compare = isBackward ? compareBackward : compare;
     const key = encodeUtf8(after);
     for (const run of runs) {
       const cursor = run.seek(key);
       if (cursor !== undefined) this.#sources.push({ cursor, id: run.id });
     }
-    this.#sources.sort(compare);
+    this.#sources.sort(this.#compare);
   }
 
   /** Returns a cursor at the next row, which is valid until the next call. */
@@ -53,7 +55,7 @@ export class MergeCursor {
     const source = sources[from];
     if (!source.cursor.next()) return void sources.splice(from, 1);
     let at = from;
-    for (; at + 1 < sources.length && compare(sources[at + 1], source) < 0; at++) {
+    for (; at + 1 < sources.length && this.#compare(sources[at + 1], source) < 0; at++) {
       sources[at] = sources[at + 1];
     }
     sources[at] = source;
@@ -62,4 +64,8 @@ export class MergeCursor {
 
 function compare(a: Source, b: Source): number {
   return a.cursor.compare(b.cursor) || b.id - a.id;
+}
+
+function compareBackward(a: Source, b: Source): number {
+  return b.cursor.compare(a.cursor) || b.id - a.id;
 }

@@ -6,7 +6,7 @@
  * damaged, missing or outdated is noticed.
  */
 import { crc32 } from "node:zlib";
-import { findInBlock, RowCursor, type SearchKey } from "./block.ts";
+import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
 import { blockFor, checksumAt, mayContain } from "./block_index.ts";
 import type { BlockStore } from "./block_store.ts";
 
@@ -118,6 +118,28 @@ export class Sstable {
     return undefined;
   }
 
+  /** Returns a cursor that walks backward, at the last row before a key, if there is one. */
+  seekBefore(before: Uint8Array): RowCursor | undefined {
+    const cursor = new BackwardCursor(this.#block, this.#blockNear(this.index(), before));
+    while (cursor.next()) if (cursor.compareKey(before) < 0) return cursor;
+    return undefined;
+  }
+
+  /** Caches the block at which a seek starts, in the background. Returns no promise if it is cached. */
+  prefetchAt(key: Uint8Array): Promise<unknown> | undefined {
+    const store = this.#store;
+    const fetch = (index: Uint8Array): Promise<void> | undefined => {
+      const number = this.#blockNear(index, key);
+      const id = this.firstId + number;
+      if (store.blocks.get(id) !== undefined) return undefined;
+      return store.fetch(id).then((block) => {
+        if (hasChecksum(block, checksumAt(index, number))) store.blocks.set(id, block);
+      });
+    };
+    const index = store.indexes.get(this.id);
+    return index === undefined ? this.#fetchIndex().then((it) => it && fetch(it)) : fetch(index);
+  }
+
   /** Returns a cursor at one of the due rows. */
   seekDue({ block, offset }: DuePosition): RowCursor {
     const cursor = new RowCursor(this.#block, block, this.summary.blocks);
@@ -153,6 +175,12 @@ export class Sstable {
     if (!hasChecksum(index, this.summary.indexChecksum)) return undefined;
     this.#store.indexes.set(this.id, index);
     return index;
+  }
+
+  /** Returns the block that would have a key, or the last one. */
+  #blockNear(index: Uint8Array, key: Uint8Array): number {
+    const { rowBlocks } = this.summary;
+    return Math.min(blockFor(index, rowBlocks, key), rowBlocks - 1);
   }
 
   #blockOf(index: Uint8Array, key: SearchKey): number | undefined {

@@ -1,7 +1,9 @@
 /** Cuts sorted rows into the blocks of a new SSTable. */
 import { crc32 } from "node:zlib";
+import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow } from "../checksums.ts";
+import { groupedRowsMark, groupOfRow } from "../row_order.ts";
 import { encodeRows, RowCursor } from "./block.ts";
 import { encodeIndex, type IndexedBlock } from "./block_index.ts";
 import type { SstableSummary } from "./sstable.ts";
@@ -12,6 +14,7 @@ const blockBytes = 3980;
 const minBlockBytes = 3000;
 /** The largest buffer that blocks share. */
 const maxSlabBytes = 128 * 1024;
+const groupedRowsByte = groupedRowsMark.charCodeAt(0);
 const noBytes = new Uint8Array();
 
 /** An SSTable that has no ids yet. Its last block is its index. */
@@ -27,6 +30,7 @@ export class SstableBuilder {
   readonly #low: string;
   readonly #blocks: IndexedBlock[] = [];
   readonly #hashes: number[] = [];
+  readonly #groupHashes: number[] = [];
   readonly #dueRows: StoredRow[] = [];
   /** The current block is the part of this buffer from `#start` to `#end`. */
   #slab = noBytes;
@@ -46,6 +50,7 @@ export class SstableBuilder {
     this.#append(row);
     this.bytes += row.end - row.start;
     this.#hashes.push(row.hash);
+    if (row.block[row.keyStart] === groupedRowsByte) this.#addGroup(row.key);
     if (row.isDeleted) this.#deletions++;
     const { due } = row;
     if (due > 0) {
@@ -63,7 +68,7 @@ export class SstableBuilder {
     const dueRows = RowCursor.over(encodeRows(this.#dueRows.sort((a, b) => a.due - b.due)));
     while (dueRows.next()) this.#append(dueRows);
     this.#endBlock();
-    const index = encodeIndex(this.#blocks, this.#hashes);
+    const index = encodeIndex(this.#blocks, this.#hashes.concat(this.#groupHashes));
     const summary = {
       low: this.#low,
       first: first.key,
@@ -77,6 +82,13 @@ export class SstableBuilder {
       indexChecksum: crc32(index),
     };
     return { summary, blocks: [...this.#blocks.map((it) => it.bytes), index] };
+  }
+
+  #addGroup(key: string): void {
+    const group = groupOfRow(key);
+    if (group === undefined) return;
+    const hash = hashText(group);
+    if (hash !== this.#groupHashes.at(-1)) this.#groupHashes.push(hash);
   }
 
   #append({ block, start, end, keyStart, keyEnd }: RowCursor): void {

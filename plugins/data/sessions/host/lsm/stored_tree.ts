@@ -7,7 +7,7 @@ import type { RowTotal, ShardName } from "../shard_table.ts";
 import type { RowCursor } from "./block.ts";
 import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
 import { digestOf, Manifest } from "./manifest.ts";
-import { MergeCursor } from "./merge_cursor.ts";
+import { MergeCursor, type SortedRun } from "./merge_cursor.ts";
 import { flushed, merged } from "./new_sstables.ts";
 import { inputOf, type Merge, type Partition, urgentMerges } from "./partition.ts";
 import { Sstable } from "./sstable.ts";
@@ -69,6 +69,24 @@ export class StoredTree {
         // A merge may have deleted the blocks of the old version.
         hasChanged = version !== this.version;
         if (hasChanged) break;
+      }
+    }
+  }
+
+  /** Reads a range from its end. Take the rows before the next write. */
+  *scanBackward(range: RowRange): Generator<StoredRow> {
+    const { version } = this;
+    const [after, before] = range;
+    const first = version.partitionAt(after);
+    for (let at = version.partitionAt(before); at >= first; at--) {
+      const runs = version.sstablesIn(at, range)
+        .map((it): SortedRun => ({ id: it.id, seek: (key) => it.seekBefore(key) }));
+      if (runs.length === 0) continue;
+      const end = encodeUtf8(after);
+      const rows = new MergeCursor(runs, before, true);
+      for (let row = rows.next(); row !== undefined; row = rows.next()) {
+        if (row.compareKey(end) <= 0) return;
+        if (!row.isDeleted) yield row.row()!;
       }
     }
   }
@@ -220,10 +238,7 @@ function* liveRows(tree: LsmTree, after: string, before: string): Generator<RowC
   const end = encodeUtf8(before);
   const last = tree.partitionAt(before);
   for (let at = tree.partitionAt(after); at <= last; at++) {
-    const sstables = tree.partitions[at].sstables.filter(({ summary }) =>
-      sortable(summary.last) > sortable(after) && sortable(summary.first) < sortable(before)
-    );
-    const rows = new MergeCursor(sstables, after);
+    const rows = new MergeCursor(tree.sstablesIn(at, [after, before]), after);
     for (let row = rows.next(); row !== undefined; row = rows.next()) {
       if (row.compareKey(end) >= 0) return;
       if (!row.isDeleted) yield row;

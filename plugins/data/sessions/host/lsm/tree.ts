@@ -2,9 +2,10 @@
  * One version of a shard's log-structured merge tree (O'Neil et al., 1996): its partitions, and the
  * reads on them. A flush or a merge makes a new version.
  */
+import { hashText } from "@mycnet/protocols/balancing";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow } from "../checksums.ts";
-import { byOrder, recordRows, sortable } from "../row_order.ts";
+import { byOrder, groupOfRange, recordRows, type RowRange, sortable } from "../row_order.ts";
 import { searchKey } from "./block.ts";
 import { type DueRow, dueRows } from "./due_rows.ts";
 import { Partition } from "./partition.ts";
@@ -102,6 +103,27 @@ export class LsmTree {
       const haveMore = await Promise.all(sstables.map((it) => it.prefetch(key, share)));
       if (haveMore.includes(true)) return;
     }
+  }
+
+  /** Returns the SSTables of a partition that may have rows of a range. */
+  sstablesIn(partition: number, range: RowRange): Sstable[] {
+    const [after, before] = range.map(sortable);
+    const group = groupOfRange(range);
+    const hash = group === undefined ? undefined : hashText(group);
+    return this.partitions[partition].sstables.filter((it) =>
+      (hash === undefined || it.mayHave(hash)) &&
+      sortable(it.summary.last) > after && sortable(it.summary.first) < before
+    );
+  }
+
+  /** Caches the blocks at which a scan starts, in the background. Returns no promise if they are. */
+  prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
+    const start = range[isBackward ? 1 : 0];
+    const sstables = this.sstablesIn(this.partitionAt(start), range);
+    if (sstables.length === 0) return undefined;
+    const key = encodeUtf8(start);
+    const reads = sstables.flatMap((it) => it.prefetchAt(key) ?? []);
+    return reads.length === 0 ? undefined : Promise.all(reads);
   }
 
   /** Returns the rows with the earliest due times, in that order. They may end with a pause. */

@@ -12,6 +12,7 @@ import { withoutCallContext } from "../../../../../core/kit/call_context.ts";
 import type { LossReport } from "../../../../shared/backup/shard_requests.ts";
 import { yieldToEventLoop } from "../../../../shared/network/input_budget.ts";
 import type { EngineDefinition, RepairSteps } from "../../../../shared/shards/engine.ts";
+import type { PrimaryIndexes } from "../../indexes/primary_indexes.ts";
 import type { ShardParticipant } from "../../participant/shard_participant.ts";
 import type { EngineRunner } from "../engine_runner.ts";
 import type { Outbox } from "../outbox.ts";
@@ -44,6 +45,7 @@ interface Parts {
   readonly scheduler: Scheduler;
   readonly outbox: Outbox;
   readonly engine: EngineRunner | undefined;
+  readonly indexes: PrimaryIndexes;
 }
 
 /** The repair of one term. It does nothing if the shard needs none. */
@@ -133,7 +135,7 @@ export class ShardRepair {
   }
 
   *#repair(signal: AbortSignal): RepairSteps {
-    const { type, term, participant, scheduler, outbox, engine } = this.#parts;
+    const { type, term, participant, scheduler, outbox, engine, indexes } = this.#parts;
     const rows = this.#rows;
     const lineage = term.primary.lineage!;
     if (readRepairState(term.read)?.lineage !== lineage) {
@@ -157,6 +159,7 @@ export class ShardRepair {
     this.#finish();
     scheduler.scanAt(1);
     outbox.resume();
+    indexes.resume();
     engine?.restart();
   }
 

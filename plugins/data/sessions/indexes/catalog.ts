@@ -1,0 +1,179 @@
+/**
+ * The indexes that a shard maintains, and how far each is built.
+ *
+ * The catalog is a row of the shard, so every primary maintains the same indexes, whatever its
+ * code declares. A loss or a restore makes it _void_: no entry counts then, and all of its indexes
+ * are built again under new ids.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Row } from "@mycnet/protocols/sessions";
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import { recordRows } from "../host/row_order.ts";
+import type { SessionType } from "../host/session_type.ts";
+import type { Term } from "../host/term.ts";
+import { catalogRow, idLength, type RowSpace, writeOf } from "./rows.ts";
+import { covers, type IndexSpec, labelOf, mergeSpecs } from "./spec.ts";
+
+/** Leaves room for a second definition of each index during a deploy. */
+const maxIndexes = 2 * indexLimits.indexes;
+
+/** One shard's part of an index. */
+export interface ShardIndex extends RowSpace {
+  readonly spec: IndexSpec;
+  /** The record after which the backfill continues. Undefined once it has ended. */
+  readonly position: string | undefined;
+  /** The number of sessions that the backfill has read. */
+  readonly sessionsRead: number;
+  /** True once a backfill has ended, so that every session has its entries. */
+  readonly hasEntries: boolean;
+  /** Like `hasEntries`, but only since the spec last changed, so that outdated sessions are marked. */
+  readonly isCurrent: boolean;
+  /** True once a drop has begun. The index is then neither maintained nor enforced. */
+  readonly isDropping: boolean;
+  /** For a unique index: the latest round of claims that it has started, and that it has finished. */
+  readonly round: string | undefined;
+  readonly claimedRound: string | undefined;
+  /** True once all shards have stored their claims of the terms that hash to this one. */
+  readonly hasAllClaims: boolean;
+}
+
+interface StoredCatalog {
+  readonly version: number;
+  /** The history that its entries belong to. Undefined if it is void. */
+  readonly lineage: number | undefined;
+  readonly indexes: readonly ShardIndex[];
+}
+
+/** The catalog of one term. Writes throw as `Term.append`, and change nothing then. */
+export class Catalog {
+  /** The indexes that are maintained. The array is replaced when any of them changes. */
+  active: readonly ShardIndex[] = [];
+  readonly #type: SessionType;
+  readonly #term: Term;
+  readonly #secret: () => string;
+  #stored: StoredCatalog | undefined;
+
+  /** @param secret returns the secret for a new index. */
+  constructor(type: SessionType, term: Term, secret: () => string) {
+    this.#type = type;
+    this.#term = term;
+    this.#secret = secret;
+    const value = term.read(catalogRow);
+    if (value === undefined) return;
+    const stored = decode(value) as StoredCatalog;
+    checkFormat("session indexes", `shard ${term.primary.shard}`, stored.version);
+    this.#adopt(stored);
+  }
+
+  /** True if the shard has ever had an index. */
+  get exists(): boolean {
+    return this.#stored !== undefined;
+  }
+
+  /** All indexes, also those that are being dropped or wait to be built again. */
+  get all(): readonly ShardIndex[] {
+    return this.#stored?.indexes ?? [];
+  }
+
+  get isVoid(): boolean {
+    return this.#stored !== undefined && this.#stored.lineage !== this.#lineage;
+  }
+
+  /** Returns an index that is maintained. */
+  find(signature: string): ShardIndex | undefined {
+    return this.active.find((it) => it.spec.signature === signature);
+  }
+
+  /** Adds the indexes that are missing, and updates the others. A void catalog starts again. */
+  install(specs: readonly IndexSpec[]): void {
+    const indexes = this.all.map((it) =>
+      this.isVoid && !it.isDropping ? this.#create(it.spec) : it
+    );
+    for (const spec of specs) {
+      const at = indexes.findIndex((it) => it.spec.signature === spec.signature);
+      if (at >= 0) indexes[at] = this.#updated(indexes[at], spec);
+      else if (indexes.length < maxIndexes) indexes.push(this.#create(spec));
+      else throw tooManyIndexes(this.#type.name, spec);
+    }
+    if (this.isVoid || indexes.some((it, at) => it !== this.all[at])) {
+      this.#store(indexes, this.#lineage);
+    }
+  }
+
+  /** Changes an index, in one entry with other writes. */
+  update({ id }: ShardIndex, change: Partial<ShardIndex>, rows: readonly Row[] = []): void {
+    const indexes = this.all.map((it) => it.id === id ? { ...it, ...change } : it);
+    this.#store(indexes, this.#stored!.lineage, rows);
+  }
+
+  /** Has an index built again from scratch. */
+  rebuild({ id, spec }: ShardIndex): void {
+    const indexes = this.all.map((it) => it.id === id ? this.#create(spec) : it);
+    this.#store(indexes, this.#stored!.lineage);
+  }
+
+  /** Forgets an index. Its rows are garbage from now on. */
+  remove({ id }: ShardIndex): void {
+    this.#store(this.all.filter((it) => it.id !== id), this.#stored!.lineage);
+  }
+
+  /** Gives up all entries, before a restore replaces the sessions. */
+  makeVoid(): void {
+    if (this.#stored?.lineage !== undefined) this.#store(this.all, undefined);
+  }
+
+  get #lineage(): number {
+    return this.#term.primary.lineage ?? 0;
+  }
+
+  #create(spec: IndexSpec): ShardIndex {
+    const isEmpty = this.#term.scan(recordRows, 1).next().done === true;
+    return {
+      spec,
+      id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
+        .slice(0, idLength),
+      secret: this.#secret(),
+      position: isEmpty ? undefined : recordRows[0],
+      sessionsRead: 0,
+      hasEntries: isEmpty,
+      isCurrent: isEmpty,
+      isDropping: false,
+      round: undefined,
+      claimedRound: undefined,
+      hasAllClaims: false,
+    };
+  }
+
+  #updated(index: ShardIndex, given: IndexSpec): ShardIndex {
+    if (index.isDropping) return this.#create(given);
+    const spec = mergeSpecs(index.spec, given);
+    if (spec === index.spec) return index;
+    if (covers(index.spec, spec)) return { ...index, spec };
+    return { ...index, spec, position: recordRows[0], sessionsRead: 0, isCurrent: false };
+  }
+
+  #store(
+    indexes: readonly ShardIndex[],
+    lineage: number | undefined,
+    rows: readonly Row[] = [],
+  ): void {
+    const stored = { version: formatVersions["session indexes"], lineage, indexes };
+    const write = writeOf(catalogRow, encode(stored));
+    this.#term.append({ time: this.#type.host.wallTime(), rows: [...rows, write] });
+    this.#adopt(stored);
+  }
+
+  #adopt(stored: StoredCatalog): void {
+    this.#stored = stored;
+    this.active = this.isVoid ? [] : stored.indexes.filter((it) => !it.isDropping);
+  }
+}
+
+function tooManyIndexes(type: string, spec: IndexSpec): MycnetError {
+  const message = `${labelOf(type, spec)} cannot be added: the type has ${maxIndexes} already`;
+  return new MycnetError("too_large", message, {
+    remedy: "Drop those that no host declares with `mycnet sessions drop-index`.",
+  });
+}

@@ -1,0 +1,187 @@
+/** The queries that a program makes: `node.sessions(type).index(name, conditions)`. */
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import type {
+  IndexPage,
+  IndexPageOptions,
+  IndexQuery,
+  IndexWatchOptions,
+  SessionDefinition,
+  SessionEntry,
+  SessionQueryOptions,
+} from "../../../../core/contracts/sessions.ts";
+import { parseDuration } from "../../../../core/kernel/config.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import { didYouMean } from "../../../../core/kernel/nearest.ts";
+import { CancellableIterator } from "../../../../core/kit/item_source.ts";
+import {
+  invalidOption,
+  oneOf,
+  option,
+  type OptionRules,
+  validateStrictly,
+} from "../../../../core/kit/options.ts";
+import { abortedError, onAbort } from "../../../../core/kit/timeout.ts";
+import type { ShardsOptions } from "../../../shared/backup/shard_requests.ts";
+import { entryOf } from "../data/listing.ts";
+import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
+import { LiveQueries } from "./live_queries.ts";
+import { queryPage } from "./pages.ts";
+import type { EntriesInput, IndexHosts, PageInput } from "./requests.ts";
+import { specsOf } from "./spec.ts";
+
+export const defaultLimit = 100;
+const defaultTimeoutMs = 30_000;
+
+const countRules: OptionRules<SessionQueryOptions> = {
+  timeout: option.duration,
+  signal: option.signal,
+};
+const firstRules = { ...countRules, order: oneOf(["asc", "desc"]) };
+const watchRules: OptionRules<IndexWatchOptions> = {
+  ...firstRules,
+  limit: {
+    expected: `an integer from 1 to ${indexLimits.pageItems}`,
+    accepts: (it) => option.count.accepts(it) && Number(it) <= indexLimits.pageItems,
+  },
+};
+const pageRules: OptionRules<IndexPageOptions> = { ...watchRules, after: option.string };
+
+/** Finds the hosts of a type. @throws `not_found` if no node has hosted it. */
+export type OpenIndexHosts = (type: string, options?: ShardsOptions) => Promise<IndexHosts>;
+
+/** The dependencies of {@linkcode IndexClient}. */
+export interface IndexClientDependencies {
+  readonly host: Host;
+  readonly log: ReplicationLog;
+  readonly open: OpenIndexHosts;
+  /** Aborts when the plugin stops. */
+  readonly signal: AbortSignal;
+}
+
+/** Returns the request for a page. @throws `invalid_argument` for a malformed cursor. */
+export function pageInputOf(entries: EntriesInput, options: IndexPageOptions): PageInput {
+  const { order, limit = defaultLimit, after } = options;
+  const isBackward = order === "desc";
+  const range = after === undefined ? entries.range : rangeAfter(entries.range, after, isBackward);
+  return { ...entries, range, isBackward, limit };
+}
+
+/** Creates the queries of all types. */
+export class IndexClient {
+  readonly #dependencies: IndexClientDependencies;
+  readonly #live = new Map<string, LiveQueries>();
+
+  constructor(dependencies: IndexClientDependencies) {
+    this.#dependencies = dependencies;
+  }
+
+  /** See `IndexedSessions.index`. */
+  query(definition: SessionDefinition, name: string, conditions: object): IndexQuery {
+    const specs = specsOf(definition);
+    const spec = specs.find((it) => it.name === name);
+    if (spec === undefined) {
+      const hint = didYouMean(String(name), specs.map((it) => it.name));
+      throw invalidOption("index", `${definition.name} declares no index "${String(name)}"${hint}`);
+    }
+    const entries = entriesFor(definition.name, spec, conditions);
+    const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
+      const input = pageInputOf(entries, options);
+      const { sessions, next } = await queryPage(
+        await this.#open(definition, options),
+        input,
+        spec.unique,
+      );
+      return { items: sessions.map((it) => entryOf(definition, it)), next: next && cursorOf(next) };
+    };
+    return {
+      async page(options = {}) {
+        validateStrictly("page", options, pageRules);
+        return await page(options);
+      },
+      async first(options = {}) {
+        validateStrictly("first", options, firstRules);
+        return (await page({ ...options, limit: 1 })).items[0];
+      },
+      count: async (options = {}) => {
+        validateStrictly("count", options, countRules);
+        const hosts = await this.#open(definition, options);
+        const answers = await hosts.askHosts(hosts.all, "count", () => entries);
+        return answers.reduce((sum, it) => sum + it.result, 0);
+      },
+      watch: (options = {}) => {
+        validateStrictly("watch", options, watchRules);
+        return this.#watch(definition, pageInputOf(entries, options), options);
+      },
+    };
+  }
+
+  #open(
+    { name }: SessionDefinition,
+    { timeout, signal }: SessionQueryOptions,
+  ): Promise<IndexHosts> {
+    const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout);
+    return this.#dependencies.open(name, { signal, timeoutMs });
+  }
+
+  #watch(
+    definition: SessionDefinition,
+    input: PageInput,
+    { timeout, signal }: SessionQueryOptions,
+  ): AsyncIterableIterator<SessionEntry<unknown>[]> {
+    const { host, signal: stopped } = this.#dependencies;
+    const ended = new AbortController();
+    const pages = this.#liveQueriesOf(definition.name).follow(input, ended.signal);
+    const listeners = new DisposableStack();
+    const end = (reason?: unknown): Promise<void> => {
+      ended.abort(reason);
+      listeners.dispose();
+      return pages.return(undefined).then(() => {}, () => {});
+    };
+    const start = (): ReturnType<typeof pages.next> => {
+      listeners.use(
+        onAbort(
+          stopped,
+          () => end(new MycnetError("closed", "this node is stopping or reloading")),
+        ),
+      );
+      if (signal !== undefined) listeners.use(onAbort(signal, () => end(abortedError(signal))));
+      // The shared read reports a better reason, unless it still waits for its turn.
+      const limitMs = timeout === undefined ? 2 * defaultTimeoutMs : parseDuration(timeout);
+      return raceTimeout(host, limitMs, pages.next(), () => {
+        throw new MycnetError(
+          "unavailable",
+          `the index "${input.name}" gave no page within ${limitMs} ms`,
+          {
+            remedy: `Check \`mycnet sessions indexes ${definition.name}\`.`,
+          },
+        );
+      });
+    };
+    let hasStarted = false;
+    return new CancellableIterator({
+      async next() {
+        const isFirst = !hasStarted;
+        hasStarted = true;
+        if (signal?.aborted) throw abortedError(signal);
+        ended.signal.throwIfAborted();
+        const { done, value } = await (isFirst ? start() : pages.next());
+        return done ? { done } : { value: value.map((it) => entryOf(definition, it)) };
+      },
+      close: () => end(),
+    });
+  }
+
+  #liveQueriesOf(type: string): LiveQueries {
+    const { host, log, open } = this.#dependencies;
+    return this.#live.getOrInsertComputed(type, () => {
+      return new LiveQueries({
+        host,
+        type,
+        open: (signal) => open(type, { signal }),
+        routes: () => log.routes(type),
+      });
+    });
+  }
+}

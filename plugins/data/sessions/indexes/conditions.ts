@@ -1,0 +1,100 @@
+/** Turns the conditions and the cursor of a query into the entries that it asks for. */
+import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
+import { indexLimits, type IndexRange } from "../../../../core/contracts/session_indexes.ts";
+import { didYouMean } from "../../../../core/kernel/nearest.ts";
+import { invalidOption, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
+import { sortable } from "../host/row_order.ts";
+import { encodeValue, isIndexValue } from "./encoding.ts";
+import { sizeOfValue, termOf } from "./entries.ts";
+import type { EntriesInput } from "./requests.ts";
+import { allPositions, type PositionRange } from "./rows.ts";
+import { type IndexSpec, labelOf } from "./spec.ts";
+
+const valueKinds = "a string, number, boolean, bigint or date";
+/** Above the length of any position, with all its characters escaped. */
+const maxPositionLength = 8 * indexLimits.valueBytes;
+const bound = {
+  expected: `${valueKinds} of at most ${indexLimits.valueBytes} bytes`,
+  accepts: (it: unknown) =>
+    it !== null && isIndexValue(it) && sizeOfValue(it) <= indexLimits.valueBytes,
+};
+const rangeRules: OptionRules<IndexRange> = { gt: bound, gte: bound, lt: bound, lte: bound };
+
+/** Returns the entries that match. @throws `invalid_argument`, naming the field. */
+export function entriesFor(type: string, spec: IndexSpec, conditions: object): EntriesInput {
+  const { signature, name, on, orderBy, stateVersion, defaulted } = spec;
+  const label = labelOf(type, spec);
+  const given = new Map<string, unknown>(Object.entries(conditions));
+  const fields = orderBy === undefined ? on : [...on, orderBy];
+  const stray = given.keys().find((it) => !fields.includes(it));
+  if (stray !== undefined) {
+    const hint = didYouMean(stray, fields);
+    throw invalidOption(label, `it has no field "${stray}"${hint}; it has ${fields.join(", ")}`);
+  }
+  const values = on.map((field) => {
+    const value = given.get(field);
+    if (!isIndexValue(value)) throw invalidOption(label, `"${field}" needs ${valueKinds}, or null`);
+    const bytes = sizeOfValue(value);
+    if (bytes <= indexLimits.valueBytes) return encodeValue(value);
+    throw invalidOption(
+      label,
+      `"${field}" has ${bytes} bytes; the limit is ${indexLimits.valueBytes}`,
+    );
+  });
+  const bounds = orderBy === undefined ? undefined : given.get(orderBy);
+  const range = bounds === undefined ? allPositions : rangeOf(`${label}: "${orderBy}"`, bounds);
+  return { signature, name, term: termOf(values), range, stateVersion, defaulted };
+}
+
+function rangeOf(place: string, bounds: unknown): PositionRange {
+  if (typeof bounds !== "object" || isIndexValue(bounds)) {
+    throw invalidOption(place, "the ordered field takes a range, such as { gte: 1, lt: 10 }");
+  }
+  validateStrictly<IndexRange>(place, bounds, rangeRules);
+  let range = allPositions;
+  for (const [operator, value] of Object.entries(bounds)) {
+    if (value === undefined) continue;
+    const encoded = encodeValue(value);
+    // Only values of the same kind compare, so a null is in no range. A position continues with a space.
+    const [kind] = encoded;
+    const after = { gt: `${encoded}!`, gte: encoded }[operator] ?? kind;
+    const before = { lt: encoded, lte: `${encoded}!` }[operator] ?? `${Number(kind) + 1}`;
+    range = intersect(range, [after, before]);
+  }
+  return range;
+}
+
+function intersect(a: PositionRange, b: PositionRange): PositionRange {
+  return [
+    sortable(a[0]) > sortable(b[0]) ? a[0] : b[0],
+    sortable(a[1]) < sortable(b[1]) ? a[1] : b[1],
+  ];
+}
+
+/** Returns the cursor of a position. */
+export function cursorOf(position: string): string {
+  return encodeUtf8(position).toBase64({ alphabet: "base64url", omitPadding: true });
+}
+
+/** Returns the part of a range that follows a cursor. @throws `invalid_argument`. */
+export function rangeAfter(
+  range: PositionRange,
+  cursor: string,
+  isBackward: boolean,
+): PositionRange {
+  const position = positionOfCursor(cursor);
+  if (position === undefined) {
+    throw invalidOption("page", 'the option "after" must be the "next" of an earlier page');
+  }
+  return intersect(range, isBackward ? [range[0], position] : [position, range[1]]);
+}
+
+function positionOfCursor(cursor: string): string | undefined {
+  try {
+    const position = decodeUtf8(Uint8Array.fromBase64(cursor, { alphabet: "base64url" }));
+    const isPosition = /^(\d[^ ]*)? [^ ]+$/.test(position) && cursorOf(position) === cursor;
+    return isPosition && position.length <= maxPositionLength ? position : undefined;
+  } catch {
+    return undefined;
+  }
+}

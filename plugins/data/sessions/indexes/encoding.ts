@@ -1,0 +1,76 @@
+/**
+ * Encodes indexed values as text whose order by code point is that of the values. This is part of
+ * the stored format.
+ *
+ * The first character is the value's kind. The text has no space, which sorts before all of its
+ * characters and so can end it.
+ */
+import type { IndexValue } from "../../../../core/contracts/session_indexes.ts";
+
+const kinds = {
+  null: "0",
+  boolean: "1",
+  number: "2",
+  bigint: "3",
+  date: "4",
+  string: "5",
+} as const;
+/** Above the number of digits of any bigint that fits in a state. */
+const maxDigits = 9_999_999;
+const float = new DataView(new ArrayBuffer(8));
+// deno-lint-ignore no-control-regex -- rows' keys may have neither these nor lone surrogates
+const unsafeCharacter = /[\x00-!\u{d7ff}-\u{dfff}]/gu;
+const escapeSequence = /[!\u{d7ff}]([0-9a-f]{4})/gu;
+
+/** The encoding of null. */
+export const encodedNull: string = kinds.null;
+
+/** True for a value that an index can hold, whatever its size. */
+export function isIndexValue(value: unknown): value is IndexValue {
+  if (typeof value === "number") return !Number.isNaN(value);
+  if (value instanceof Date) return !Number.isNaN(value.getTime());
+  return value === null || ["string", "boolean", "bigint"].includes(typeof value);
+}
+
+/** Encodes a value. */
+export function encodeValue(value: IndexValue): string {
+  if (typeof value === "string") return kinds.string + encodeText(value);
+  if (typeof value === "number") return kinds.number + encodeNumber(value);
+  if (typeof value === "boolean") return kinds.boolean + Number(value);
+  if (typeof value === "bigint") return kinds.bigint + encodeBigInt(value);
+  return value === null ? kinds.null : kinds.date + encodeNumber(value.getTime());
+}
+
+/** Encodes a string, such as a session's key. */
+export function encodeText(text: string): string {
+  return text.replace(unsafeCharacter, (character) => {
+    const mark = character <= "!" ? "!" : "\u{d7ff}";
+    return mark + character.charCodeAt(0).toString(16).padStart(4, "0");
+  });
+}
+
+/** Reverses {@linkcode encodeText}. */
+export function decodeText(encoded: string): string {
+  return encoded.replace(escapeSequence, (_, code) => String.fromCharCode(parseInt(code, 16)));
+}
+
+/** The bits of a positive float rise with it, and those of a negative one fall. */
+function encodeNumber(value: number): string {
+  float.setFloat64(0, value === 0 ? 0 : value);
+  const isNegative = value < 0;
+  const high = isNegative ? ~float.getUint32(0) : float.getUint32(0) | 0x80000000;
+  const low = isNegative ? ~float.getUint32(4) : float.getUint32(4);
+  return hex(high) + hex(low);
+}
+
+function hex(bits: number): string {
+  return (bits >>> 0).toString(16).padStart(8, "0");
+}
+
+/** The sign, the number of digits and the digits. For a negative number they are complemented. */
+function encodeBigInt(value: bigint): string {
+  const digits = `${value < 0n ? -value : value}`;
+  const length = `${digits.length}`.padStart(`${maxDigits}`.length, "0");
+  if (value >= 0n) return `p${length}${digits}`;
+  return `n${(length + digits).replace(/\d/g, (digit) => `${9 - Number(digit)}`)}`;
+}

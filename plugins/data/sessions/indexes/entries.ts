@@ -1,0 +1,155 @@
+/** Derives a session's entries in an index from its stored state. */
+import { utf8Length } from "@mycnet/protocols/utf8";
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { encodedNull, encodeValue, isIndexValue } from "./encoding.ts";
+import type { IndexSpec } from "./spec.ts";
+
+/** Why a state cannot be indexed. The message quotes no value. */
+export interface Unindexable {
+  readonly code: "too_large" | "invalid_argument";
+  readonly message: string;
+}
+
+/** What an index holds of one session. */
+export interface Entries {
+  /** One _term_ for each entry: the encoded values of the `on` fields, separated by spaces. */
+  readonly terms: readonly string[];
+  /** The encoded value of the ordered field, or "". */
+  readonly order: string;
+  /** True if the state has to be migrated, which may change its entries. */
+  readonly isOutdated: boolean;
+  /** True if the state lacks a default, which would change its entries. */
+  readonly lacksDefault: boolean;
+  readonly problem: Unindexable | undefined;
+}
+
+/** The entries of a session that does not exist. */
+export const noEntries: Entries = {
+  terms: [],
+  order: "",
+  isOutdated: false,
+  lacksDefault: false,
+  problem: undefined,
+};
+
+const splitPaths = new WeakMap<IndexSpec, readonly (readonly string[])[]>();
+
+/** Returns the entries of a decoded state. The terms depend only on the index's signature. */
+export function entriesOf(spec: IndexSpec, state: unknown, stateVersion: number): Entries {
+  const reader = new FieldValues(spec);
+  const paths = splitPaths.getOrInsertComputed(spec, pathsOf);
+  let terms = [""];
+  for (let at = 0; at < spec.on.length; at++) {
+    terms = reader.combine(terms, reader.read(state, paths[at], !spec.unique));
+  }
+  const orders = spec.orderBy === undefined ? [""] : reader.read(state, paths.at(-1)!, false);
+  const isOutdated = stateVersion < spec.stateVersion;
+  const isIndexed = orders.length > 0 && reader.problem === undefined;
+  return {
+    terms: isIndexed ? terms : [],
+    order: isIndexed ? orders[0] : "",
+    isOutdated,
+    lacksDefault: !isOutdated && reader.lacksDefault,
+    problem: isOutdated ? undefined : reader.problem,
+  };
+}
+
+/** True if two sessions' entries have the same terms and order. */
+export function haveSamePlaces(a: Entries, b: Entries): boolean {
+  return a.order === b.order && a.terms.length === b.terms.length &&
+    a.terms.every((term, at) => term === b.terms[at]);
+}
+
+/** Returns the term of encoded values. */
+export function termOf(values: readonly string[]): string {
+  return values.join(" ");
+}
+
+/** False for a term with a null, which any number of sessions may have in a unique index. */
+export function isExclusive(term: string): boolean {
+  return !term.split(" ").includes(encodedNull);
+}
+
+function pathsOf({ on, orderBy }: IndexSpec): string[][] {
+  return (orderBy === undefined ? on : [...on, orderBy]).map((it) => it.split("."));
+}
+
+/** Reads fields, and notes what it finds wrong. */
+class FieldValues {
+  problem: Unindexable | undefined;
+  lacksDefault = false;
+  readonly #spec: IndexSpec;
+
+  constructor(spec: IndexSpec) {
+    this.#spec = spec;
+  }
+
+  /** Returns the distinct encoded values at a path. */
+  read(state: unknown, path: readonly string[], allowsArrays: boolean): string[] {
+    const found: string[] = [];
+    this.#collect(state, path, 0, allowsArrays, found);
+    return found.length > 1 ? [...new Set(found)] : found;
+  }
+
+  /** Returns each of the terms extended by each of the values. */
+  combine(terms: readonly string[], values: readonly string[]): string[] {
+    const count = terms.length * values.length;
+    if (count > indexLimits.entries) {
+      const message = `its arrays would give ${count} entries; the limit is ${indexLimits.entries}`;
+      this.problem ??= { code: "too_large", message };
+      return [];
+    }
+    const combined: string[] = [];
+    for (const term of terms) {
+      for (const value of values) combined.push(term === "" ? value : termOf([term, value]));
+    }
+    return combined;
+  }
+
+  #collect(
+    value: unknown,
+    path: readonly string[],
+    depth: number,
+    allowsArrays: boolean,
+    found: string[],
+  ): void {
+    if (value === undefined) {
+      const { defaulted } = this.#spec;
+      this.lacksDefault ||= defaulted.length > 0 &&
+        defaulted.includes(path.slice(0, depth).join("."));
+    } else if (Array.isArray(value) && allowsArrays) {
+      for (const item of value) this.#collect(item, path, depth, true, found);
+    } else if (Array.isArray(value)) {
+      this.#refuse("invalid_argument", path, "is in an array, which is neither unique nor ordered");
+    } else if (depth === path.length) {
+      this.#add(value, path, found);
+    } else if (typeof value === "object" && value !== null) {
+      const name = path[depth];
+      const field = Object.hasOwn(value, name) ? Reflect.get(value, name) : undefined;
+      this.#collect(field, path, depth + 1, allowsArrays, found);
+    }
+  }
+
+  #add(value: unknown, path: readonly string[], found: string[]): void {
+    if (!isIndexValue(value)) {
+      const what = "is not a string, number, boolean, bigint, date or null";
+      return this.#refuse("invalid_argument", path, what);
+    }
+    const bytes = sizeOfValue(value);
+    if (bytes <= indexLimits.valueBytes) found.push(encodeValue(value));
+    else {this.#refuse(
+        "too_large",
+        path,
+        `has ${bytes} bytes; the limit is ${indexLimits.valueBytes}`,
+      );}
+  }
+
+  #refuse(code: Unindexable["code"], path: readonly string[], what: string): void {
+    this.problem ??= { code, message: `its field "${path.join(".")}" ${what}` };
+  }
+}
+
+/** Returns the size that counts against `indexLimits.valueBytes`. */
+export function sizeOfValue(value: unknown): number {
+  return typeof value === "string" || typeof value === "bigint" ? utf8Length(`${value}`) : 0;
+}

@@ -1,0 +1,248 @@
+/**
+ * The live queries of one session type on this node. See watchers.ts for the hosts' side.
+ *
+ * Readers of the same query share it. A page is read only when a reader asks for a newer one than
+ * the last, so a slow reader costs nothing and skips to the latest page.
+ */
+import { sameBytes } from "@mycnet/protocols/bytes";
+import type { LogRoutes } from "../../../../core/contracts/replication_log.ts";
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import { Semaphore } from "../host/semaphore.ts";
+import { mergePages } from "./pages.ts";
+import type { IndexHosts, PageInput } from "./requests.ts";
+
+/** After a failover all pages are read again, which must leave room for other requests. */
+const concurrentReads = 16;
+const retries = { initial: 100, cap: 2000, least: 0.5 };
+
+/** The dependencies of {@linkcode LiveQueries}. */
+export interface LiveDependencies {
+  readonly host: Host;
+  readonly type: string;
+  /** Returns the type's hosts. @throws `not_found`. */
+  open(signal: AbortSignal): Promise<IndexHosts>;
+  routes(): LogRoutes;
+}
+
+/** A page, and the version of its query at which the read began. */
+interface VersionedPage {
+  readonly version: number;
+  readonly sessions: readonly ListedSession[];
+}
+
+interface LiveQuery {
+  readonly id: number;
+  readonly name: string;
+  readonly input: PageInput;
+  readonly changed: Condition;
+  readonly ended: AbortController;
+  /** Rises whenever the page may have changed. */
+  version: number;
+  reads: number;
+  readers: number;
+  page: VersionedPage | undefined;
+  reading: Promise<void> | undefined;
+}
+
+/** The notices from one host. */
+interface Feed {
+  readonly id: string;
+  readonly node: string;
+  readonly closed: AbortController;
+  /** The queries that the host may know. */
+  readonly queries: Set<number>;
+  readonly ended: number[];
+  instance: string | undefined;
+}
+
+/** Runs live queries. It has no feed and no timer without one. */
+export class LiveQueries {
+  readonly #dependencies: LiveDependencies;
+  readonly #byName = new Map<string, LiveQuery>();
+  readonly #byId = new Map<number, LiveQuery>();
+  readonly #feeds = new Map<string, Feed>();
+  readonly #reads = new Semaphore(concurrentReads);
+  #lastId = 0;
+  #readers = 0;
+  #placement: Disposable | undefined;
+
+  constructor(dependencies: LiveDependencies) {
+    this.#dependencies = dependencies;
+  }
+
+  /**
+   * Yields a query's page, and then each different one, until the signal aborts.
+   * @throws `overloaded`; as a query, except that it is retried once it has had a page.
+   */
+  async *follow(input: PageInput, signal: AbortSignal): AsyncGenerator<readonly ListedSession[]> {
+    const { host } = this.#dependencies;
+    const query = this.#join(input);
+    try {
+      let shown = await this.#latestPage(query, signal);
+      yield shown.sessions;
+      for (let failures = 0;;) {
+        await query.changed.until(() => query.version > shown.version, signal);
+        let page: VersionedPage;
+        try {
+          page = await this.#latestPage(query, signal);
+        } catch (error) {
+          if (codeOf(error) !== "unavailable" || signal.aborted) throw error;
+          await backOff(host, retries, failures++, signal);
+          continue;
+        }
+        failures = 0;
+        const hasChanged = !haveSameStates(shown.sessions, page.sessions);
+        shown = page;
+        if (hasChanged) yield page.sessions;
+      }
+    } finally {
+      this.#leave(query);
+    }
+  }
+
+  #join(input: PageInput): LiveQuery {
+    if (this.#readers >= indexLimits.watchers) {
+      const message =
+        `this node has ${this.#readers} live queries of "${this.#dependencies.type}" already`;
+      throw new MycnetError("overloaded", message, {
+        remedy: "End those that are no longer read, or spread them over more nodes.",
+      });
+    }
+    const name = JSON.stringify(input);
+    const query = this.#byName.getOrInsertComputed(name, () => ({
+      id: ++this.#lastId,
+      name,
+      input,
+      changed: new Condition(),
+      ended: new AbortController(),
+      version: 0,
+      reads: 0,
+      readers: 0,
+      page: undefined,
+      reading: undefined,
+    }));
+    this.#byId.set(query.id, query);
+    this.#readers++;
+    query.readers++;
+    // The notice of a change that was just answered may still be on its way.
+    query.version++;
+    return query;
+  }
+
+  #leave(query: LiveQuery): void {
+    this.#readers--;
+    query.readers--;
+    if (query.readers > 0) return;
+    query.ended.abort();
+    this.#byName.delete(query.name);
+    this.#byId.delete(query.id);
+    for (const feed of this.#feeds.values()) {
+      if (feed.queries.delete(query.id)) feed.ended.push(query.id);
+      if (this.#readers === 0) this.#close(feed);
+    }
+    if (this.#readers > 0) return;
+    this.#placement?.[Symbol.dispose]();
+    this.#placement = undefined;
+  }
+
+  /** Returns a page whose read began after this call, or after the last possible change. */
+  async #latestPage(query: LiveQuery, signal: AbortSignal): Promise<VersionedPage> {
+    const { version } = query;
+    while (query.page === undefined || query.page.version < version) {
+      query.reading ??= withoutCallContext(() => this.#read(query)).finally(() =>
+        query.reading = undefined
+      );
+      await orAborted(query.reading, signal);
+    }
+    return query.page;
+  }
+
+  async #read(query: LiveQuery): Promise<void> {
+    using _permit = await this.#reads.acquire();
+    const hosts = await this.#dependencies.open(query.ended.signal);
+    query.ended.signal.throwIfAborted();
+    this.#placement ??= this.#followPlacement(hosts.all);
+    const { id, version } = query;
+    const read = ++query.reads;
+    const feeds = new Map<readonly number[], Feed>();
+    const answers = await hosts.askHosts(hosts.all, "page", (shards, node) => {
+      const feed = this.#feedOf(node);
+      feed.queries.add(id);
+      feeds.set(shards, feed);
+      return { ...query.input, watch: { feed: feed.id, id, read } };
+    });
+    for (const { shards, result } of answers) this.#confirm(feeds.get(shards)!, result.instance!);
+    const { sessions } = mergePages(answers.map((it) => it.result), query.input);
+    query.page = { version, sessions };
+  }
+
+  /** A new primary knows no watcher, and an old one may be unable to say so. */
+  #followPlacement(shards: readonly number[]): Disposable {
+    const routes = this.#dependencies.routes();
+    const terms = () =>
+      shards.map((it) => `${routes.owner(it)} ${routes.term?.(it)?.epoch}`).join();
+    let known = terms();
+    return routes.onChange(() => {
+      const current = terms();
+      if (current !== known) this.#markChanged(this.#byId.keys());
+      known = current;
+    });
+  }
+
+  #markChanged(ids: Iterable<number>): void {
+    for (const id of ids) {
+      const query = this.#byId.get(id);
+      if (query === undefined) continue;
+      query.version++;
+      query.changed.changed();
+    }
+  }
+
+  #feedOf(node: string): Feed {
+    return this.#feeds.getOrInsertComputed(node, () => ({
+      id: this.#dependencies.host.id(),
+      node,
+      closed: new AbortController(),
+      queries: new Set(),
+      ended: [],
+      instance: undefined,
+    }));
+  }
+
+  /** Starts to poll a feed, once its host has created it. */
+  #confirm(feed: Feed, instance: string): void {
+    if (feed.instance === instance || feed.closed.signal.aborted) return;
+    if (feed.instance !== undefined) return this.#close(feed);
+    feed.instance = instance;
+    void this.#poll(feed, instance).catch(() => {}).then(() => this.#close(feed));
+  }
+
+  /** Ends when a notice may have been lost. The pages are read again then, and report any error. */
+  async #poll(feed: Feed, instance: string): Promise<void> {
+    const hosts = await this.#dependencies.open(feed.closed.signal);
+    for (;;) {
+      const input = { feed: feed.id, instance, ended: feed.ended.splice(0) };
+      const changed = await hosts.askNode(feed.node, "changes", input);
+      if (changed === null) return;
+      this.#markChanged(changed);
+    }
+  }
+
+  #close(feed: Feed): void {
+    if (feed.closed.signal.aborted) return;
+    feed.closed.abort();
+    this.#feeds.delete(feed.node);
+    this.#markChanged(feed.queries);
+  }
+}
+
+function haveSameStates(a: readonly ListedSession[], b: readonly ListedSession[]): boolean {
+  return a.length === b.length &&
+    a.every((it, at) => it[0] === b[at][0] && sameBytes(it[5]!, b[at][5]!));
+}

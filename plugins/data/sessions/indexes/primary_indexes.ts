@@ -1,0 +1,75 @@
+/** Puts together the parts that serve the indexes of one term of a shard's primary. */
+import { followsLoss } from "../../../shared/shards/lineage.ts";
+import type { Semaphore } from "../host/semaphore.ts";
+import type { SessionType } from "../host/session_type.ts";
+import type { Term } from "../host/term.ts";
+import { Admission, type OpenHosts } from "./admission.ts";
+import { batchMs, Builder } from "./builder.ts";
+import { ShardIndexes, type SharedIndexState } from "./shard_indexes.ts";
+import { specsOf } from "./spec.ts";
+import { type StagedChanges, UniqueTerms } from "./unique_terms.ts";
+
+/** What the shards of a type share on this node. */
+export interface IndexDependencies extends SharedIndexState {
+  readonly open: OpenHosts;
+  readonly steps: Semaphore;
+  /** Has the indexes of all shards compared, and completed. */
+  coordinate(): void;
+}
+
+/** A term's transactions. They are created after its indexes. */
+export type TermTransactions = () => StagedChanges & {
+  readonly outcomes: { all(): Promise<unknown> };
+};
+
+/** The indexes of one term. */
+export class PrimaryIndexes {
+  readonly own: ShardIndexes;
+  readonly unique: UniqueTerms;
+  readonly admission: Admission;
+  readonly builder: Builder;
+  readonly #shared: IndexDependencies;
+
+  constructor(
+    type: SessionType,
+    term: Term,
+    shared: IndexDependencies,
+    transactions: TermTransactions,
+  ) {
+    this.#shared = shared;
+    this.own = new ShardIndexes(type, term, shared, {
+      isClaimed: (spec, term, key) => {
+        const attempt = this.unique.attemptAt({ spec, term });
+        return attempt?.state === "granted" && attempt.key === key;
+      },
+      hasWork: () => this.builder.wake(batchMs),
+    });
+    this.unique = new UniqueTerms(this.own, transactions);
+    this.admission = new Admission(this.own, this.unique, shared.open);
+    this.builder = new Builder({
+      indexes: this.own,
+      unique: this.unique,
+      open: shared.open,
+      steps: shared.steps,
+      transactionsEnded: () => transactions().outcomes.all(),
+    });
+    term.primary.signal.addEventListener("abort", () => shared.watchers.notifyAll(), {
+      once: true,
+    });
+    this.resume();
+  }
+
+  /** Starts the background work, if the shard has any and may do it now. */
+  resume(): void {
+    const { catalog, type, term, isWritable } = this.own;
+    if (!isWritable) return;
+    const declared = specsOf(type.definition);
+    if (catalog.exists || declared.length > 0) this.builder.wake();
+    const isIncomplete = catalog.isVoid ||
+      declared.some((it) => catalog.find(it.signature) === undefined) ||
+      catalog.all.some((it) => it.isDropping || (it.spec.unique && !it.hasAllClaims));
+    // A loss may have taken the catalog, which only the other shards can tell.
+    const mayHaveLostCatalog = !catalog.exists && followsLoss(term.primary.lineage);
+    if (isIncomplete || mayHaveLostCatalog) this.#shared.coordinate();
+  }
+}

@@ -1,0 +1,187 @@
+/**
+ * The requests about indexes. Each goes to one host, for all the named shards that it leads, and
+ * can be repeated.
+ */
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import type { ShardIndex } from "./catalog.ts";
+import type { PositionRange } from "./rows.ts";
+import type { IndexSpec } from "./spec.ts";
+
+/** The longest wait of a feed's poll, in ms. */
+export const pollMs = 10_000;
+
+/** Some entries of one term. */
+export interface EntriesInput {
+  readonly signature: string;
+  /** Names the index in errors. */
+  readonly name: string;
+  readonly term: string;
+  readonly range: PositionRange;
+  /** The caller's `stateVersion`, and the paths for which it expects defaults. */
+  readonly stateVersion: number;
+  readonly defaulted: readonly string[];
+}
+
+/** A request for a page. */
+export interface PageInput extends EntriesInput {
+  readonly isBackward: boolean;
+  readonly limit: number;
+  /** Set if the caller wants to be told when the page changes. `read` rises with each of its reads. */
+  readonly watch?:
+    | { readonly feed: string; readonly id: number; readonly read: number }
+    | undefined;
+}
+
+/** The first sessions of a host's shards. */
+export interface HostPage {
+  readonly items: readonly (readonly [position: string, session: ListedSession])[];
+  readonly hasMore: boolean;
+  /** For a watcher: the instance of its feed. */
+  readonly instance?: string | undefined;
+}
+
+/** A poll of a feed. */
+export interface ChangesInput {
+  readonly feed: string;
+  readonly instance: string;
+  /** The watches that have ended since the last poll. */
+  readonly ended: readonly number[];
+}
+
+/** Orders the claims and releases of one shard: its epoch, and a number within that. */
+export type Stamp = readonly [epoch: number, number: number];
+
+/** A term with the shard that a request is about. */
+export type ShardTerm = readonly [shard: number, term: string];
+
+/** Stores or releases claims of the shard `from`. */
+export interface ClaimInput {
+  readonly signature: string;
+  readonly from: number;
+  readonly stamp: Stamp;
+  readonly terms: readonly ShardTerm[];
+  readonly isRelease: boolean;
+  /** True if the answer has to name every other shard that may have the terms. */
+  readonly needsAll: boolean;
+}
+
+/** Who asks whether a shard has a unique term. */
+export interface Claimant {
+  readonly shard: number;
+  /** The id of its transaction. */
+  readonly transaction?: string | undefined;
+  /** True if it only looks for duplicates, and so gives way to every change. */
+  readonly isPassive?: boolean | undefined;
+}
+
+/** Whether a shard has a unique term. `busy` means that a change is undecided. */
+export type Holding = "free" | "busy" | "taken";
+
+/** One shard's part of an index, without its secret. */
+export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position"> {
+  readonly shard: number;
+  /** True if the shard's host declares it. */
+  readonly isDeclared: boolean;
+  /** Why it does not answer queries yet. */
+  readonly waitsFor: string | undefined;
+  /** From `describe`: some of the sessions that cannot be indexed or migrated. */
+  readonly problems: readonly { readonly key: string; readonly reason: string }[];
+  /** From `describe`: some of the unique terms that several sessions have. */
+  readonly duplicates: readonly string[];
+}
+
+/** One step of the comparison of an index with the sessions. */
+export interface CheckStep {
+  readonly sessions: number;
+  readonly entries: number;
+  readonly faults: readonly { readonly key: string; readonly reason: string }[];
+  /** The `after` of the next step. Undefined at the end. */
+  readonly next: string | undefined;
+}
+
+/** The requests that need the permission to read sessions, by name. */
+export interface IndexReads {
+  page(input: PageInput): HostPage;
+  count(input: EntriesInput): number;
+  /** Names no shard. Returns the ids of the watches to read again, or null for an unknown feed. */
+  changes(input: ChangesInput): number[] | null;
+  /** Returns the shards that may have each unique term, or null if that is not known yet. */
+  claimants(input: { signature: string; terms: readonly ShardTerm[] }): (number[] | null)[];
+  /** Names one shard. */
+  check(input: { signature: string; after: string }): CheckStep;
+  describe(input: null): ShardIndexStatus[];
+}
+
+/** The requests that need the permission to host the type, by name. */
+export interface IndexWrites {
+  /** Like `describe`, but without the keys of sessions. */
+  status(input: null): ShardIndexStatus[];
+  install(input: { specs: readonly IndexSpec[] }): void;
+  /** Has the shards store all their claims again. @param ids the index's id on each shard. */
+  startRound(input: { signature: string; ids: readonly string[] }): void;
+  /** Tells the shards that all have finished that round. */
+  endRound(input: { signature: string; ids: readonly string[] }): void;
+  /** Returns the other shards that have claimed each term. */
+  claim(input: ClaimInput): number[][];
+  holds(input: { signature: string; terms: readonly ShardTerm[]; claimant: Claimant }): Holding[];
+  startDrop(input: { signature: string }): void;
+  endDrop(input: { signature: string }): void;
+  /** @param ids as in `startRound`. A shard whose id is not among them has started already. */
+  rebuild(input: { signature: string; ids: readonly string[] }): void;
+}
+
+/** All requests. */
+export type IndexRequests = IndexReads & IndexWrites;
+/** The input of a request. */
+export type IndexInput<R extends keyof IndexRequests> = Parameters<IndexRequests[R]>[0];
+/** The result of a request. */
+export type IndexResult<R extends keyof IndexRequests> = ReturnType<IndexRequests[R]>;
+
+/** Sends requests to the hosts of one type. */
+export interface IndexHosts {
+  readonly type: string;
+  /** The numbers of all shards. */
+  readonly all: readonly number[];
+  /** Returns the shard that stores the claims of a term. */
+  shardOf(term: string): number;
+  /**
+   * Asks the primaries of some shards, each host once, and returns the answers of the hosts. Every
+   * shard is part of exactly one answer, also during a move.
+   * @param inputFor returns the input for the shards of one host.
+   * @throws `unavailable` after the timeout, until which failures are retried.
+   */
+  askHosts<R extends keyof IndexRequests>(
+    shards: readonly number[],
+    request: R,
+    inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
+  ): Promise<HostAnswer<IndexResult<R>>[]>;
+  /** Asks one host, once. */
+  askNode<R extends keyof IndexRequests>(
+    node: string,
+    request: R,
+    input: IndexInput<R>,
+  ): Promise<IndexResult<R>>;
+}
+
+/** What one host has answered for some shards. */
+export interface HostAnswer<T> {
+  readonly node: string;
+  readonly shards: readonly number[];
+  readonly result: T;
+}
+
+/** Asks about some terms, each on its shard, and returns one result for each in their order. */
+export async function askAboutTerms<R extends "claimants" | "claim" | "holds">(
+  hosts: IndexHosts,
+  request: R,
+  terms: readonly ShardTerm[],
+  inputFor: (terms: readonly ShardTerm[]) => IndexInput<R>,
+): Promise<IndexResult<R>[number][]> {
+  const termsOn = (shards: readonly number[]) => terms.filter(([shard]) => shards.includes(shard));
+  const shards = [...new Set(terms.map(([shard]) => shard))];
+  const results = new Map<ShardTerm, IndexResult<R>[number]>();
+  for (const answer of await hosts.askHosts(shards, request, (it) => inputFor(termsOn(it)))) {
+    termsOn(answer.shards).forEach((term, at) => results.set(term, answer.result[at]));
+  }
+  return terms.map((it) => results.get(it)!);
+}

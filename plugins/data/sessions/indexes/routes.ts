@@ -1,0 +1,148 @@
+/** The admin routes about indexes. */
+import { textOf } from "@mycnet/protocols/text";
+import { z } from "zod";
+import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { isPlain } from "../../../../core/kernel/config.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import type { ShardsOptions, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import { fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
+import { type AdminRouteInput, route, routeGroup } from "../../../shared/http/router.ts";
+import type { IndexesView, IndexPageView } from "../../../shared/views/index_views.ts";
+import { listedJson } from "../data/views.ts";
+import { defaultLimit, pageInputOf } from "./client.ts";
+import { cursorOf, entriesFor } from "./conditions.ts";
+import {
+  checkIndex,
+  dropUndeclared,
+  findIndex,
+  type IndexOperator,
+  listIndexes,
+  rebuildIndex,
+} from "./operations.ts";
+import { queryPage } from "./pages.ts";
+import type { EntriesInput, IndexHosts } from "./requests.ts";
+
+/** How long the admin endpoint waits for a shard, in ms. Its clients wait for 30 s. */
+const adminTimeoutMs = 10_000;
+
+/** The dependencies of {@linkcode indexRoutes}. */
+export interface RouteDependencies {
+  readonly host: Host;
+  readonly log: ReplicationLog;
+  readonly open: (type: string, options: ShardsOptions) => Promise<IndexHosts & TypeShards>;
+}
+
+const where = () =>
+  z.string().default("{}").describe(
+    'The conditions as JSON, such as {"owner":"ada","openedAt":{"gte":{"$date":"2026-01-01T00:00:00Z"}}}.',
+  );
+const countQuery = z.lazy(() => z.strictObject({ where: where() }));
+const pageQuery = z.lazy(() =>
+  z.strictObject({
+    where: where(),
+    order: z.enum(["asc", "desc"]).default("asc"),
+    after: z.string().optional(),
+    limit: z.coerce.number().int().min(1).max(indexLimits.pageItems).default(defaultLimit),
+    states: z.enum(["true", "false"]).default("false"),
+  })
+);
+const checkQuery = z.lazy(() => z.strictObject({ after: z.string().max(16_384).default("") }));
+
+/** Returns the routes under `/api/v1/sessions/:type/indexes`. */
+export function indexRoutes({ host, log, open }: RouteDependencies): AdminRoutes {
+  const path = "/api/v1/sessions/:type/indexes";
+  const hostsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
+    open(params.type, { signal, by: visitor.name, timeoutMs: adminTimeoutMs });
+  const operatorFor = async (input: AdminRouteInput) => operatorOf(log, await hostsFor(input));
+  return routeGroup("/api/v1/sessions", [
+    route("GET", path, {
+      summary: "Lists the indexes of a type, with their progress, problems and duplicates.",
+      scope: "operate",
+      async handler(input): Promise<IndexesView> {
+        return { type: input.params.type, indexes: await listIndexes(await operatorFor(input)) };
+      },
+    }),
+    route("GET", `${path}/:index/sessions`, {
+      summary: "Finds sessions by the values of an index.",
+      scope: "operate",
+      query: pageQuery,
+      async handler(input): Promise<IndexPageView> {
+        const hosts = await hostsFor(input);
+        const entries = await entriesOfQuery(hosts, input.params.index, input.query.where);
+        const { sessions, next } = await queryPage(hosts, pageInputOf(entries, input.query), false);
+        const hasStates = input.query.states === "true";
+        return {
+          sessions: sessions.map((it) => listedJson(it, hasStates)),
+          next: next && cursorOf(next),
+        };
+      },
+    }),
+    route("GET", `${path}/:index/count`, {
+      summary: "Counts the sessions that have some values in an index.",
+      scope: "operate",
+      query: countQuery,
+      async handler(input) {
+        const hosts = await hostsFor(input);
+        const entries = await entriesOfQuery(hosts, input.params.index, input.query.where);
+        const answers = await hosts.askHosts(hosts.all, "count", () => entries);
+        return { count: answers.reduce((sum, it) => sum + it.result, 0) };
+      },
+    }),
+    route("GET", `${path}/:index/check`, {
+      summary: "Compares the next part of an index with the sessions.",
+      scope: "operate",
+      query: checkQuery,
+      handler: async (input) =>
+        checkIndex(host, await hostsFor(input), input.params.index, input.query.after),
+    }),
+    route("POST", `${path}/:index/rebuild`, {
+      summary: "Builds an index again from the sessions.",
+      handler: async (input) => rebuildIndex(await hostsFor(input), input.params.index),
+    }),
+    route("DELETE", `${path}/:index`, {
+      summary: "Drops an index that no running host declares.",
+      handler: async (input) => dropUndeclared(await operatorFor(input), input.params.index),
+    }),
+  ]);
+}
+
+function operatorOf(log: ReplicationLog, hosts: IndexHosts & TypeShards): IndexOperator {
+  const declared = async (): Promise<Map<string, string>> => {
+    const nodes = (await log.status()).find((it) => it.name === hosts.type)?.hosts ?? [];
+    // A host that is down adds its indexes again when it returns.
+    const facts = await Promise.all(nodes.map((it) => hosts.inspect(it).catch(() => undefined)));
+    return new Map(
+      facts.flatMap((it, at) => it?.indexes?.map((index) => [index, nodes[at]] as const) ?? []),
+    );
+  };
+  return { hosts, declared };
+}
+
+async function entriesOfQuery(
+  hosts: IndexHosts,
+  name: string,
+  where: string,
+): Promise<EntriesInput> {
+  const conditions = parseConditions(where);
+  const spec = await findIndex(hosts, name, Object.keys(conditions));
+  // The operator sees states as they are stored, and so expects neither a version nor defaults.
+  return { ...entriesFor(hosts.type, spec, conditions), stateVersion: 0, defaulted: [] };
+}
+
+function parseConditions(text: string): object {
+  let json: unknown;
+  try {
+    json = parseJson(text);
+  } catch (cause) {
+    throw new MycnetError("invalid_argument", `where: ${textOf(cause)}`, { cause });
+  }
+  const conditions = fromJsonValue(json, "where");
+  if (isPlain(conditions)) return conditions;
+  throw new MycnetError(
+    "invalid_argument",
+    'where: expected a JSON object, such as {"owner":"ada"}',
+  );
+}

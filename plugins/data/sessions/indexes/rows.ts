@@ -1,0 +1,165 @@
+/**
+ * The rows of a shard's indexes. `<id>` is random, and new for each build from scratch.
+ *
+ * | row                        | meaning                                                        |
+ * |----------------------------|----------------------------------------------------------------|
+ * | `x`                        | the catalog                                                    |
+ * | `x<id>e<hash><position>`   | an entry. Its _position_ is its ordered value, a space and key |
+ * | `x<id>o<key>`              | the session is outdated, and waits for `migrate`               |
+ * | `x<id>f<key>`              | the session lacks the default of an indexed field              |
+ * | `x<id>p<key>`              | the session cannot be indexed, and why                         |
+ * | `x<id>c<hash>`             | the shards that have claimed a unique term                     |
+ * | `x<id>t<hash>`             | this shard's claim of a unique term has to be updated          |
+ * | `x<id>d<hash>`             | a unique term that several sessions have                       |
+ *
+ * A state key encrypts rows' values but not their keys. So `<hash>` is a keyed hash of the term,
+ * whose secret is in the catalog's value.
+ */
+import { hash } from "node:crypto";
+import { encode } from "@mycnet/protocols/codec";
+import type { Row } from "@mycnet/protocols/sessions";
+import { groupedRowsMark, groupLength, type RowRange } from "../host/row_order.ts";
+import { decodeText, encodeText } from "./encoding.ts";
+import type { Entries } from "./entries.ts";
+
+export const catalogRow: string = groupedRowsMark;
+export const idLength = 6;
+/** The rows of all indexes. */
+export const indexRows: RowRange = [catalogRow, `${catalogRow}~`];
+
+const kinds = {
+  entry: "e",
+  outdated: "o",
+  lacksDefault: "f",
+  problem: "p",
+  claim: "c",
+  todo: "t",
+  duplicate: "d",
+} as const;
+/** The length of a row's key up to its kind. */
+const headLength = catalogRow.length + idLength + 1;
+/** 96 bits. With them, the entries of one term are one group of rows. */
+const hashLength = groupLength - headLength;
+const present = Uint8Array.of(1);
+
+/** The kinds of row that are about one session. */
+export type SessionMark = "outdated" | "lacksDefault" | "problem";
+/** The kinds of row that are about one term. */
+export type TermRowKind = "entry" | "claim" | "todo" | "duplicate";
+
+/** What the keys of an index's rows depend on. */
+export interface RowSpace {
+  readonly id: string;
+  readonly secret: string;
+}
+
+/** The positions between two bounds, which are both left out. */
+export type PositionRange = readonly [after: string, before: string];
+
+/** All positions. Each starts with a space or a digit. */
+export const allPositions: PositionRange = ["", "~"];
+
+/** A query asks many shards for one term, and most of them share their secret. */
+const recent = { term: "", hashes: new Map<string, string>() };
+const maxRecentSecrets = 64;
+
+function hashOf(secret: string, term: string): string {
+  if (recent.term !== term || recent.hashes.size > maxRecentSecrets) {
+    recent.term = term;
+    recent.hashes.clear();
+  }
+  return recent.hashes.getOrInsertComputed(
+    secret,
+    () => hash("sha256", secret + term, "base64url").slice(0, hashLength),
+  );
+}
+
+/** Returns the key of a term's row. For entries, it is the start of their keys. */
+export function termRow({ id, secret }: RowSpace, kind: TermRowKind, term: string): string {
+  return catalogRow + id + kinds[kind] + hashOf(secret, term);
+}
+
+/** Returns the key of a mark of a session. */
+export function markRow({ id }: RowSpace, kind: SessionMark, key: string): string {
+  return catalogRow + id + kinds[kind] + encodeText(key);
+}
+
+/** Returns the session of a mark's row. */
+export function keyOfMark(row: string): string {
+  return decodeText(row.slice(headLength));
+}
+
+/** Returns all rows of one kind. */
+export function rowsOfKind({ id }: RowSpace, kind: keyof typeof kinds): RowRange {
+  const letter = kinds[kind];
+  return [
+    catalogRow + id + letter,
+    catalogRow + id + String.fromCharCode(letter.charCodeAt(0) + 1),
+  ];
+}
+
+/** Returns all rows of the index that a row belongs to, with its id. */
+export function rowsOfSameIndex(row: string): { id: string; range: RowRange } {
+  const head = row.slice(0, headLength - 1);
+  return { id: head.slice(catalogRow.length), range: [head, `${head}~`] };
+}
+
+/** Returns the entries of a term at some positions. */
+export function entryRows(
+  space: RowSpace,
+  term: string,
+  [after, before]: PositionRange = allPositions,
+): RowRange {
+  const group = termRow(space, "entry", term);
+  return [group + after, group + before];
+}
+
+/** Returns the position of a session's entries. */
+export function positionOf({ order }: Entries, key: string): string {
+  return `${order} ${encodeText(key)}`;
+}
+
+/** Returns the position of an entry's row. */
+export function positionOfEntry(row: string): string {
+  return row.slice(groupLength);
+}
+
+/** Returns the session of an entry's row, or of a position. */
+export function keyOfEntry(row: string): string {
+  return decodeText(row.slice(row.lastIndexOf(" ") + 1));
+}
+
+/** Adds the writes that replace a session's entries and marks to `rows`. */
+export function addEntryWrites(
+  space: RowSpace,
+  key: string,
+  before: Entries,
+  after: Entries,
+  rows: Row[],
+): void {
+  const hasMoved = before.order !== after.order;
+  for (const term of before.terms) {
+    if (!hasMoved && after.terms.includes(term)) continue;
+    rows.push(writeOf(termRow(space, "entry", term) + positionOf(before, key), undefined));
+  }
+  for (const term of after.terms) {
+    if (!hasMoved && before.terms.includes(term)) continue;
+    rows.push(writeOf(termRow(space, "entry", term) + positionOf(after, key), present));
+  }
+  if (before.isOutdated !== after.isOutdated) {
+    rows.push(writeOf(markRow(space, "outdated", key), after.isOutdated ? present : undefined));
+  }
+  if (before.lacksDefault !== after.lacksDefault) {
+    const value = after.lacksDefault ? present : undefined;
+    rows.push(writeOf(markRow(space, "lacksDefault", key), value));
+  }
+  if (before.problem?.message !== after.problem?.message) {
+    const value = after.problem && encode(after.problem.message);
+    rows.push(writeOf(markRow(space, "problem", key), value));
+  }
+}
+
+/** Returns the write that stores or deletes a row. */
+export function writeOf(key: string, value: Uint8Array | undefined): Row {
+  return { key, value, due: 0 };
+}

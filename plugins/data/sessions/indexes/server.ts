@@ -1,0 +1,189 @@
+/** Answers the requests about indexes, on the host that leads their shards. */
+import { z } from "zod";
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { checkServing } from "../data/shard_handlers.ts";
+import { recordRows } from "../host/row_order.ts";
+import type { Eventual } from "../host/session_type.ts";
+import type { Primary } from "../host/shard.ts";
+import { changeClaims, claimantsOf } from "./claims.ts";
+import { roundOf } from "./coordinator.ts";
+import type {
+  Holding,
+  IndexInput,
+  IndexReads,
+  IndexRequests,
+  IndexResult,
+  IndexWrites,
+  ShardTerm,
+} from "./requests.ts";
+import { checkSome } from "./shard_check.ts";
+import { countEntries, indexOn, readPage } from "./shard_queries.ts";
+import { statusOf } from "./shard_status.ts";
+import { indexesFormat, labelOf } from "./spec.ts";
+import type { TypeIndexes } from "./type_indexes.ts";
+
+/** How long a check waits for other shards, in ms. */
+const checkMs = 10_000;
+
+/** The target of a request. */
+export interface IndexTarget {
+  readonly shared: TypeIndexes;
+  readonly primaries: readonly Primary[];
+  /** The id of the node that asks. */
+  readonly from: string;
+}
+
+type Handlers<Names extends keyof IndexRequests> = {
+  readonly [R in Names]: (target: IndexTarget, input: IndexInput<R>) => Eventual<IndexResult<R>>;
+};
+
+/** The bounds of a page, which any node that may read sessions can ask for. */
+const pageSchema = z.lazy(() => z.object({ limit: z.int().min(1).max(indexLimits.pageItems) }));
+
+/** The handlers of the requests that only read. */
+export const indexReads: Handlers<keyof IndexReads> = {
+  async page({ shared, primaries, from }, input) {
+    pageSchema.parse(input);
+    const watched = input.watch && shared.watchers.register(from, input);
+    const page = await readPage(primaries, input);
+    if (watched === undefined) return page;
+    if (page.hasMore) watched.narrow(page.items.at(-1)![0]);
+    return { ...page, instance: watched.instance };
+  },
+
+  count: ({ primaries }, input) => countEntries(primaries, input),
+
+  changes: ({ shared, from }, input) => shared.watchers.poll(from, input),
+
+  claimants: ({ primaries }, { signature, terms }) =>
+    forEachShard(primaries, terms, (primary, terms) => {
+      const index = indexOn(primary, signature);
+      if (!index.hasAllClaims) return terms.map(() => null);
+      return Promise.all(terms.map((it) => claimantsOf(primary.indexes.own, index, it)));
+    }),
+
+  async check({ shared, primaries: [primary] }, { signature, after }) {
+    const hosts = await shared.open(checkMs, primary.term.primary.signal);
+    return await checkSome(primary, hosts, signature, after);
+  },
+
+  describe: ({ primaries }) => statuses(primaries, true),
+};
+
+/** The handlers of the requests that hosts send each other, and of the operator's changes. */
+export const indexWrites: Handlers<keyof IndexWrites> = {
+  status: ({ primaries }) => statuses(primaries, false),
+
+  install: ({ primaries }, { specs }) => change(primaries, (it) => it.indexes.own.install(specs)),
+
+  startRound: ({ primaries }, { signature, ids }) =>
+    change(primaries, (primary) => {
+      const { own, unique } = primary.indexes;
+      const index = indexOn(primary, signature);
+      const round = roundOf(ids);
+      if (index.round === round || ids[primary.term.primary.shard] !== index.id) return;
+      own.catalog.update(index, { round, position: recordRows[0], sessionsRead: 0 });
+      // The claims that these have stored may be lost.
+      unique.overtakeAll();
+      if (index.round !== undefined) {
+        primary.participant.dropUnprepared("an index is being rebuilt");
+      }
+    }),
+
+  endRound: ({ primaries }, { signature, ids }) =>
+    change(primaries, (primary) => {
+      const index = indexOn(primary, signature);
+      if (index.hasAllClaims || ids[primary.term.primary.shard] !== index.id) return;
+      primary.indexes.own.catalog.update(index, { hasAllClaims: true });
+    }),
+
+  claim: ({ primaries }, input) =>
+    forEachShard(primaries, input.terms, async (primary, terms) => {
+      const index = indexOn(primary, input.signature);
+      if (input.needsAll && !index.hasAllClaims) {
+        throw new MycnetError(
+          "unavailable",
+          `${labelOf(primary.type.name, index.spec)} is being built`,
+        );
+      }
+      return await primary.term.answer(
+        await changeClaims(primary.indexes.own, index, terms, input),
+      );
+    }),
+
+  holds: ({ primaries }, { signature, terms, claimant }) =>
+    forEachShard(primaries, terms, (primary, terms) => {
+      const { own, unique } = primary.indexes;
+      const index = indexOn(primary, signature);
+      const answers = terms.map((it): Holding => unique.answer(index, it, claimant));
+      own.releaseUnused(index, terms.filter((_, at) => answers[at] === "free"));
+      return primary.term.answer(answers);
+    }),
+
+  startDrop: ({ shared, primaries }, { signature }) =>
+    change(primaries, ({ indexes: { own: { catalog } } }) => {
+      const index = catalog.find(signature);
+      if (index !== undefined) catalog.update(index, { isDropping: true });
+      shared.watchers.notifyAll();
+    }),
+
+  endDrop: ({ primaries }, { signature }) =>
+    change(primaries, ({ indexes: { own: { catalog } } }) => {
+      const index = catalog.all.find((it) => it.spec.signature === signature);
+      if (index?.isDropping) catalog.remove(index);
+    }),
+
+  rebuild: ({ shared, primaries }, { signature, ids }) =>
+    change(primaries, (primary) => {
+      const index = indexOn(primary, signature);
+      if (!ids.includes(index.id)) return;
+      primary.indexes.own.catalog.rebuild(index);
+      shared.watchers.notifyAll();
+      shared.coordinate();
+    }),
+};
+
+/** Changes the catalog of each shard, and waits until that is committed. */
+async function change(
+  primaries: readonly Primary[],
+  step: (primary: Primary) => void,
+): Promise<void> {
+  for (const primary of primaries) {
+    checkServing(primary);
+    if (!primary.indexes.own.isWritable) throw notFinalized(indexesFormat, "An index");
+    if (primary.indexes.own.catalog.isVoid) primary.indexes.own.install();
+    step(primary);
+    primary.indexes.builder.wake();
+  }
+  await Promise.all(primaries.map((it) => it.term.answer(null)));
+}
+
+async function statuses(
+  primaries: readonly Primary[],
+  namesSessions: boolean,
+): Promise<IndexResult<"status">> {
+  const found = primaries.flatMap((primary) => {
+    checkServing(primary);
+    if (primary.indexes.own.catalog.isVoid) primary.indexes.own.install();
+    return statusOf(primary, namesSessions);
+  });
+  await Promise.all(primaries.map((it) => it.term.answer(null)));
+  return found;
+}
+
+/** Has each shard answer for its terms, and returns the results in the order of all terms. */
+async function forEachShard<T>(
+  primaries: readonly Primary[],
+  terms: readonly ShardTerm[],
+  answer: (primary: Primary, terms: string[]) => Eventual<T[]>,
+): Promise<T[]> {
+  const results = new Map<number, T[]>();
+  await Promise.all(primaries.map(async (primary) => {
+    const { shard } = primary.term.primary;
+    const own = terms.filter((it) => it[0] === shard).map((it) => it[1]);
+    results.set(shard, await answer(primary, own));
+  }));
+  return terms.map(([shard]) => results.get(shard)!.shift()!);
+}

@@ -1,0 +1,139 @@
+/** Compares a shard's part of an index with its sessions, in both directions and in small steps. */
+import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type LiveRow, recordRows, type RowRange } from "../host/row_order.ts";
+import type { Primary } from "../host/shard.ts";
+import { stepBytes, stepRows } from "./backfill.ts";
+import type { ShardIndex } from "./catalog.ts";
+import { isExclusive } from "./entries.ts";
+import { askAboutTerms, type CheckStep, type IndexHosts } from "./requests.ts";
+import { keyOfEntry, positionOf, rowsOfKind, termRow } from "./rows.ts";
+import { indexOn } from "./shard_queries.ts";
+import { labelOf } from "./spec.ts";
+
+type Fault = CheckStep["faults"][number];
+
+/** Checks the sessions after a row, or once those have ended, the entries. */
+export async function checkSome(
+  primary: Primary,
+  hosts: IndexHosts,
+  signature: string,
+  after: string,
+): Promise<CheckStep> {
+  await primary.term.copy.prefetchRange(after || recordRows[0], stepRows);
+  const index = indexOn(primary, signature);
+  if (!index.hasEntries) {
+    throw new MycnetError(
+      "unavailable",
+      `${labelOf(primary.type.name, index.spec)} is being built`,
+    );
+  }
+  const entries = rowsOfKind(index, "entry");
+  const isAtSessions = after < recordRows[1];
+  if (!isAtSessions && !after.startsWith(entries[0])) {
+    throw new MycnetError("conflict", "the index was built again during the check");
+  }
+  const range: RowRange = isAtSessions
+    ? [after || recordRows[0], recordRows[1]]
+    : [after, entries[1]];
+  const rows = firstRows(primary, range);
+  const faults = isAtSessions
+    ? await checkSessions(primary, hosts, index, rows)
+    : checkEntries(primary, index, rows);
+  return await primary.term.answer({
+    sessions: isAtSessions ? rows.length : 0,
+    entries: isAtSessions ? 0 : rows.length,
+    faults,
+    next: rows.at(-1)?.key ?? (isAtSessions ? entries[0] : undefined),
+  });
+}
+
+function firstRows({ term }: Primary, range: RowRange): LiveRow[] {
+  const rows: LiveRow[] = [];
+  let bytes = 0;
+  for (const row of term.scan(range, stepRows)) {
+    rows.push(row);
+    bytes += row.value.length;
+    if (rows.length === stepRows || bytes >= stepBytes) break;
+  }
+  return rows;
+}
+
+async function checkSessions(
+  primary: Primary,
+  hosts: IndexHosts,
+  index: ShardIndex,
+  rows: readonly LiveRow[],
+): Promise<Fault[]> {
+  const faults: Fault[] = [];
+  const claimed: { key: string; term: string }[] = [];
+  for (const row of rows) {
+    const key = sessionOfRow(row.key)!;
+    const entries = primary.indexes.own.entriesOfRow(index, row.value);
+    const keys = entries.terms.map((it) => termRow(index, "entry", it) + positionOf(entries, key));
+    if (keys.some((it) => primary.term.peek(it) === undefined)) {
+      faults.push({ key, reason: "the index lacks an entry of this session" });
+    }
+    const [term] = entries.terms;
+    if (index.spec.unique && term !== undefined && isExclusive(term)) claimed.push({ key, term });
+  }
+  if (claimed.length === 0) return faults;
+  // A claim that is being stored or released looks wrong for a moment, so a fault is confirmed.
+  const suspects = await checkClaims(primary, hosts, index, claimed);
+  return [...faults, ...await checkClaims(primary, hosts, index, suspects)]
+    .map(({ key, reason }) => ({ key, reason }));
+}
+
+async function checkClaims(
+  { term: own, indexes: { unique } }: Primary,
+  hosts: IndexHosts,
+  index: ShardIndex,
+  sessions: readonly { key: string; term: string }[],
+): Promise<(Fault & { term: string })[]> {
+  const { signature } = index.spec;
+  const claimant = { shard: own.primary.shard, isPassive: true };
+  const homes = sessions.map(({ term }) => [hosts.shardOf(term), term] as const);
+  const claimants = await askAboutTerms(
+    hosts,
+    "claimants",
+    homes,
+    (terms) => ({ signature, terms }),
+  );
+  const questions = claimants.flatMap((shards, at) =>
+    (shards ?? []).filter((it) => it !== claimant.shard).map((it) =>
+      [it, sessions[at].term] as const
+    )
+  );
+  const answers = await askAboutTerms(
+    hosts,
+    "holds",
+    questions,
+    (terms) => ({ signature, terms, claimant }),
+  );
+  const taken = new Set(
+    questions.filter((_, at) => answers[at] === "taken").map(([, term]) => term),
+  );
+  return sessions.flatMap(({ key, term }, at) => {
+    if (!unique.holdersOf(index, term).some((it) => it === key)) return [];
+    if (taken.has(term) || unique.holding(index, term, claimant, key) === "taken") {
+      return { key, term, reason: "another session has the same unique value" };
+    }
+    const isClaimed = claimants[at]?.includes(claimant.shard) ?? true;
+    const isDue = own.peek(termRow(index, "todo", term)) !== undefined;
+    return isClaimed || isDue ? [] : { key, term, reason: "its unique value is not claimed" };
+  });
+}
+
+function checkEntries(
+  { term, indexes }: Primary,
+  index: ShardIndex,
+  rows: readonly LiveRow[],
+): Fault[] {
+  return rows.flatMap((row) => {
+    const key = keyOfEntry(row.key);
+    const entries = indexes.own.entriesOfRow(index, term.peek(recordRow(key)));
+    const position = positionOf(entries, key);
+    if (entries.terms.some((it) => termRow(index, "entry", it) + position === row.key)) return [];
+    return { key, reason: "the index has an entry that this session does not have" };
+  });
+}

@@ -1,0 +1,246 @@
+/** Answers queries from the committed entries of the shards that this host leads. */
+import { decode } from "@mycnet/protocols/codec";
+import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { checkServing } from "../data/shard_handlers.ts";
+import { type LiveRow, type RowRange, sortable } from "../host/row_order.ts";
+import type { Primary } from "../host/shard.ts";
+import { isParked } from "../host/timers.ts";
+import { canMigrateFor } from "./backfill.ts";
+import type { ShardIndex } from "./catalog.ts";
+import type { EntriesInput, HostPage, PageInput } from "./requests.ts";
+import { entryRows, keyOfEntry, keyOfMark, positionOfEntry } from "./rows.ts";
+import { indexesFormat, labelOf } from "./spec.ts";
+
+/** A host's page ends with the session that takes its states beyond this size, in bytes. */
+const pageBytes = 4 * 1024 * 1024;
+/** How long one request waits for a prepared transaction, in ms. Its sender asks again. */
+const outcomesMs = 5000;
+/** The most sessions that are read ahead, since each may have a megabyte. */
+const maxPrefetched = 64;
+/** The entries that a count reads without a pause. */
+const countedRows = 2048;
+
+/** One shard's part of a query. */
+interface Part {
+  readonly primary: Primary;
+  readonly index: ShardIndex;
+  readonly range: RowRange;
+}
+
+/** An entry that was found. */
+interface Found {
+  readonly primary: Primary;
+  readonly position: string;
+  /** The position as it is compared. */
+  readonly order: string;
+}
+
+/** Returns a shard's part of an index that is maintained. @throws `unavailable`, `not_finalized`. */
+export function indexOn(primary: Primary, signature: string): ShardIndex {
+  const { type, term, indexes } = primary;
+  checkServing(primary);
+  const index = indexes.own.catalog.find(signature);
+  if (index !== undefined) return index;
+  const label = labelOf(type.name, { name: JSON.parse(signature)[0] });
+  if (type.format() < indexesFormat) throw notFinalized(indexesFormat, label);
+  throw new MycnetError("unavailable", `shard ${term.primary.shard} does not have ${label}`, {
+    remedy: "Host the type with a definition that declares the same index.",
+  });
+}
+
+/** Returns why a shard's part of an index could give a partial answer, if it could. */
+export function incompleteness(
+  { type, term, indexes }: Primary,
+  index: ShardIndex,
+  { stateVersion, defaulted }: Pick<EntriesInput, "stateVersion" | "defaulted">,
+): string | undefined {
+  const { spec } = index;
+  const marks = indexes.own.firstMarks(index);
+  if (marks.problem !== undefined) {
+    const key = JSON.stringify(keyOfMark(marks.problem.key));
+    return `cannot hold the session ${key}: ${decode(marks.problem.value!)}`;
+  }
+  const isOutdated = !index.isCurrent || marks.outdated !== undefined;
+  if (stateVersion > spec.stateVersion || (isOutdated && !canMigrateFor(type, index))) {
+    return `waits for a host with state version ${Math.max(stateVersion, spec.stateVersion)}`;
+  }
+  if (!index.isCurrent) {
+    return `is being built (shard ${term.primary.shard} has read ${index.sessionsRead} sessions)`;
+  }
+  const [failure] = indexes.builder.failures.get(index.id) ?? [];
+  if (failure !== undefined && (marks.outdated ?? marks.lacksDefault) !== undefined) {
+    return `waits for the session ${JSON.stringify(failure[0])}, which cannot be migrated: ${
+      failure[1]
+    }`;
+  }
+  if (marks.outdated !== undefined) return "waits for sessions to be migrated";
+  // Code that has no such default is right to miss the sessions without the field.
+  const lacksDefaults = defaulted.length > 0 && stateVersion === spec.stateVersion &&
+    (marks.lacksDefault !== undefined || defaulted.some((it) => !spec.defaulted.includes(it)));
+  return lacksDefaults ? "waits for a host to store the defaults of its fields" : undefined;
+}
+
+/** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
+function partOf(primary: Primary, input: EntriesInput): Part {
+  const { type, term, indexes } = primary;
+  const index = indexOn(primary, input.signature);
+  const reason = incompleteness(primary, index, input);
+  if (reason === undefined) {
+    return { primary, index, range: entryRows(index, input.term, input.range) };
+  }
+  const message = `${labelOf(type.name, index.spec)} ${reason}`;
+  if (indexes.own.firstMarks(index).problem !== undefined) {
+    throw new MycnetError("conflict", message, { remedy: "Change or delete that session." });
+  }
+  if (reason.startsWith("waits for a host")) term.primary.requestNewerHost?.();
+  throw new MycnetError("unavailable", message, {
+    remedy: `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
+  });
+}
+
+/** Waits until the committed rows have every change of the term that was answered before. */
+async function untilCurrent(parts: readonly Part[], term: string): Promise<void> {
+  const outcomes = parts.flatMap((it) => outcomesOf(it, term));
+  if (outcomes.length > 0) {
+    await raceTimeout(parts[0].primary.type.host, outcomesMs, Promise.all(outcomes), () => {
+      throw new MycnetError(
+        "unavailable",
+        "a prepared transaction that changes the result is undecided",
+        {
+          remedy: "Check `mycnet transactions` for transactions in doubt.",
+        },
+      );
+    });
+  }
+  await Promise.all(parts.map((it) => it.primary.term.answer(null)));
+}
+
+/** Returns the outcomes of the prepared transactions that change sessions with a term. */
+function outcomesOf({ primary, index }: Part, term: string): Promise<void>[] {
+  const { participant, indexes: { own } } = primary;
+  const outcomes: Promise<void>[] = [];
+  for (const work of participant.staged()) {
+    for (const row of work.isPrepared ? work.rows : []) {
+      const key = sessionOfRow(row.key);
+      const outcome = key === undefined ? undefined : participant.outcomes.of(key);
+      if (outcome === undefined) continue;
+      const hasTerm = (value?: Uint8Array) => own.entriesOfRow(index, value).terms.includes(term);
+      if (hasTerm(row.value) || hasTerm(own.term.peek(row.key))) outcomes.push(outcome);
+    }
+  }
+  return outcomes;
+}
+
+/** @throws `unavailable` if a shard has moved, or its entries no longer count. */
+function checkUnchanged({ primary, index }: Part): void {
+  if (indexOn(primary, index.spec.signature).id === index.id) return;
+  throw new MycnetError("unavailable", "the index is being built again");
+}
+
+/** Returns the first sessions of some shards. */
+export async function readPage(primaries: readonly Primary[], input: PageInput): Promise<HostPage> {
+  const parts = primaries.map((it) => partOf(it, input));
+  // The disk is read while the backups confirm, and again only if a shard has changed meanwhile.
+  const [early] = await Promise.all([prefetchPage(parts, input), untilCurrent(parts, input.term)]);
+  parts.forEach(checkUnchanged);
+  const isCurrent = parts.every((it, at) => it.primary.term.copy.applied === early.applied[at]);
+  const found = isCurrent ? early.found : firstEntries(parts, input);
+  const items: HostPage["items"][number][] = [];
+  let bytes = 0;
+  for (const { primary, position } of found) {
+    if (items.length === input.limit || bytes >= pageBytes) break;
+    const session = listedSession(primary, keyOfEntry(position), input.name);
+    bytes += session[1];
+    items.push([position, session]);
+  }
+  return { items, hasMore: found.length > items.length };
+}
+
+async function prefetchPage(
+  parts: readonly Part[],
+  input: PageInput,
+): Promise<{ found: Found[]; applied: number[] }> {
+  await Promise.all(
+    parts.map((it) => it.primary.term.copy.prefetchGroup(it.range, input.isBackward)),
+  );
+  const found = firstEntries(parts, input);
+  const applied = parts.map((it) => it.primary.term.copy.applied);
+  await Promise.all(
+    found.slice(0, Math.min(input.limit, maxPrefetched)).map((it) => {
+      return it.primary.term.copy.prefetch(recordRow(keyOfEntry(it.position)));
+    }),
+  );
+  return { found, applied };
+}
+
+/** Merges the entries of the shards, up to one more than a page. */
+function firstEntries(parts: readonly Part[], { isBackward, limit }: PageInput): Found[] {
+  const heads: { entry: Found; rest: Iterator<LiveRow> }[] = [];
+  const advance = (primary: Primary, rest: Iterator<LiveRow>): void => {
+    const { done, value } = rest.next();
+    if (done) return;
+    const position = positionOfEntry(value.key);
+    const order = sortable(position);
+    // The next entry of the page is the last of the array.
+    const later = heads.findLastIndex((it) => it.entry.order < order === isBackward);
+    heads.splice(later + 1, 0, { entry: { primary, position, order }, rest });
+  };
+  for (const { primary, range } of parts) {
+    const { copy } = primary.term;
+    advance(primary, isBackward ? copy.scanBackward(range) : copy.scan(range));
+  }
+  const found: Found[] = [];
+  while (heads.length > 0 && found.length <= limit) {
+    const { entry, rest } = heads.pop()!;
+    found.push(entry);
+    advance(entry.primary, rest);
+  }
+  return found;
+}
+
+function listedSession({ type, term }: Primary, key: string, name: string): ListedSession {
+  const value = term.copy.peek(recordRow(key));
+  if (value === undefined) {
+    const message = `${labelOf(type.name, { name })} has an entry without a session`;
+    throw new MycnetError("corrupted", message, {
+      remedy: `Run \`mycnet sessions rebuild-index ${type.name} ${name}\`.`,
+    });
+  }
+  const { state, stateVersion, changedAt = 0, timers } = viewRecord(value);
+  const listed = timers.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
+  return [key, state.length, changedAt, listed, stateVersion, state];
+}
+
+/** Counts the entries of some shards. */
+export async function countEntries(
+  primaries: readonly Primary[],
+  input: EntriesInput,
+): Promise<number> {
+  const parts = primaries.map((it) => partOf(it, input));
+  const reads = parts.map((it) => it.primary.term.copy.prefetchGroup(it.range, false));
+  await Promise.all([...reads, untilCurrent(parts, input.term)]);
+  let total = 0;
+  let unpaused = 0;
+  for (const part of parts) {
+    const { type, term: { copy } } = part.primary;
+    for (let after = part.range[0], count = countedRows; count === countedRows;) {
+      checkUnchanged(part);
+      count = 0;
+      for (const row of copy.scan([after, part.range[1]], countedRows).take(countedRows)) {
+        after = row.key;
+        count++;
+      }
+      total += count;
+      unpaused += count;
+      if (unpaused < countedRows) continue;
+      unpaused = 0;
+      await Promise.all([yieldToEventLoop(type.host), copy.prefetchRange(after, countedRows)]);
+    }
+  }
+  return total;
+}

@@ -1,0 +1,93 @@
+/** An index as data, with which a host can maintain it without the application's code. */
+import type { IndexDefinition } from "../../../../core/contracts/session_indexes.ts";
+import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import { fillDefaults } from "../host/state_defaults.ts";
+
+/** The cluster's format from which every host maintains indexes. */
+export const indexesFormat = 5;
+
+/** What the shards record of an index. */
+export interface IndexSpec {
+  /** Identifies the index. A definition with other fields is another index, whatever its name. */
+  readonly signature: string;
+  readonly name: string;
+  readonly on: readonly string[];
+  readonly orderBy: string | undefined;
+  readonly unique: boolean;
+  readonly plaintextOrder: boolean;
+  /** Sessions with a lower version have to be migrated before the index can answer. */
+  readonly stateVersion: number;
+  /** The paths whose absence a default would fill with an indexed value. */
+  readonly defaulted: readonly string[];
+}
+
+const known = new WeakMap<SessionDefinition, readonly IndexSpec[]>();
+
+/** Returns the indexes that a definition declares. */
+export function specsOf(definition: SessionDefinition): readonly IndexSpec[] {
+  return known.getOrInsertComputed(definition, () => {
+    const declared = Object.entries(definition.session.indexes ?? {});
+    return declared.map(([name, index]) => specOf(definition, name, index));
+  });
+}
+
+function specOf(definition: SessionDefinition, name: string, index: IndexDefinition): IndexSpec {
+  const { on, orderBy, unique = false, plaintextOrder = false } = index;
+  const fields = orderBy === undefined ? on : [...on, orderBy];
+  return {
+    signature: JSON.stringify([name, on, orderBy ?? null, unique]),
+    name,
+    on: [...on],
+    orderBy,
+    unique,
+    plaintextOrder,
+    stateVersion: definition.session.stateVersion ?? 1,
+    defaulted: [...new Set(fields.flatMap((it) => defaultedPaths(definition, it)))],
+  };
+}
+
+/** Tries the schema on states that end before each part of a field's path. */
+function defaultedPaths({ session }: SessionDefinition, field: string): string[] {
+  const names = field.split(".");
+  return names.flatMap((_, depth) => {
+    const parents = names.slice(0, depth);
+    const hasDefault = [(it: object) => it, (it: object) => [it]].some((wrap) => {
+      const innermost = {};
+      const state = parents.reduceRight<object>(
+        (inner, name) => ({ [name]: inner === innermost ? wrap(inner) : inner }),
+        innermost,
+      );
+      fillDefaults(session.state, state);
+      return hasPath(innermost, names.slice(depth));
+    });
+    return hasDefault ? [names.slice(0, depth + 1).join(".")] : [];
+  });
+}
+
+function hasPath(value: unknown, names: readonly string[]): boolean {
+  if (Array.isArray(value)) return value.some((it) => hasPath(it, names));
+  if (names.length === 0) return value !== undefined;
+  if (typeof value !== "object" || value === null) return false;
+  return hasPath(Reflect.get(value, names[0]), names.slice(1));
+}
+
+/** True if sessions that are up to date for `spec` are so for `other` too. */
+export function covers(spec: IndexSpec, other: IndexSpec): boolean {
+  if (spec.stateVersion !== other.stateVersion) return spec.stateVersion > other.stateVersion;
+  return other.defaulted.every((it) => spec.defaulted.includes(it));
+}
+
+/** Combines two records of one index. Returns `spec` itself if `other` adds nothing. */
+export function mergeSpecs(spec: IndexSpec, other: IndexSpec): IndexSpec {
+  const plaintextOrder = spec.plaintextOrder || other.plaintextOrder;
+  if (covers(spec, other)) {
+    return plaintextOrder === spec.plaintextOrder ? spec : { ...spec, plaintextOrder };
+  }
+  const earlier = spec.stateVersion === other.stateVersion ? spec.defaulted : [];
+  return { ...other, plaintextOrder, defaulted: [...new Set([...earlier, ...other.defaulted])] };
+}
+
+/** Names an index in messages. */
+export function labelOf(type: string, { name }: Pick<IndexSpec, "name">): string {
+  return `the index "${name}" of "${type}"`;
+}

@@ -1,0 +1,223 @@
+/**
+ * Keeps the terms of unique indexes unique across shards.
+ *
+ * A shard first stores a claim in the shard that the term hashes to, and then asks all other
+ * claimants whether they have the term. Of two shards that want it, at least one sees the other's
+ * claim (Dekker's mutual exclusion). If both are still asking, the lower shard goes first.
+ *
+ * The sessions remain the truth, and claims only say whom to ask. So nothing is in doubt after a
+ * crash, and a term is free as soon as its session has changed.
+ */
+import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
+import { hasPriority } from "@mycnet/protocols/transactions";
+import type { ShardIndex } from "./catalog.ts";
+import type { Entries } from "./entries.ts";
+import {
+  askAboutTerms,
+  type Claimant,
+  type Holding,
+  type IndexHosts,
+  type Stamp,
+} from "./requests.ts";
+import { entryRows, keyOfEntry } from "./rows.ts";
+import type { ShardIndexes } from "./shard_indexes.ts";
+import type { IndexSpec } from "./spec.ts";
+
+/** A transaction's changes to this shard, which are not in its rows yet. */
+export interface StagedWork {
+  readonly id: string;
+  readonly isPrepared: boolean;
+  readonly rows: Iterable<Row>;
+}
+
+/** The transactions of a term. */
+export interface StagedChanges {
+  staged(): Iterable<StagedWork>;
+  /** Aborts a transaction that is not prepared. Its body runs again. */
+  wound(id: string, why: string): void;
+}
+
+/** A term that a session wants. */
+export interface WantedTerm {
+  readonly spec: IndexSpec;
+  readonly term: string;
+}
+
+/** One attempt of a session to get some terms. No other session of the shard tries them meanwhile. */
+export class Attempt implements Disposable {
+  /** A `granted` attempt is appended or staged in the same turn of the event loop. */
+  state: "asking" | "overtaken" | "granted" = "asking";
+  readonly key: string;
+  readonly #ended = Promise.withResolvers<void>();
+  readonly #release: () => void;
+
+  constructor(key: string, release: () => void) {
+    this.key = key;
+    this.#release = release;
+  }
+
+  get ended(): Promise<void> {
+    return this.#ended.promise;
+  }
+
+  [Symbol.dispose](): void {
+    this.#release();
+    this.#ended.resolve();
+  }
+}
+
+/** A session as a transaction would leave it. */
+interface StagedSession {
+  readonly work: StagedWork;
+  readonly key: string;
+  readonly hasTerm: boolean;
+}
+
+/** The unique terms of one term of a shard's primary. */
+export class UniqueTerms {
+  readonly #indexes: ShardIndexes;
+  readonly #transactions: () => StagedChanges;
+  /** By signature and term. */
+  readonly #attempts = new Map<string, Attempt>();
+  readonly #stagedEntries = new WeakMap<Row, Map<string, Entries>>();
+
+  constructor(indexes: ShardIndexes, transactions: () => StagedChanges) {
+    this.#indexes = indexes;
+    this.#transactions = transactions;
+  }
+
+  /** Returns the stamp of a claim or release that is decided now. */
+  stamp(): Stamp {
+    return [this.#indexes.term.primary.epoch, this.#indexes.nextStamp()];
+  }
+
+  /** Returns the attempt that is trying a term. */
+  attemptAt({ spec, term }: WantedTerm): Attempt | undefined {
+    return this.#attempts.size === 0 ? undefined : this.#attempts.get(spec.signature + term);
+  }
+
+  /** Starts an attempt. No other may be trying any of the terms. */
+  start(key: string, wanted: readonly WantedTerm[]): Attempt {
+    const names = wanted.map(({ spec, term }) => spec.signature + term);
+    const attempt = new Attempt(key, () => {
+      for (const name of names) {
+        if (this.#attempts.get(name) === attempt) this.#attempts.delete(name);
+      }
+    });
+    for (const name of names) this.#attempts.set(name, attempt);
+    return attempt;
+  }
+
+  /** Has all attempts start again, because their claims may be lost. */
+  overtakeAll(): void {
+    for (const attempt of this.#attempts.values()) attempt.state = "overtaken";
+  }
+
+  /** Returns some of the sessions that have a term, committed or not. */
+  holdersOf(index: ShardIndex, term: string): IteratorObject<string> {
+    return this.#indexes.term.scan(entryRows(index, term), 1).map((it) => keyOfEntry(it.key));
+  }
+
+  /** True if a session may get a term without another attempt. */
+  isPending(index: ShardIndex, term: string): boolean {
+    return this.attemptAt({ spec: index.spec, term }) !== undefined ||
+      this.#stagedSessions(index, term).some((it) => it.hasTerm);
+  }
+
+  /** Answers another shard's question. The answer counts once this term is confirmed. */
+  answer(index: ShardIndex, term: string, claimant: Claimant): Holding {
+    const holding = this.holding(index, term, claimant);
+    const attempt = this.attemptAt({ spec: index.spec, term });
+    if (holding !== "free" || attempt === undefined || attempt.state === "overtaken") {
+      return holding;
+    }
+    const goesFirst = !claimant.isPassive && claimant.shard < this.#indexes.term.primary.shard;
+    if (attempt.state === "granted" || !goesFirst) return "busy";
+    attempt.state = "overtaken";
+    return "free";
+  }
+
+  /** Looks at the sessions and transactions of this shard, other than the session `ownKey`. */
+  holding(index: ShardIndex, term: string, claimant: Claimant, ownKey?: string): Holding {
+    if (!index.hasEntries && !claimant.isPassive) return "busy";
+    const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
+    let holding: Holding = "free";
+    for (const key of this.holdersOf(index, term)) {
+      if (key === ownKey) continue;
+      const leaving = staged.find((it) => it.key === key && !it.hasTerm)?.work;
+      if (leaving !== undefined && leaving.id === claimant.transaction) continue;
+      // A prepared transaction may have been answered already.
+      if (!leaving?.isPrepared) return "taken";
+      holding = "busy";
+    }
+    for (const { work } of staged.filter((it) => it.hasTerm)) {
+      if (work.id === claimant.transaction) return "taken";
+      if (!mayWound(claimant, work)) holding = "busy";
+      else this.#transactions().wound(work.id, "another change needed its unique value");
+    }
+    return holding;
+  }
+
+  /** Claims terms, and returns for each what the other shards say about it. */
+  async claim(
+    hosts: IndexHosts,
+    { signature }: IndexSpec,
+    terms: readonly string[],
+    claimant: Claimant,
+  ): Promise<Holding[]> {
+    const input = {
+      signature,
+      from: claimant.shard,
+      stamp: this.stamp(),
+      isRelease: false,
+      needsAll: !claimant.isPassive,
+    };
+    const homes = terms.map((it) => [hosts.shardOf(it), it] as const);
+    const claimants = await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
+    const questions = claimants.flatMap((shards, at) =>
+      shards.map((it) => [it, terms[at]] as const)
+    );
+    const answers = await askAboutTerms(hosts, "holds", questions, (terms) => {
+      return { signature, terms, claimant };
+    });
+    return claimants.map(({ length }) => strongest(answers.splice(0, length)));
+  }
+
+  /** Releases terms that this shard did not have at the time of `stamp`. */
+  async release(
+    hosts: IndexHosts,
+    { signature }: IndexSpec,
+    terms: readonly string[],
+    stamp: Stamp,
+  ): Promise<void> {
+    const from = this.#indexes.term.primary.shard;
+    const input = { signature, from, stamp, isRelease: true, needsAll: false };
+    const homes = terms.map((it) => [hosts.shardOf(it), it] as const);
+    await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
+  }
+
+  #stagedSessions(index: ShardIndex, term: string): StagedSession[] {
+    const found: StagedSession[] = [];
+    for (const work of this.#transactions().staged()) {
+      for (const row of work.rows) {
+        const key = sessionOfRow(row.key);
+        if (key === undefined) continue;
+        const entries = this.#stagedEntries.getOrInsertComputed(row, () => new Map())
+          .getOrInsertComputed(index.id, () => this.#indexes.entriesOfRow(index, row.value));
+        found.push({ work, key, hasTerm: entries.terms.includes(term) });
+      }
+    }
+    return found;
+  }
+}
+
+/** Returns the answer that decides among several. */
+export function strongest(answers: readonly Holding[]): Holding {
+  return answers.includes("taken") ? "taken" : answers.includes("busy") ? "busy" : "free";
+}
+
+/** Wound-wait, as for keys. A plain call never waits, since the transaction may need its key. */
+function mayWound({ transaction, isPassive }: Claimant, work: StagedWork): boolean {
+  if (isPassive || work.isPrepared) return false;
+  return transaction === undefined || hasPriority(transaction, work.id);
+}

@@ -1,0 +1,211 @@
+/**
+ * The live queries that watch this host's shards of a type.
+ *
+ * A watcher is only told that its page may have changed, once, and then reads it again. Each node
+ * collects these notices for all its watchers with one long poll, its _feed_. A feed that is not
+ * polled is forgotten, and its node then reads all its pages again.
+ */
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { sortable } from "../host/row_order.ts";
+import { type Interval, IntervalTree } from "./intervals.ts";
+import { type ChangesInput, type PageInput, pollMs } from "./requests.ts";
+
+const feedExpiryMs = 3 * pollMs;
+/** A node reports the watchers that have ended only with its next poll. */
+const maxFeedWatches = 2 * indexLimits.watchers;
+
+/** An entry of a session that has changed. */
+export interface ChangedEntry {
+  readonly signature: string;
+  readonly term: string;
+  readonly position: string;
+}
+
+/** One live query. Its bounds are positions as they are compared. */
+interface Watch extends Interval {
+  readonly id: number;
+  readonly feed: Feed;
+  readonly signature: string;
+  readonly term: string;
+  readonly isBackward: boolean;
+  /** The number of its latest read, and of the requests that this host has had for it. */
+  read: number;
+  requests: number;
+  /** The last position of this host's page, if that was full. No later one can change it. */
+  last: string | undefined;
+  isNotified: boolean;
+}
+
+interface Feed {
+  readonly name: string;
+  /** Tells this feed from a later one of the same name. */
+  readonly instance: string;
+  readonly watches: Map<number, Watch>;
+  readonly changed: number[];
+  expiry: Timer | undefined;
+  wake: (() => void) | undefined;
+}
+
+/** The watches of one term. */
+interface TermWatches {
+  readonly watches: Set<Watch>;
+  tree: IntervalTree<Watch> | undefined;
+}
+
+/** A watch during one request for its page. */
+export interface WatchedRead {
+  readonly instance: string;
+  /** Notes the last position of a full page. */
+  narrow(last: string): void;
+}
+
+/** All watches of a type on this host. */
+export class Watchers implements Disposable {
+  readonly #host: Host;
+  readonly #feeds = new Map<string, Feed>();
+  /** By signature, and then by term. */
+  readonly #terms = new Map<string, Map<string, TermWatches>>();
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
+
+  get isEmpty(): boolean {
+    return this.#terms.size === 0;
+  }
+
+  /** True if a term has a watch. */
+  has(signature: string, term: string): boolean {
+    return this.#terms.get(signature)?.has(term) ?? false;
+  }
+
+  /** Has a watch notified of later changes. Call it before its page is read. @throws `overloaded`. */
+  register(node: string, input: PageInput): WatchedRead {
+    const { id, read } = input.watch!;
+    const feed = this.#feeds.get(`${node} ${input.watch!.feed}`) ??
+      this.#addFeed(`${node} ${input.watch!.feed}`);
+    const watch = feed.watches.get(id) ?? this.#addWatch(feed, input);
+    if (read >= watch.read) {
+      watch.requests = read === watch.read ? watch.requests + 1 : 1;
+      watch.read = read;
+      watch.last = undefined;
+      watch.isNotified = false;
+    }
+    const narrow = (last: string): void => {
+      // Another request of the same read has covered other shards, whose page may reach further.
+      if (watch.read === read && watch.requests === 1) watch.last = sortable(last);
+    };
+    return { instance: feed.instance, narrow };
+  }
+
+  /** Notifies the watches whose pages may include committed changes. */
+  notify(entries: readonly ChangedEntry[]): void {
+    for (const { signature, term, position } of entries) {
+      const ofTerm = this.#terms.get(signature)?.get(term);
+      if (ofTerm === undefined) continue;
+      const point = sortable(position);
+      ofTerm.tree ??= new IntervalTree(ofTerm.watches);
+      ofTerm.tree.forEachAround(point, (watch) => {
+        const { last = point, isBackward } = watch;
+        if (isBackward ? point >= last : point <= last) notify(watch);
+      });
+    }
+  }
+
+  /** Notifies every watch, because a shard has moved or its entries no longer count. */
+  notifyAll(): void {
+    for (const feed of this.#feeds.values()) feed.watches.forEach(notify);
+  }
+
+  /** Waits a while for notified watches, and returns their ids. Returns null for an unknown feed. */
+  async poll(node: string, input: ChangesInput): Promise<number[] | null> {
+    const feed = this.#feeds.get(`${node} ${input.feed}`);
+    if (feed?.instance !== input.instance) return null;
+    this.#renew(feed);
+    for (const id of input.ended) this.#removeWatch(feed.watches.get(id));
+    feed.wake?.();
+    if (feed.changed.length === 0) {
+      const woken = Promise.withResolvers<void>();
+      using _timer = this.#host.after(pollMs, woken.resolve);
+      feed.wake = woken.resolve;
+      await woken.promise;
+    }
+    return this.#feeds.get(feed.name) === feed ? feed.changed.splice(0) : null;
+  }
+
+  [Symbol.dispose](): void {
+    for (const feed of this.#feeds.values()) this.#removeFeed(feed);
+  }
+
+  #addFeed(name: string): Feed {
+    const feed: Feed = {
+      name,
+      instance: this.#host.id(),
+      watches: new Map(),
+      changed: [],
+      expiry: undefined,
+      wake: undefined,
+    };
+    this.#feeds.set(name, feed);
+    this.#renew(feed);
+    return feed;
+  }
+
+  #renew(feed: Feed): void {
+    feed.expiry?.[Symbol.dispose]();
+    feed.expiry = this.#host.after(feedExpiryMs, () => this.#removeFeed(feed));
+  }
+
+  #removeFeed(feed: Feed): void {
+    feed.expiry?.[Symbol.dispose]();
+    for (const watch of feed.watches.values()) this.#removeWatch(watch);
+    this.#feeds.delete(feed.name);
+    feed.wake?.();
+  }
+
+  #addWatch(feed: Feed, input: PageInput): Watch {
+    if (feed.watches.size >= maxFeedWatches) {
+      throw new MycnetError("overloaded", `that node has ${maxFeedWatches} live queries already`);
+    }
+    const { signature, term, range, isBackward } = input;
+    const watch: Watch = {
+      id: input.watch!.id,
+      feed,
+      signature,
+      term,
+      after: sortable(range[0]),
+      before: sortable(range[1]),
+      isBackward,
+      read: 0,
+      requests: 0,
+      last: undefined,
+      isNotified: false,
+    };
+    feed.watches.set(watch.id, watch);
+    const ofTerm = this.#terms.getOrInsertComputed(signature, () => new Map())
+      .getOrInsertComputed(term, () => ({ watches: new Set(), tree: undefined }));
+    ofTerm.watches.add(watch);
+    ofTerm.tree = undefined;
+    return watch;
+  }
+
+  #removeWatch(watch: Watch | undefined): void {
+    if (watch === undefined) return;
+    watch.feed.watches.delete(watch.id);
+    const ofIndex = this.#terms.get(watch.signature)!;
+    const ofTerm = ofIndex.get(watch.term)!;
+    ofTerm.watches.delete(watch);
+    ofTerm.tree = undefined;
+    if (ofTerm.watches.size === 0) ofIndex.delete(watch.term);
+    if (ofIndex.size === 0) this.#terms.delete(watch.signature);
+  }
+}
+
+function notify(watch: Watch): void {
+  if (watch.isNotified) return;
+  watch.isNotified = true;
+  watch.feed.changed.push(watch.id);
+  watch.feed.wake?.();
+}
