@@ -227,6 +227,21 @@ export interface PluginDefinition<P, C, N extends Needs, M = never> {
  * It type-checks the configuration against the schema, the dependencies against their contracts,
  * and the result of `setup` against the provided capability. It then erases these types to
  * `Plugin<P>`, so that consumers do not depend on a schema library's types.
+ *
+ * @example
+ * ```ts
+ * import { balancer, definePlugin } from "@mycnet/runtime/plugin";
+ * import { z } from "zod";
+ *
+ * export default definePlugin({
+ *   name: "first",
+ *   summary: "Takes the first candidate.",
+ *   provides: balancer,
+ *   needs: {},
+ *   config: z.strictObject({}),
+ *   setup: ({ id }) => ({ id, select: () => 0 }),
+ * });
+ * ```
  */
 export function definePlugin<P, C, N extends Needs, M = never>(
   definition: PluginDefinition<P, C, N, M>,

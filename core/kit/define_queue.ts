@@ -61,8 +61,8 @@ const partRules: OptionRules<AnyParts> = {
  *
  * @example
  * ```ts
+ * import { defineQueue } from "@mycnet/runtime";
  * import { z } from "zod";
- * import { defineQueue } from "./define_queue.ts";
  *
  * const emails = defineQueue("emails", { version: 1, input: z.object({ to: z.email() }) });
  * ```

@@ -51,8 +51,8 @@ export const methodRules: OptionRules<StreamMethod> = nullable<StreamMethod>({
  *
  * @example
  * ```ts
+ * import { defineService } from "@mycnet/runtime";
  * import { z } from "zod";
- * import { defineService } from "./define_service.ts";
  *
  * const greeter = defineService("greeter", {
  *   version: 1,

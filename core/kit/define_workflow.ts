@@ -27,8 +27,8 @@ const partRules: OptionRules<AnyParts> = {
  *
  * @example
  * ```ts
+ * import { defineWorkflow } from "@mycnet/runtime";
  * import { z } from "zod";
- * import { defineWorkflow } from "./define_workflow.ts";
  *
  * const signup = defineWorkflow("signup", {
  *   version: 1,

@@ -132,7 +132,12 @@ export interface NodeDependencies {
   readonly owned: AsyncDisposable;
 }
 
-/** A running node. Stop it with `await using`, or {@linkcode Node.stop}. */
+/**
+ * A running node. Stop it with `await using`, or {@linkcode Node.stop}.
+ *
+ * It inherits `send`, `request`, `broadcast`, `handle` and its other messaging methods from
+ * {@linkcode NodeMessages}.
+ */
 export class Node extends NodeMessages implements AsyncDisposable {
   static {
     bindAndCacheMethods(this);
@@ -295,6 +300,20 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Attaches to every current and future provider of a capability, across reloads, until disposed.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   * import { services } from "@mycnet/runtime/plugin";
+   *
+   * function logCalls(node: Node) {
+   *   return node.with(services, (provider) =>
+   *     provider.use((call, next) => {
+   *       console.log(`${call.service}/${call.method}`);
+   *       return next();
+   *     }));
+   * }
+   * ```
    * @param attach runs once for each provider. Its result is disposed of, and awaited, before that
    * provider stops.
    * @throws the error of `attach` for a current provider (later errors are logged); `closed` if the
@@ -308,6 +327,21 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Serves a service until disposed. Other nodes call it only if their policy allows this node to
    * serve it. By default hyphae (client nodes) may not, which the log and health report show.
+   *
+   * @example
+   * ```ts
+   * import { defineService, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const greeter = defineService("greeter", {
+   *   version: 1,
+   *   methods: { hello: { input: z.string(), output: z.string() } },
+   * });
+   *
+   * function app(node: Node) {
+   *   node.serve(greeter, { hello: (name) => `Hello, ${name}` });
+   * }
+   * ```
    * @param options includes `allow`, the permitted callers. Default: every node.
    * @throws `duplicate_handler` if this node already serves a service of that name.
    */
@@ -319,7 +353,25 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return serveService(this.#context, definition, handlers, options as NodeServeOptions);
   }
 
-  /** Creates a typed client for a service: a plain object with one function per method. */
+  /**
+   * Creates a typed client for a service: a plain object with one function per method.
+   *
+   * @example
+   * ```ts
+   * import { defineService, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const greeter = defineService("greeter", {
+   *   version: 1,
+   *   methods: { hello: { input: z.string(), output: z.string() } },
+   * });
+   *
+   * async function greet(node: Node) {
+   *   const client = node.client(greeter, { timeout: "2s" });
+   *   console.log(await client.hello("Ada"));
+   * }
+   * ```
+   */
   client<M extends Methods, E extends ErrorSchemas>(
     definition: ServiceDefinition<M, E>,
     options?: ClientOptions,
@@ -330,6 +382,44 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Hosts a session type, or one version of a workflow, until disposed. The hosts share its keys or
    * runs, and replicate their state. Disposal moves this node's share to the other hosts.
+   *
+   * @example A session type
+   * ```ts
+   * import { defineSession, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const account = defineSession("account", {
+   *   version: 1,
+   *   state: z.object({ balance: z.int() }),
+   *   methods: { add: { input: z.int(), output: z.int() } },
+   * });
+   *
+   * function app(node: Node) {
+   *   node.host(account, {
+   *     create: () => ({ balance: 0 }),
+   *     add: (amount, { state }) => state.balance += amount,
+   *   });
+   * }
+   * ```
+   * @example A workflow
+   * ```ts
+   * import { defineWorkflow, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const signup = defineWorkflow("signup", {
+   *   version: 1,
+   *   input: z.email(),
+   *   output: z.boolean(),
+   *   signals: { confirm: z.boolean() },
+   * });
+   *
+   * function app(node: Node) {
+   *   node.host(signup, async (email, run) => {
+   *     await run.step("invite", () => console.log(`inviting ${email}`));
+   *     return await run.signal("confirm", { timeout: "3d" }) === true;
+   *   });
+   * }
+   * ```
    * @param handlers a session type's handlers, or a workflow's body.
    * @param options includes `allow`, the permitted callers. Default: every node.
    * @throws `duplicate_handler` if this node already serves that name; `invalid_argument` if a
@@ -351,6 +441,23 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Returns the client of one session: a plain object with one function per method. Its calls go to
    * the key's owner, and are retried across a failover until their deadline.
+   *
+   * @example
+   * ```ts
+   * import { defineSession, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const account = defineSession("account", {
+   *   version: 1,
+   *   state: z.object({ balance: z.int() }),
+   *   methods: { add: { input: z.int(), output: z.int() } },
+   * });
+   *
+   * async function deposit(node: Node) {
+   *   const balance = await node.session(account, "ada").add(10);
+   *   console.log(`Ada has ${balance}`);
+   * }
+   * ```
    * @param key 1 to 256 bytes of UTF-8.
    * @throws `invalid_argument` for an invalid key; `plugin_missing` without the replication log.
    */
@@ -391,6 +498,19 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Returns the client of a job queue: a plain object that adds and manages its jobs.
+   *
+   * @example
+   * ```ts
+   * import { defineQueue, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const emails = defineQueue("emails", { version: 1, input: z.email() });
+   *
+   * async function remind(node: Node, address: string) {
+   *   const { id } = await node.queue(emails).add(address, { delay: "1h" });
+   *   console.log(`added job ${id}`);
+   * }
+   * ```
    * @throws `plugin_missing` without a coordination plugin.
    */
   queue<D extends QueueDefinition>(definition: D): QueueClient<JobInput<D>, JobResult<D>> {
@@ -400,6 +520,22 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Runs a queue's jobs on this node until disposed. A job runs at least once, so its effects can
    * repeat. Disposal and a drain let running jobs finish, or hand them back.
+   *
+   * @example
+   * ```ts
+   * import { defineQueue, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const emails = defineQueue("emails", { version: 1, input: z.email() });
+   *
+   * function app(node: Node) {
+   *   node.work(emails, async (address, { signal }) => {
+   *     const url = "https://mail.example/send";
+   *     const { ok } = await fetch(url, { method: "POST", body: address, signal });
+   *     if (!ok) throw new Error("not sent"); // The job is retried.
+   *   }, { concurrency: 20 });
+   * }
+   * ```
    * @throws `invalid_argument`; `plugin_missing` without a coordination plugin.
    */
   work<D extends QueueDefinition>(
@@ -412,6 +548,26 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Returns the client of one run of a workflow: a plain object that starts, signals and awaits it.
+   *
+   * @example
+   * ```ts
+   * import { defineWorkflow, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const signup = defineWorkflow("signup", {
+   *   version: 1,
+   *   input: z.email(),
+   *   output: z.boolean(),
+   *   signals: { confirm: z.boolean() },
+   * });
+   *
+   * async function register(node: Node) {
+   *   const run = node.workflow(signup, "user-1");
+   *   await run.start("ada@example.com");
+   *   await run.signal("confirm", true);
+   *   console.log(await run.result());
+   * }
+   * ```
    * @param id 1 to 200 bytes of UTF-8.
    * @throws `plugin_missing` without a coordination plugin.
    */
@@ -421,6 +577,20 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Returns all runs of a workflow, to list or count them.
+   *
+   * @example
+   * ```ts
+   * import { defineWorkflow, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const signup = defineWorkflow("signup", { version: 1, input: z.email() });
+   *
+   * async function retryFailed(node: Node) {
+   *   const runs = node.workflows(signup);
+   *   for await (const { id } of runs.list("failed")) console.log(id);
+   *   await runs.retryMany({ state: "failed" });
+   * }
+   * ```
    * @throws `plugin_missing` without a coordination plugin.
    */
   workflows(definition: WorkflowDefinition): RunCollection {
@@ -450,6 +620,18 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Joins a leader election until disposed, and runs a callback while this node is the leader. When
    * the callback returns, another candidate takes over. A draining node withdraws.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function app(node: Node, importBatch: (signal: AbortSignal) => Promise<void>) {
+   *   node.elect("importer", async ({ signal }) => {
+   *     // Runs on one node at a time.
+   *     while (!signal.aborted) await importBatch(signal);
+   *   });
+   * }
+   * ```
    * @param run the leader's work. It must stop when its signal aborts.
    * @throws `invalid_argument`, `plugin_missing`.
    */
@@ -537,6 +719,26 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Runs `body` as a transaction: its changes to sessions and participants take effect together or
    * not at all. After a conflict the body runs again, so it must have no other side effects.
+   *
+   * @example
+   * ```ts
+   * import { defineSession, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const account = defineSession("account", {
+   *   version: 1,
+   *   state: z.object({ balance: z.int() }),
+   *   methods: { add: { input: z.int(), output: z.int() } },
+   * });
+   *
+   * async function transfer(node: Node, amount: number) {
+   *   await node.transaction(async (tx) => {
+   *     const left = await tx.session(account, "ada").add(-amount);
+   *     if (left < 0) throw new Error("insufficient funds"); // Nothing changes.
+   *     await tx.session(account, "bob").add(amount);
+   *   });
+   * }
+   * ```
    * @throws `transaction_unknown` if it may have committed; `transaction_incomplete` if it has
    * committed but is not visible everywhere yet. After any other error, nothing has changed.
    */
@@ -550,6 +752,21 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Registers a transaction participant until disposed, and recovers its prepared work.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   * import { type PgPool, postgresParticipant } from "@mycnet/runtime/postgres";
+   *
+   * async function app(node: Node, pool: PgPool) {
+   *   const orders = postgresParticipant("orders", pool);
+   *   node.participant(orders);
+   *   await node.transaction(async (tx) => {
+   *     const db = await tx.use(orders);
+   *     await db.query("INSERT INTO orders (item) VALUES ($1)", ["tea"]);
+   *   });
+   * }
+   * ```
    * @throws `duplicate_handler` if the name is taken; `invalid_argument`; `plugin_missing`.
    */
   participant(participant: Participant): AsyncDisposable {
@@ -562,50 +779,164 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return this.#program.with(transactions, (it) => it.register(participant));
   }
 
-  /** Adds middleware to all outgoing and incoming calls, except consensus calls, until disposed. */
+  /**
+   * Adds middleware to all outgoing and incoming calls, except consensus calls, until disposed.
+   *
+   * @example
+   * ```ts
+   * import { CallError, type Node } from "@mycnet/runtime";
+   *
+   * function app(node: Node) {
+   *   node.use((call, next) => {
+   *     if (call.side === "server" && call.metadata.tenant === undefined) {
+   *       throw new CallError("permission_denied", "metadata.tenant is required");
+   *     }
+   *     return next();
+   *   });
+   * }
+   * ```
+   */
   use(middleware: Middleware): AsyncDisposable {
     return this.#program.with(services, (it) => it.use(middleware));
   }
 
-  /** Returns the node that a call would be routed to now. See {@linkcode Services.route}. */
+  /**
+   * Returns the node that a call would be routed to now. See {@linkcode Services.route}.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function printRoute(node: Node, user: string) {
+   *   const id = node.route("greeter", { affinity: user });
+   *   console.log(id ?? "no node serves greeter");
+   * }
+   * ```
+   */
   route(...args: Parameters<Services["route"]>): string | undefined {
     validateOptions(this.#host, "node.route", args[1], rules.route);
     return this.#program.layers.services.route(...args);
   }
 
-  /** Lists the other known nodes and their links. */
+  /**
+   * Lists the other known nodes and their links.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function printMembers(node: Node) {
+   *   for (const { id, state } of node.members()) console.log(id, state);
+   * }
+   * ```
+   */
   members(): readonly PeerInfo[] {
     return this.get(peers).list();
   }
 
-  /** Lists the service directory: one record per node, including this one. */
+  /**
+   * Lists the service directory: one record per node, including this one.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function printServices(node: Node) {
+   *   for (const record of node.services()) {
+   *     console.log(record.node, record.services.map(({ name }) => name));
+   *   }
+   * }
+   * ```
+   */
   services(): readonly ServiceRecord[] {
     return structuredClone(this.#program.layers.services.records()); // The originals are shared.
   }
 
-  /** Returns the node's health: the worst status that any plugin reports, with reasons. */
+  /**
+   * Returns the node's health: the worst status that any plugin reports, with reasons.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function healthResponse(node: Node) {
+   *   const { status, reasons } = node.health();
+   *   const code = status === "unhealthy" ? 503 : 200;
+   *   return Response.json({ status, reasons }, { status: code });
+   * }
+   * ```
+   */
   health(): NodeHealth {
     return this.get(nodeControl).health();
   }
 
-  /** Returns counters and gauges, by category and name. */
+  /**
+   * Returns counters and gauges, by category and name.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function printMetrics(node: Node) {
+   *   for (const [category, values] of Object.entries(node.metrics())) {
+   *     console.log(category, values);
+   *   }
+   * }
+   * ```
+   */
   metrics(): Readonly<Record<string, Readonly<Record<string, number>>>> {
     return this.get(nodeControl).metrics();
   }
 
-  /** Streams new events. A slow reader loses the oldest ones and gets a `lagged` event. */
+  /**
+   * Streams new events. A slow reader loses the oldest ones and gets a `lagged` event.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function logFailures(node: Node, signal: AbortSignal) {
+   *   for await (const event of node.events({ signal })) {
+   *     if (event.type === "node_failed") console.log(event.node.id, event.reason);
+   *   }
+   * }
+   * ```
+   */
   events(options?: ReaderOptions): AsyncIterableIterator<NodeEvent> {
     validateOptions(this.#host, "node.events", options, rules.reader);
     return this.#events.subscribe(options);
   }
 
-  /** Lists the running plugins, providers before consumers. */
+  /**
+   * Lists the running plugins, providers before consumers.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function printStartTimes(node: Node) {
+   *   for (const { id, startMs } of node.plugins()) console.log(id, startMs);
+   * }
+   * ```
+   */
   plugins(): readonly RunningPlugin[] {
     return this.#kernel.running();
   }
 
   /**
    * Applies a new configuration. If that fails, the current one stays in effect.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function useRoundRobin(node: Node) {
+   *   const { started, reconfigured } = await node.reconfigure({
+   *     plugins: { services: { balancer: "round_robin" } },
+   *   });
+   *   console.log(started, reconfigured);
+   * }
+   * ```
    * @param config replaces the file's configuration and that of earlier calls. It is merged over
    * the options of `createNode`: a setting, profile or plugin named in both takes the value given
    * here. The file applies again the next time it changes.
@@ -614,7 +945,22 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return this.#reconfigure(config);
   }
 
-  /** Handles an admin request in process. @throws `plugin_missing` without an admin plugin. */
+  /**
+   * Handles an admin request in process.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function prometheusText(node: Node, token: string) {
+   *   const headers = { authorization: `Bearer ${token}` };
+   *   const request = new Request("http://localhost/metrics", { headers });
+   *   const response = await node.fetchAdmin(request);
+   *   return await response.text();
+   * }
+   * ```
+   * @throws `plugin_missing` without an admin plugin.
+   */
   async fetchAdmin(request: Request): Promise<Response> {
     return await this.#kernel.get(admin).fetch(request);
   }
@@ -633,6 +979,17 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * Resolves when that work is done and guaranteed messages have been sent to all reachable nodes,
    * or at the timeout. The node keeps running for this program, but only a restart makes it accept
    * work again. {@linkcode Node.stop} drains first.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function shutDown(node: Node, pool: { end(): Promise<void> }) {
+   *   await node.drain({ timeout: "30s" });
+   *   await pool.end(); // Calls in flight have finished, or the timeout has passed.
+   *   await node.stop();
+   * }
+   * ```
    */
   drain(options: DrainOptions = {}): Promise<void> {
     validateOptions(this.#host, "node.drain", options, rules.drain);
@@ -643,6 +1000,16 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Drains and stops so that a supervisor can restart it. See {@linkcode Node.restarting}.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function restartProcess(node: Node) {
+   *   await node.restart("new release");
+   *   Deno.exit(75); // The supervisor starts the process again.
+   * }
+   * ```
    * @throws `unsupervised` if there is no supervisor; the node keeps running.
    */
   async restart(reason = "restarting"): Promise<void> {
@@ -653,12 +1020,36 @@ export class Node extends NodeMessages implements AsyncDisposable {
     await this.stop(reason);
   }
 
-  /** Drains and stops the node. Repeated calls return the same promise. */
+  /**
+   * Drains and stops the node. Repeated calls return the same promise.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function runUntilSignal(node: Node) {
+   *   Deno.addSignalListener("SIGTERM", () => node.stop("SIGTERM"));
+   *   await node.closed;
+   * }
+   * ```
+   */
   stop(reason = "stopping"): Promise<void> {
     return this.#lifecycle.stop(reason);
   }
 
-  /** Calls {@linkcode Node.stop}. */
+  /**
+   * Calls {@linkcode Node.stop}.
+   *
+   * @example
+   * ```ts
+   * import { createNode } from "@mycnet/runtime";
+   *
+   * async function main() {
+   *   await using node = await createNode();
+   *   console.log(node.id);
+   * } // The node has stopped here, also after an error.
+   * ```
+   */
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }

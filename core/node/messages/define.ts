@@ -58,12 +58,11 @@ const maxRouteLength = 255;
  *
  * @example
  * ```ts
+ * import { defineMessage } from "@mycnet/runtime";
  * import { z } from "zod";
- * import { defineMessage } from "./define.ts";
  *
  * const note = defineMessage("custom.note", z.object({ text: z.string().max(1000) }));
  * const ping = defineMessage("custom.ping", z.object({ n: z.int() }), z.object({ n: z.int() }));
- * console.log(note.name, ping.reply !== undefined);
  * ```
  * @param name `custom.` followed by at most 255 bytes, or a predefined name followed by a slash and
  * at most 255 bytes, e.g. `consensus.message/orders`.

@@ -3,6 +3,9 @@
  *
  * Each takes either a name and bytes, or a definition and a value (define.ts), which is validated
  * and encoded. Both forms are the same on the wire.
+ *
+ * An editor shows the comments of a method's overloads, and the API reference shows that of its
+ * implementation.
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
@@ -83,6 +86,22 @@ export abstract class NodeMessages {
     message: D,
     handler: NoInfer<MessageHandlerOf<D>>,
   ): AsyncDisposable;
+  /**
+   * Registers a handler until disposed: for a message type and its values, or for a name and bytes.
+   *
+   * @example
+   * ```ts
+   * import { defineMessage, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const quote = defineMessage("custom.quote", z.string(), z.number());
+   *
+   * function app(node: Node, prices: Map<string, number>) {
+   *   node.handle(quote, (item) => prices.get(item) ?? 0);
+   *   node.handle("custom.echo", (bytes) => bytes);
+   * }
+   * ```
+   */
   handle(
     message: string | MessageDefinition,
     handler: NamedHandler | MessageHandlerOf<MessageDefinition>,
@@ -105,6 +124,18 @@ export abstract class NodeMessages {
    * value reports the loss. Acknowledged messages are never dropped. A guaranteed message counts as
    * handled when the next one is requested; after a `break` or an error it is `redelivered`.
    * Aborting `signal` ends the stream after the buffered messages.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function printLogs(node: Node) {
+   *   for await (const message of node.messages("custom.log")) {
+   *     if (message.type === "lagged") console.warn(`lost ${message.dropped} lines`);
+   *     else console.log(message.from.id, new TextDecoder().decode(message.bytes));
+   *   }
+   * }
+   * ```
    * @throws `duplicate_handler` if the name already has a handler.
    */
   messages(name: string, options?: ReaderOptions): AsyncIterableIterator<ReceivedMessage> {
@@ -121,6 +152,21 @@ export abstract class NodeMessages {
     value: MessageValue<D>,
     options?: SendOptions,
   ): Promise<void>;
+  /**
+   * Sends a one-way message to a node: a message type and a value, or a name and bytes.
+   *
+   * @example
+   * ```ts
+   * import { defineMessage, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const invalidate = defineMessage("custom.invalidate", z.string());
+   *
+   * async function evict(node: Node, key: string) {
+   *   await node.send("cache-1", invalidate, key, { reliability: "guaranteed" });
+   * }
+   * ```
+   */
   send(
     node: string,
     message: string | MessageDefinition,
@@ -158,6 +204,23 @@ export abstract class NodeMessages {
     value: MessageValue<D>,
     options?: RequestOptions,
   ): Promise<ReceivedReply<D>>;
+  /**
+   * Sends a request to a node and waits for the reply: a message type and a value, or a name and
+   * bytes.
+   *
+   * @example
+   * ```ts
+   * import { defineMessage, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const quote = defineMessage("custom.quote", z.string(), z.number());
+   *
+   * async function printPrice(node: Node) {
+   *   const price = await node.request("shop-1", quote, "tea", { timeout: "2s" });
+   *   console.log(price.toFixed(2));
+   * }
+   * ```
+   */
   request(
     node: string,
     message: string | RequestDefinition,
@@ -189,6 +252,22 @@ export abstract class NodeMessages {
     value: MessageValue<D>,
     options?: SendOptions,
   ): Promise<BroadcastResult>;
+  /**
+   * Sends a message to every other node: a message type and a value, or a name and bytes.
+   *
+   * @example
+   * ```ts
+   * import { defineMessage, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const invalidate = defineMessage("custom.invalidate", z.string());
+   *
+   * async function evictEverywhere(node: Node, key: string) {
+   *   const { sent, failed } = await node.broadcast(invalidate, key);
+   *   console.log(`reached ${sent} nodes, missed ${failed.length}`);
+   * }
+   * ```
+   */
   async broadcast(
     message: string | MessageDefinition,
     value: unknown,
@@ -202,7 +281,21 @@ export abstract class NodeMessages {
     return await messenger.broadcast(named ? message : message.name, bytes, options);
   }
 
-  /** Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}. */
+  /**
+   * Sends a request to several nodes and yields the replies. See {@linkcode Messenger.scatter}.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function search(node: Node, query: Uint8Array) {
+   *   for await (const reply of node.scatter("custom.search", query)) {
+   *     if (reply.ok) console.log(reply.node, new TextDecoder().decode(reply.bytes));
+   *     else console.warn(reply.node, reply.error.code);
+   *   }
+   * }
+   * ```
+   */
   async *scatter(...args: Parameters<Messenger["scatter"]>): ReturnType<Messenger["scatter"]> {
     const [name, bytes, options = {}] = args;
     validateOptions(this.#host, "node.scatter", options, rules.scatter);
@@ -212,7 +305,20 @@ export abstract class NodeMessages {
     yield* this.#program.layers.messenger.scatter(name, bytes, left);
   }
 
-  /** Sends a request to several nodes and waits for a quorum. See {@linkcode Messenger.quorum}. */
+  /**
+   * Sends a request to several nodes and waits for a quorum. See {@linkcode Messenger.quorum}.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * async function save(node: Node, record: Uint8Array) {
+   *   const nodes = ["store-1", "store-2", "store-3"];
+   *   const replies = await node.quorum("custom.save", record, { nodes, need: 2 });
+   *   console.log(`saved on ${replies.map((reply) => reply.node).join(" and ")}`);
+   * }
+   * ```
+   */
   async quorum(...args: Parameters<Messenger["quorum"]>): Promise<readonly Reply[]> {
     const [name, bytes, options] = args;
     validateOptions(this.#host, "node.quorum", options, rules.quorum);
