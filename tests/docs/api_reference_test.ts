@@ -1,0 +1,114 @@
+// The API reference: the examples that it must have, and the pages of `deno task docs`.
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { type DocComment, publicModules } from "../../packaging/public_api.ts";
+import { deno } from "../../packaging/workspace.ts";
+
+const modules = await publicModules();
+const symbols = modules.flatMap((module) => module.symbols);
+
+/** A function or method that needs an example. */
+interface Documented {
+  /** The name of its page, such as `Node.prototype.serve`. */
+  readonly name: string;
+  /** The text of a use of it. */
+  readonly call: string;
+  readonly file: string;
+  readonly comment: DocComment | undefined;
+}
+
+function tagsOf(comment: DocComment | undefined, kind: string): string[] {
+  return (comment?.tags ?? []).filter((tag) => tag.kind === kind).map((tag) => tag.doc ?? "");
+}
+
+function defineFunctions(): Documented[] {
+  const byName = new Map(symbols.map((symbol) => [symbol.name, symbol.declarations[0]]));
+  return [...byName].filter(([name]) => /^define[A-Z]/.test(name)).map(([name, declaration]) => ({
+    name,
+    call: `${name}(`,
+    file: declaration.location.filename,
+    comment: declaration.jsDoc,
+  }));
+}
+
+/** The methods of a class that programs call. */
+function methodsOf(className: string): Documented[] {
+  const [{ def, location }] = symbols.find(({ name }) => name === className)!.declarations;
+  // The last of the overloads is the implementation, whose comment the reference shows.
+  const byName = new Map(def!.methods!.map((method) => [method.name, method]));
+  return [...byName.values()]
+    .filter(({ kind, accessibility = "public" }) => kind === "method" && accessibility === "public")
+    .filter(({ jsDoc }) => tagsOf(jsDoc, "deprecated").length === 0)
+    .filter(({ jsDoc }) => !jsDoc?.doc?.startsWith("Internal."))
+    .map(({ name, jsDoc }) => ({
+      name: `${className}.prototype.${name}`,
+      call: name === "[Symbol.asyncDispose]" ? "await using node" : `node.${name}(`,
+      file: location.filename,
+      comment: jsDoc,
+    }));
+}
+
+const documented = [...defineFunctions(), ...methodsOf("Node"), ...methodsOf("NodeMessages")];
+
+/** Whether it has an example that uses it, imports as a user does, and is not marked `ignore`. */
+function hasExample({ call, comment }: Documented): boolean {
+  return tagsOf(comment, "example").some((example) =>
+    example.includes("```ts\n") && example.includes(call) &&
+    example.includes('from "@mycnet/runtime') && !example.includes('from ".')
+  );
+}
+
+Deno.test("each define function and each method of Node has an example", () => {
+  const names = documented.map(({ name }) => name);
+  for (const name of ["definePlugin", "Node.prototype.serve", "NodeMessages.prototype.send"]) {
+    assert.ok(names.includes(name), `${name} was not found`);
+  }
+  const missing = documented.filter((it) => !hasExample(it)).map(({ name }) => name);
+  assert.deepEqual(missing, [], `add an @example that imports from "@mycnet/runtime": ${missing}`);
+});
+
+Deno.test("the examples type-check", async () => {
+  await deno("test", "--doc", "--no-run", ...new Set(documented.map(({ file }) => file)));
+});
+
+Deno.test("deno task docs writes the reference", async (test) => {
+  await deno("task", "docs");
+  const folder = new URL("../../dist/api/", import.meta.url);
+  const read = (page: string) => Deno.readTextFileSync(new URL(page, folder));
+  const exists = (page: string) => existsSync(new URL(page, folder));
+
+  await test.step("the start page links to each entry point, which shows how to import it", () => {
+    const links = read("index.html").matchAll(/<h3><a href="([^"]+)">([^<]+)</g);
+    const pages = new Map(Array.from(links, ([, page, specifier]) => [specifier, page]));
+    assert.deepEqual([...pages.keys()], modules.map(({ specifier }) => specifier));
+    assert.ok(pages.has("@mycnet/client"));
+    for (const [specifier, page] of pages) {
+      assert.ok(read(page).includes(`import * as mod from &quot;${specifier}&quot;`), page);
+      assert.match(read(page), /index\.html" class="contextLink">mycnet</);
+    }
+  });
+
+  await test.step("each example is on its page", () => {
+    for (const { name } of documented.filter(hasExample)) {
+      const module = name === "definePlugin" ? "runtime/plugin.ts" : "runtime.ts";
+      assert.ok(read(`${module}/~/${name}.html`).includes('id="examples"'), name);
+    }
+  });
+
+  await test.step("deprecated exports have no page, and are not in the index or the search", () => {
+    const lists = read("all_symbols.html") + read("search_index.js");
+    assert.match(lists, /\bcreateNode\b/);
+    assert.doesNotMatch(lists, /\b(serviceLayer|WayStatus|Queued)\.html/);
+    assert.ok(!exists("runtime.ts/~/serviceLayer.html"));
+    // A name that has moved is documented only at its new entry point.
+    assert.ok(!exists("runtime.ts/~/Messenger.html"));
+    assert.ok(exists("runtime/plugin.ts/~/Messenger.html"));
+  });
+});
+
+Deno.test("every deprecated export is in compat/, where the reference leaves it out", () => {
+  const deprecated = symbols.filter(({ declarations }) =>
+    declarations.every(({ jsDoc }) => tagsOf(jsDoc, "deprecated").length > 0)
+  );
+  assert.deepEqual(deprecated.map(({ name }) => name), []);
+});
