@@ -160,9 +160,11 @@ Deno.test("the metrics are those of the guide, and they and an event tell of a l
   const node = await cluster.add({ node: { type: "rhizomorph" }, plugins, log() {} });
   const scrape = node.get(scraping);
   await (await node.memory("orders", { bytes, requireBackup: true })).commit();
-  const guide = await Deno.readTextFile(new URL("../../docs/guides/memory.md", import.meta.url));
+  const page = await Deno.readTextFile(
+    new URL("../../docs/reference/data-api.md", import.meta.url),
+  );
   const names = (text: string) => new Set(text.match(/mycnet_memory_\w+/g));
-  assert.deepEqual(names(JSON.stringify(scrape())), names(guide));
+  assert.deepEqual(names(JSON.stringify(scrape())), names(page));
   assert.equal(scrape().mycnet_memory_backed, 1);
   await Promise.all([next(node, "memory_alone"), cluster.remove(cluster.nodes[1])]);
   assert.equal(scrape().mycnet_memory_backed, 0);
