@@ -1,4 +1,4 @@
-/** One WebSocket to a gateway, with its streams. docs/guides/live-updates.md has the protocol. */
+/** One WebSocket to a gateway, with its streams. See docs/reference/http-protocol.md. */
 import { decode } from "./wire.ts";
 
 /** How long a handshake may take, in ms. */

@@ -1,4 +1,4 @@
-/** Reads what clients send over a WebSocket. docs/guides/live-updates.md has the protocol. */
+/** Reads what clients send over a WebSocket. See docs/reference/http-protocol.md. */
 import { z } from "zod";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { parseJsonInput } from "../../../../core/kit/json_input.ts";
