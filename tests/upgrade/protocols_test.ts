@@ -6,7 +6,7 @@ import type { Protocols } from "./programs/describe_protocols.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
-const rules = 'see "Changing a protocol" in docs/operations/upgrading.md';
+const rules = 'see "Changing a protocol" in CONTRIBUTING.md';
 
 /**
  * What was added since the previous release: `<service>@<version>` or `command <kind>`, each with the

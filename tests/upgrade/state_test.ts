@@ -57,7 +57,7 @@ for (const { release, variant } of rollbacks) {
     const secretsOnly = release === 2 && { MYCNET_STATE_SECRETS_ONLY: "1" };
     const env = { ...optionsFor(variant).env, ...secretsOnly };
     await Runtime.current.run("write_state.ts", [now, `${release}`], { env });
-    // If this fails, a format has changed: see "Changing a format" in docs/operations/upgrading.md.
+    // If this fails, a format has changed: see "Changing a format" in CONTRIBUTING.md.
     assert.deepEqual(await folderLayout(now), await folderLayout(before));
     await using previous = await Runtime.of(release);
     assert.deepEqual(await contentsOf(previous, now, variant), allContents);
@@ -90,8 +90,8 @@ Deno.test("a migration of delivery.db that is killed leaves the old schema or th
   assert.deepEqual(await contentsOf(Runtime.current, fixture, "plain"), firstContents);
 });
 
-Deno.test("the table in docs/operations/upgrading.md has the version of every format", async () => {
-  const page = await Deno.readTextFile(`${rootPath}docs/operations/upgrading.md`);
+Deno.test("docs/reference/stored-formats.md has the version of every format", async () => {
+  const page = await Deno.readTextFile(`${rootPath}docs/reference/stored-formats.md`);
   const rows = page.split("\n").map((line) => line.split("|").map((it) => it.trim()));
   for (const [format, version] of Object.entries(formatVersions)) {
     const name = format === "journal" ? "raft-*.journal" : format; // Not the shard journal.
