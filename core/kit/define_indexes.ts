@@ -85,6 +85,7 @@ function fieldProblem(
 
 function alternativesOf(schema: JsonSchema): JsonSchema[] {
   const alternatives = (schema.anyOf ?? schema.oneOf) as JsonSchema[] | undefined;
+  if (Array.isArray(schema.type)) return schema.type.map((type) => ({ ...schema, type }));
   return alternatives?.flatMap(alternativesOf) ?? [schema];
 }
 

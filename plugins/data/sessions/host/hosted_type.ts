@@ -23,7 +23,7 @@ import type { HostFacts } from "../../../shared/backup/shard_requests.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { listCulprits, type Suspects } from "../../../shared/calls/suspects.ts";
-import type { OpenIndexHosts } from "../indexes/client.ts";
+import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { plaintextProblem, TypeIndexes } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";

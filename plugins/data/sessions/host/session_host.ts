@@ -13,7 +13,7 @@ import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
-import type { OpenIndexHosts } from "../indexes/client.ts";
+import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { checkEncryptable } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";

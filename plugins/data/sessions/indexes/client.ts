@@ -23,12 +23,11 @@ import {
   validateStrictly,
 } from "../../../../core/kit/options.ts";
 import { abortedError, onAbort } from "../../../../core/kit/timeout.ts";
-import type { ShardsOptions } from "../../../shared/backup/shard_requests.ts";
 import { entryOf } from "../data/listing.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { queryPage } from "./pages.ts";
-import type { EntriesInput, IndexHosts, PageInput } from "./requests.ts";
+import type { EntriesInput, IndexHosts, OpenIndexHosts, PageInput } from "./requests.ts";
 import { specsOf } from "./spec.ts";
 
 export const defaultLimit = 100;
@@ -47,9 +46,6 @@ const watchRules: OptionRules<IndexWatchOptions> = {
   },
 };
 const pageRules: OptionRules<IndexPageOptions> = { ...watchRules, after: option.string };
-
-/** Finds the hosts of a type. @throws `not_found` if no node has hosted it. */
-export type OpenIndexHosts = (type: string, options?: ShardsOptions) => Promise<IndexHosts>;
 
 /** The dependencies of {@linkcode IndexClient}. */
 export interface IndexClientDependencies {

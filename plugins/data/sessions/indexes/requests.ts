@@ -2,7 +2,7 @@
  * The requests about indexes. Each goes to one host, for all the named shards that it leads, and
  * can be repeated.
  */
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, ShardsOptions } from "../../../shared/backup/shard_requests.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { PositionRange } from "./rows.ts";
 import type { IndexSpec } from "./spec.ts";
@@ -162,6 +162,9 @@ export interface IndexHosts {
     input: IndexInput<R>,
   ): Promise<IndexResult<R>>;
 }
+
+/** Finds the hosts of a type. @throws `not_found` if no node has hosted it. */
+export type OpenIndexHosts = (type: string, options?: ShardsOptions) => Promise<IndexHosts>;
 
 /** What one host has answered for some shards. */
 export interface HostAnswer<T> {
