@@ -27,6 +27,7 @@ import { benchDiscovery } from "./discovery.ts";
 import { benchFalsePositives } from "./false_positives.ts";
 import { benchGateway } from "./gateway.ts";
 import { benchHandshakes } from "./handshakes.ts";
+import { benchIndexes } from "./indexes.ts";
 import { benchInstalled } from "./installed.ts";
 import { benchJoin } from "./join.ts";
 import { benchJournal } from "./journal.ts";
@@ -66,6 +67,7 @@ if (import.meta.main) {
     benchSessions,
     benchSessionMemory,
     benchSessionKeys,
+    benchIndexes,
     benchShardCopy,
     benchSessionTypes,
     benchBackups,

@@ -8,12 +8,10 @@
  * a restore creates more. It needs Linux, a C compiler, and a TMPDIR on a real disk that nothing else
  * writes.
  */
-import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";
-import { rootPath } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
-import { writeBackup } from "./lib/backup_file.ts";
+import { restoreGenerated } from "./lib/backup_file.ts";
 import { need } from "./lib/comparison.ts";
 import { cpuOf, threadCpuUs } from "./lib/cpu.ts";
 import type { Round } from "./lib/load.ts";
@@ -50,12 +48,8 @@ async function fill({ client }: Cluster, from: number, to: number, step: number)
 }
 
 async function restore({ client, folder }: Cluster, count: number): Promise<void> {
-  const file = `${folder}/generated.backup`;
-  writeBackup(file, { type: "account", shards: small.shards, count, state: () => newState(small) });
-  const target = ["--state-dir", folder, "--node", "voter-0"];
-  const args = ["run", "-A", `${rootPath}mod.ts`, "restore", file, "--overwrite", ...target];
-  const { success, stderr } = await new Deno.Command(Deno.execPath(), { args }).output();
-  assert.ok(success, new TextDecoder().decode(stderr));
+  const state = () => newState(small);
+  await restoreGenerated(folder, { type: "account", shards: small.shards, count, state });
   await client.ask("restored", count);
 }
 

@@ -73,8 +73,28 @@ function update() {
   return pool.query({ name: "update", text, values });
 }
 
+let tickets = 0;
+const below = (count) => Math.floor(Math.random() * count);
+const prepared = (name, text, valuesOf) => (done) =>
+  void pool.query({ name, text, values: valuesOf() }).then(done, fail);
+
 await serve(
   {
+    postgresToggle: prepared(
+      "toggle",
+      "UPDATE tickets SET status = CASE status WHEN 'open' THEN 'closed' ELSE 'open' END WHERE key = $1",
+      () => [`key-${below(tickets)}`],
+    ),
+    postgresPage: prepared(
+      "page",
+      "SELECT * FROM tickets WHERE owner = $1 AND status = 'open' ORDER BY opened_at DESC LIMIT 20",
+      () => [`owner-${below(tickets / 100)}`],
+    ),
+    postgresLookUp: prepared(
+      "lookUp",
+      "SELECT * FROM tickets WHERE reference = $1",
+      () => [`reference-${below(tickets)}`],
+    ),
     postgres: (done) => void transfer().then(done, fail),
     update: (done) => void update().then(done, fail),
   },
@@ -90,6 +110,21 @@ await serve(
       for (const it of ["VACUUM ANALYZE wide", "CHECKPOINT"]) {
         await pool.query(it);
       }
+    },
+    async fillTickets(rows) {
+      tickets = rows;
+      await pool.query(`
+        CREATE TABLE tickets (
+          key text PRIMARY KEY, owner text, status text, opened_at bigint, reference text,
+          views bigint, notes text
+        ) WITH (fillfactor = 90);
+        INSERT INTO tickets SELECT 'key-' || n, 'owner-' || n % ${Math.ceil(rows / 100)},
+          CASE WHEN random() < 0.5 THEN 'open' ELSE 'closed' END, n, 'reference-' || n, 0,
+          repeat(md5(n::text), 3)
+          FROM generate_series(0, ${rows - 1}) n;
+        CREATE INDEX ON tickets (owner, status, opened_at);
+        CREATE UNIQUE INDEX ON tickets (reference)`);
+      for (const it of ["VACUUM ANALYZE tickets", "CHECKPOINT"]) await pool.query(it);
     },
     async fill(path) {
       await pool.query(
