@@ -10,14 +10,22 @@ import { formatBytes } from "./cp/progress.ts";
 export const dataOptions = {
   ...adminOptions,
   prefix: { type: "string", value: "P", description: "With list, timers: keys that start so." },
-  after: { type: "string", value: "KEY", description: "With list, timers: keys after this one." },
+  after: {
+    type: "string",
+    value: "KEY",
+    description: "With list, timers: keys after this one. With query: its cursor.",
+  },
   limit: {
     type: "string",
     value: "N",
-    description: "With list, timers: the most keys. Default: 1000, or all with --json.",
+    description: "With list, timers, query: the most keys. Default: 1000, or all with --json.",
   },
-  states: { type: "boolean", description: "With list: also show the states." },
-  yes: { type: "boolean", short: "y", description: "Confirm delete, drop or accept-loss." },
+  states: { type: "boolean", description: "With list, query: also show the states." },
+  yes: {
+    type: "boolean",
+    short: "y",
+    description: "Confirm delete, drop, drop-index or accept-loss.",
+  },
 } as const;
 
 type Context = CommandContext<typeof dataOptions>;
@@ -47,7 +55,8 @@ export const dataCommands: Readonly<Record<string, DataCommand>> = {
   drop: { options: ["yes"], run: drop },
 };
 
-async function ask<T>(
+/** Sends a request about the type that the subcommand names. */
+export async function ask<T>(
   context: Context,
   method: "GET" | "POST" | "DELETE",
   path: string,

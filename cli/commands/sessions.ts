@@ -3,14 +3,22 @@ import type { ShardStatus } from "../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import type { ClusterLog, ClusterSessions } from "../../plugins/shared/views/failover_views.ts";
+import type { IndexView } from "../../plugins/shared/views/index_views.ts";
 import { AdminClient } from "../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../command.ts";
 import { type Cell, exitCodes, type Output, printable, printableJson } from "../output.ts";
-import { dataCommands, dataOptions } from "./session_data.ts";
+import { dataCommands } from "./session_data.ts";
+import {
+  indexCommands,
+  indexOptions,
+  readAvailableIndexes,
+  showIndexes,
+  showUnready,
+} from "./session_indexes.ts";
 import { awaitLosses, readLosses, showLosses } from "./session_losses.ts";
 
 const options = {
-  ...dataOptions,
+  ...indexOptions,
   shard: {
     type: "string",
     value: "N",
@@ -55,9 +63,14 @@ function showShards(out: Output, shards: readonly ShardStatus[]): void {
   );
 }
 
-function showOne(out: Output, log: ClusterLog): void {
+function showOne(out: Output, log: ClusterLog, indexes: readonly IndexView[] = []): void {
   showAll(out, [log]);
   out.line();
+  if (indexes.length > 0) {
+    showIndexes(out, indexes);
+    showUnready(out, log.name, indexes);
+    out.line();
+  }
   showShards(out, log.shards);
   if (log.hotKeys.length === 0) return;
   out.line();
@@ -77,7 +90,7 @@ function find({ logs }: ClusterSessions, name: string): ClusterLog {
   if (found !== undefined) return found;
   const hint = didYouMean(name, logs.map((it) => it.name));
   throw new MycnetError("not_found", `no session type or log is named "${name}"${hint}`, {
-    remedy: Object.hasOwn(dataCommands, name)
+    remedy: Object.hasOwn({ ...dataCommands, ...indexCommands }, name)
       ? `Name the type: \`mycnet sessions ${name} <type>\`.`
       : "`mycnet sessions` lists the names.",
   });
@@ -151,13 +164,43 @@ async function acceptLoss(context: CommandContext<typeof options>, name: string)
   else showLosses(out, name, losses);
 }
 
+async function overview(context: CommandContext<typeof options>, name?: string): Promise<void> {
+  const { out } = context;
+  const client = await AdminClient.open(context);
+  const view = await list(client);
+  const { silent } = view;
+  const logs = name === undefined ? view.logs : [find(view, name)];
+  const indexes = await readAvailableIndexes(context, client, logs);
+  if (out.json) {
+    const described = logs.map((it) => ({ ...it, indexes: indexes.get(it.name) }));
+    out.value(name === undefined ? { ...view, logs: described } : { ...described[0], silent });
+    return;
+  }
+  if (name !== undefined) showOne(out, logs[0], indexes.get(name));
+  else if (logs.length === 0) out.line("There are no session types. Create one with node.host().");
+  else {
+    showAll(out, logs);
+    for (const it of logs) showUnready(out, it.name, indexes.get(it.name) ?? []);
+  }
+  for (const { node, reason } of silent) out.note(printable(`No data from ${node}: ${reason}`));
+}
+
+/** The arguments after its type, and the options, that a subcommand takes. */
+interface Usage {
+  readonly options: readonly string[];
+  readonly takesKey?: true;
+  readonly takesIndex?: true;
+  readonly takesConditions?: true;
+}
+
 /** @throws `usage` for an argument or option that a subcommand does not take. */
 function checkUsage(context: CommandContext<typeof options>): void {
-  const [verb, type, key] = context.positionals;
-  const verbs = {
+  const [verb, type, third, ...conditions] = context.positionals;
+  const verbs: Record<string, Usage> = {
     ...dataCommands,
-    "accept-loss": { options: ["shard", "yes"], takesKey: false },
-    "losses": { options: ["shard"], takesKey: false },
+    ...indexCommands,
+    "accept-loss": { options: ["shard", "yes"] },
+    "losses": { options: ["shard"] },
   };
   // A single argument is a type, even if a subcommand has its name.
   const isView = type === undefined && verb !== "accept-loss";
@@ -166,18 +209,23 @@ function checkUsage(context: CommandContext<typeof options>): void {
     const names = Object.keys(verbs).join(", ");
     throw new MycnetError("usage", `sessions: expected a type, or one of ${names} and a type`);
   }
-  if (Boolean(command?.takesKey) !== (key !== undefined)) {
-    const expected = key === undefined ? "a type and a key" : "only a type";
+  const operand = (command?.takesKey && "a key") ?? (command?.takesIndex && "an index");
+  const expected = operand === undefined ? "a type" : `a type and ${operand}`;
+  if (operand !== undefined && third === undefined) {
     throw new MycnetError("usage", `sessions ${verb}: expected ${expected}`);
   }
-  const stray = (["prefix", "after", "limit", "states", "shard", "yes"] as const)
+  const surplus = operand === undefined ? third : conditions[0];
+  if (surplus !== undefined && !command?.takesConditions) {
+    throw new MycnetError("usage", `sessions ${verb}: expected only ${expected}`);
+  }
+  const stray = (["prefix", "after", "limit", "states", "order", "count", "shard", "yes"] as const)
     .find((it) => (context.options[it] ?? false) !== false && !command?.options.includes(it));
   if (stray === undefined) return;
   throw new MycnetError("usage", `--${stray}: does not apply to sessions ${verb ?? "alone"}`);
 }
 
 export const sessions: Command = defineCommand({
-  summary: "Show session types and their shards, and list, show or delete sessions.",
+  summary: "Show session types and their shards, and list, find, show or delete sessions.",
   usage: [
     "sessions",
     "sessions <type>",
@@ -188,6 +236,11 @@ export const sessions: Command = defineCommand({
     "sessions retry <type> <key>",
     "sessions delete <type> <key> --yes",
     "sessions drop <type> --yes",
+    "sessions indexes <type>",
+    "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count]",
+    "sessions check-index <type> <index>",
+    "sessions rebuild-index <type> <index>",
+    "sessions drop-index <type> <index> --yes",
     "sessions accept-loss <type> [--shard N] --yes",
     "sessions losses <type> [--shard N]",
   ],
@@ -195,29 +248,21 @@ export const sessions: Command = defineCommand({
     "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
     "`timers` lists the timers that are due, failing or parked, and `retry` runs a session's parked ones again.\n" +
     "`drop` deletes a type that no node hosts any more.\n" +
+    "`query` takes a value for each field of the index, and bounds of its ordered field such as rank:gte=3\n" +
+    "(gt, gte, lt, lte). A value is a number (30), bigint (30n), date (2026-01-31, 2026-01-31T09:30:00Z), true,\n" +
+    "false or null. Anything else is a string, and so is text in double quotes: zip='\"30\"'.\n" +
+    "`check-index` compares an index with the sessions, and fails if it finds faults.\n" +
     "`accept-loss` restarts shards whose in-sync copies are all gone, which loses acknowledged changes.\n" +
     "Without --yes, it only shows the affected shards. `losses` shows again what it has named as lost.",
-  maxPositionals: 3,
+  maxPositionals: Infinity,
   options,
   async run(context) {
-    const { out, positionals: [name, type, key] } = context;
+    const [name, type, operand] = context.positionals;
     checkUsage(context);
-    if (type !== undefined) {
-      if (name === "accept-loss") await acceptLoss(context, type);
-      else if (name === "losses") await listLosses(context, type);
-      else await dataCommands[name].run(context, type, key);
-      return exitCodes.ok;
-    }
-    const view = await list(await AdminClient.open(context));
-    const { logs, silent } = view;
-    if (out.json) out.value(name === undefined ? view : { ...find(view, name), silent });
-    else {
-      if (name !== undefined) showOne(out, find(view, name));
-      else if (logs.length === 0) {
-        out.line("There are no session types. Create one with node.host().");
-      } else showAll(out, logs);
-      for (const { node, reason } of silent) out.note(printable(`No data from ${node}: ${reason}`));
-    }
+    if (type === undefined) await overview(context, name);
+    else if (name === "accept-loss") await acceptLoss(context, type);
+    else if (name === "losses") await listLosses(context, type);
+    else await (indexCommands[name] ?? dataCommands[name]).run(context, type, operand);
     return exitCodes.ok;
   },
 });

@@ -115,6 +115,7 @@ async function assertShowsReleases(nodes: Nodes, old: Release): Promise<void> {
   const members = `^a .* alive +${old} .*\nb .* alive +${currentRelease} `;
   for (const id of ["a", "b"]) {
     assert.match(await nodes.mycnet(id, "upgrade"), new RegExp(listed, "m"));
+    assert.match(await nodes.mycnet(id, "sessions account"), /^account +disk/m);
     assert.match(await nodes.mycnet(id, "members"), new RegExp(members, "m"));
   }
   const metrics = await nodes.get("b", "/metrics");
