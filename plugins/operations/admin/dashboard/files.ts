@@ -22,6 +22,7 @@ import paths from "./paths.js" with { type: "text" };
 import series from "./series.js" with { type: "text" };
 import queues from "./queues.js" with { type: "text" };
 import services from "./services.js" with { type: "text" };
+import sessionIndexes from "./session_indexes.js" with { type: "text" };
 import sessionKeys from "./session_keys.js" with { type: "text" };
 import sessions from "./sessions.js" with { type: "text" };
 import spores from "./spores.js" with { type: "text" };
@@ -53,6 +54,7 @@ export const files: ReadonlyMap<string, string> = new Map(Object.entries({
   "series.js": series,
   "queues.js": queues,
   "services.js": services,
+  "session_indexes.js": sessionIndexes,
   "session_keys.js": sessionKeys,
   "sessions.js": sessions,
   "spores.js": spores,

@@ -23,10 +23,10 @@ const shownEvents = 10;
 const refreshMs = 30_000;
 
 /** @param {unknown} value */
-const brief = (value) => h("span.mono.wrap", JSON.stringify(value)?.slice(0, 500));
+export const brief = (value) => h("span.mono.wrap", JSON.stringify(value)?.slice(0, 500));
 
-/** @param {string} path @param {string} key */
-function sessionCard(path, key) {
+/** @param {string} path @param {string} key @param {string} selection Its name in the URL. */
+export function sessionCard(path, key, selection = "key") {
   const url = `${path}/session?${new URLSearchParams({ key })}`;
   /** @type {Loaded<SessionDetails>} */
   const session = read(url, refreshMs);
@@ -49,7 +49,7 @@ function sessionCard(path, key) {
     try {
       await send("DELETE", url);
       expire(path);
-      choose("key", "");
+      choose(selection, "");
       notify("Deleted the session.");
     } catch (error) {
       notify(messageOf(error));
@@ -59,7 +59,7 @@ function sessionCard(path, key) {
     "Session",
     [h("p.mono.wrap.key", displayName(key)), body],
     h("button.danger", { onClick: remove }, "Delete"),
-    h("button", { onClick: () => choose("key", "") }, "Close"),
+    h("button", { onClick: () => choose(selection, "") }, "Close"),
   );
 }
 

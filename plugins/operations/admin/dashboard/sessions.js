@@ -1,6 +1,7 @@
 /** Session types and other replication logs: shards, owners, backups, lag and hot keys. */
 // @ts-check
 /** @import { ClusterLog, ClusterSessions, CopyStatus, Loaded, ShardStatus } from "./types.ts" */
+import { sessionIndexes } from "./session_indexes.js";
 import { sessionKeys } from "./session_keys.js";
 import { read, view } from "./state.js";
 import { displayName } from "./stores.js";
@@ -47,11 +48,12 @@ function typeTable(logs) {
 }
 
 /** @param {ClusterLog} log */
-function details({ name, shards, hotKeys, isSessionType }) {
+function details(log) {
+  const { name, shards, hotKeys, isSessionType } = log;
   const problemsFirst = shards.toSorted((a, b) => Number(!a.problem) - Number(!b.problem));
   return [
     // Users' data is read only for a type that the operator has selected.
-    isSessionType && name === chosen("type") && sessionKeys(name),
+    isSessionType && name === chosen("type") && [sessionIndexes(log), sessionKeys(name)],
     isSessionType && card(
       `Hot keys of ${name}`,
       table(hotKeys, {
@@ -91,7 +93,7 @@ export function sessions() {
   return [
     heading(
       "Sessions",
-      "Select a type to browse its keys. Lag is the number of entries that a copy is behind its owner.",
+      "Select a type to browse its keys and indexes. Lag is the number of entries that a copy is behind its owner.",
     ),
     loaded(
       view("views", undefined, 5000),

@@ -66,9 +66,13 @@ function storeList() {
   ];
 }
 
-/** @param {string} listing Identifies the store and prefix. @param {string | undefined} next */
-export function pager(listing, next) {
-  const after = chosen("after");
+/**
+ * @param {string} listing Identifies the store and prefix.
+ * @param {string | undefined} next
+ * @param {string} cursor The name of the cursor in the URL.
+ */
+export function pager(listing, next, cursor = "after") {
+  const after = chosen(cursor);
   if (after === "" && next === undefined) return undefined;
   const previous = previousCursors.get(`${listing} ${after}`);
   /** @type {(label: string, to: string | undefined) => ReturnType<typeof h>} */
@@ -76,7 +80,7 @@ export function pager(listing, next) {
     const onClick = () => {
       if (to === undefined) return;
       if (label === "Next") previousCursors.set(`${listing} ${to}`, after);
-      choose("after", to);
+      choose(cursor, to);
     };
     // A disabled button would lose the keyboard focus while the next page loads.
     return h("button", { "aria-disabled": to === undefined, onClick }, label);

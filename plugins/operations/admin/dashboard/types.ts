@@ -29,6 +29,7 @@ export type {
 } from "../../../../core/contracts/views.ts";
 export type { CopyStatus, ShardStatus } from "../../../../core/contracts/replication_log.ts";
 export type { SessionDetails, SessionPage } from "../../../shared/backup/json.ts";
+export type { IndexesView, IndexView } from "../../../shared/views/index_views.ts";
 export type { JobInfo, QueueStatus } from "../../../../core/contracts/queues.ts";
 export type { RunSummary, StepInfo, StepProgress } from "../../../../core/contracts/workflows.ts";
 export type { ApplicationStatus } from "../../../shared/views/application_status.ts";
