@@ -32,3 +32,42 @@ Deno.test("a state key that is turned on later leaves no plaintext in a database
   await run("read", new Uint8Array(32).fill(1).toBase64());
   assert.deepEqual(await readable(), []);
 });
+
+Deno.test("with a state key, no file has a value of an index's `on` field", async () => {
+  const [oldKey, newKey] = [1, 2].map((it) => new Uint8Array(32).fill(it).toBase64());
+  const run = async (stateDir: string, name: string, key: string) => {
+    const program = `${rootPath}tests/integration/encryption/indexes_program.ts`;
+    await using child = startDeno(["run", ...nodePermissions, program, stateDir, name], {
+      env: { MYCNET_STATE_KEY: key },
+    });
+    assert((await child.ended()).success, child.stderr.join("\n"));
+    return child.stdout.find((it) => it.startsWith("found"));
+  };
+  const filesWith = async (stateDir: string, text: string) =>
+    (await stateFiles(stateDir))
+      .filter((it) => Buffer.from(Deno.readFileSync(`${stateDir}/${it}`)).includes(text));
+
+  // Without a key, the search finds the values.
+  await using plain = await tempFolder();
+  await initCluster({ stateDir: plain.path, nodes: [{ id: "a" }], host: createHost() });
+  await run(plain.path, "first", "");
+  assert.notDeepEqual(await filesWith(plain.path, "hidden-"), []);
+
+  await using folder = await tempFolder();
+  await initCluster({ stateDir: folder.path, nodes: [{ id: "a" }], host: createHost() });
+  const keys = {
+    first: oldKey,
+    restart: oldKey,
+    rotation: `${newKey}\n${oldKey}`,
+    rotated: newKey,
+  };
+  let count = 0;
+  for (const [name, key] of Object.entries(keys)) {
+    count += 100;
+    assert.equal(await run(folder.path, name, key), `found first-7 ${count} ${count}`);
+    assert.deepEqual(await filesWith(folder.path, "hidden-"), [], name);
+  }
+  // The keys of rows are readable, so a value in one would have been found.
+  assert((await filesWith(folder.path, "first-")).includes("nodes/a/sessions.db"));
+  await run(folder.path, "ordered", newKey);
+});
