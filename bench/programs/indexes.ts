@@ -1,6 +1,6 @@
 /** A node as a process: a host of tickets with and without indexes, or the client that uses them. */
 import { z } from "zod";
-import { adminRoutes } from "../../core/contracts/admin.ts";
+import { admin } from "../../core/contracts/admin.ts";
 import { defineSession, type Node, type SessionHandlers } from "../../mod.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
@@ -14,6 +14,7 @@ export type Sizes = Readonly<Record<"many" | "few" | "plain", number>>;
 
 /** Half of them are open, so a query has about 50 results. */
 const ticketsPerOwner = 100;
+const token = crypto.randomUUID();
 const patient = { timeout: "100s" } as const;
 
 const parts = {
@@ -63,11 +64,11 @@ const handlers: SessionHandlers<typeof types.plain> = {
   read: (_, { state }) => state.views,
 };
 
+/** Calls a route about indexes on this node's admin endpoint. */
 async function callAdmin(node: Node, method: string, path: string): Promise<string> {
-  const group = [...node.live(adminRoutes)]
-    .find((it) => it.operations?.some(({ path }) => path.endsWith("/indexes")))!;
-  const request = new Request(`http://node/api/v1/sessions/${path}`, { method });
-  return await (await group.fetch(request, { administers: true })).text();
+  const headers = { authorization: `Bearer ${token}` };
+  const request = new Request(`http://127.0.0.1/api/v1/sessions/${path}`, { method, headers });
+  return await (await node.get(admin).fetch(request)).text();
 }
 
 function hostCommands(node: Node): Commands {
@@ -76,7 +77,7 @@ function hostCommands(node: Node): Commands {
     rebuild: (type) => callAdmin(node, "POST", `${type}/indexes/byOwner/rebuild`),
     async isReady(type) {
       const { indexes } = JSON.parse(await callAdmin(node, "GET", `${type}/indexes`));
-      return indexes.every((it: { state: string }) => it.state === "ready");
+      return indexes?.every((it: { state: string }) => it.state === "ready");
     },
     cpu: cpuUs,
     memory,
@@ -162,7 +163,7 @@ function clientCommands(node: Node): Commands {
 
 if (import.meta.main) {
   const policy = { allow: [{ nodes: ["client"], read: ["sessions"] }] };
-  await using node = await startNode({ admin: { bindAddress: "127.0.0.1:0" }, policy });
+  await using node = await startNode({ admin: { bindAddress: "127.0.0.1:0", token }, policy });
   const isHost = node.self.type === "sclerotia";
   await serveCommands("", isHost ? hostCommands(node) : clientCommands(node));
 }

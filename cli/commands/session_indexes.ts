@@ -52,8 +52,6 @@ const overviewMs = 2000;
 const overviewRequests = 8;
 /** A check counts all faults, and lists this many. */
 const listedFaults = 1000;
-/** The reason of the one fault that a rebuild does not repair. */
-const duplicateReason = "another session has the same unique value";
 
 const stateStyles: Record<IndexView["state"], Style> = {
   ready: "green",
@@ -256,7 +254,7 @@ async function runCheck(context: Context, index: string): Promise<CheckTotals> {
     total.sessions += step.sessions;
     total.entries += step.entries;
     total.faultCount += step.faults.length;
-    total.duplicateCount += step.faults.filter((it) => it.reason === duplicateReason).length;
+    total.duplicateCount += step.faults.filter((it) => it.isDuplicate).length;
     total.faults.push(...step.faults.slice(0, listedFaults - total.faults.length));
     after = step.next;
     if (after !== undefined && !out.json) out.note(`Checking: ${summaryOf(total)} so far.`);

@@ -10,6 +10,8 @@ export const indexLimits = {
   valueBytes: 1024,
   /** The maximum number of entries of one session in one index, such as the items of an array. */
   entries: 128,
+  /** The maximum size of those entries' ordered values together, in bytes. */
+  orderBytes: 32 * 1024,
   /** The maximum number of sessions in a page. */
   pageItems: 1000,
   /** The maximum number of live queries of one session type on one node. */
@@ -43,9 +45,8 @@ export type IndexedItem<T> = T extends readonly (infer Item)[] ? Item : T;
 /** The paths of a state's fields that can be indexed. `Arrays` says whether they may be in arrays. */
 export type IndexField<T, Arrays = true, Depth extends unknown[] = []> = unknown extends T ? string
   : Depth["length"] extends 5 ? never
-  : T extends readonly (infer Item)[]
-    ? (Arrays extends true ? IndexField<Item, Arrays, [...Depth, 0]> : never)
-  : T extends IndexValue | Uint8Array | ReadonlySet<unknown> | ReadonlyMap<unknown, unknown> ? never
+  : T extends IndexValue | ArrayLike<unknown> | ReadonlySet<unknown> | ReadonlyMap<unknown, unknown>
+    ? never
   : T extends object ? {
       [K in keyof T & string]:
         | (unknown extends T[K] ? K
@@ -53,21 +54,29 @@ export type IndexField<T, Arrays = true, Depth extends unknown[] = []> = unknown
             Extract<Arrays extends true ? IndexedItem<T[K]> : T[K], NonNullable<IndexValue>>,
           ] extends [never] ? never
           : K)
-        | `${K}.${IndexField<T[K], Arrays, [...Depth, 0]>}`;
+        | `${K}.${IndexField<
+          Arrays extends true ? IndexedItem<T[K]> : T[K],
+          Arrays,
+          [...Depth, 0]
+        >}`;
     }[keyof T & string]
   : never;
 
-/** Checks that the indexes of a definition name fields of its state. */
-export type IndexesOfState<State, Indexes> = string extends keyof Indexes ? unknown
+/** Checks that the indexes of a definition name fields of its state, unless those are any strings. */
+export type IndexesOfState<State, Indexes extends SessionIndexes> = string extends
+  Indexes[keyof Indexes]["on"][number] ? unknown
   : Readonly<Record<string, IndexDefinition<IndexField<State>, IndexField<State, false>>>>;
 
 /** The type of the values that an index has for a field. */
 export type IndexFieldValue<T, Path> = unknown extends T ? IndexValue
-  : T extends readonly (infer Item)[] ? IndexFieldValue<Item, Path>
-  : Path extends keyof T
-    ? (unknown extends T[Path] ? IndexValue : Extract<IndexedItem<T[Path]>, IndexValue>)
   : Path extends `${infer Head}.${infer Rest}`
-    ? (Head extends keyof T ? IndexFieldValue<T[Head], Rest> : never)
+    ? (T extends unknown
+      ? (Head extends keyof T ? IndexFieldValue<IndexedItem<T[Head]>, Rest> : never)
+      : never)
+  : T extends unknown
+    ? (Path extends keyof T
+      ? (unknown extends T[Path] ? IndexValue : Extract<IndexedItem<T[Path]>, IndexValue>)
+      : never)
   : never;
 
 /** The bounds of a query's ordered field. */

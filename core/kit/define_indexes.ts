@@ -1,10 +1,10 @@
 /** Checks the `indexes` of a session definition, because `deno run` checks no types. */
-import type { JsonSchema } from "../contracts/services.ts";
+import type { AnySchema } from "../contracts/services.ts";
 import { type IndexDefinition, indexLimits } from "../contracts/session_indexes.ts";
 import type { SessionDefinition } from "../contracts/sessions.ts";
 import { didYouMean } from "../kernel/nearest.ts";
-import { jsonSchema } from "./define_service.ts";
 import { invalidOption, option, type OptionRules, validateStrictly } from "./options.ts";
+import { followPath } from "./schema_fields.ts";
 
 const namePattern = /^[A-Za-z][\w-]{0,63}$/;
 const maxPathLength = 200;
@@ -28,7 +28,6 @@ export function checkIndexes(
   if (count > indexLimits.indexes) {
     throw invalidOption(type, `it has ${count} indexes; the limit is ${indexLimits.indexes}`);
   }
-  const schema = jsonSchema(state, "output", { libraryOptions: { unrepresentable: "any" } }) ?? {};
   for (const [name, index] of Object.entries(indexes)) {
     const place = `${type}: the index "${name}"`;
     if (!namePattern.test(name)) {
@@ -38,7 +37,7 @@ export function checkIndexes(
       );
     }
     validateStrictly(place, index, indexRules);
-    const problem = shapeProblem(index, durability === "memory") ?? fieldProblem(index, schema);
+    const problem = shapeProblem(index, durability === "memory") ?? fieldProblem(index, state);
     if (problem !== undefined) throw invalidOption(place, problem);
   }
 }
@@ -61,44 +60,19 @@ function shapeProblem(
 
 function fieldProblem(
   { on, orderBy, unique }: IndexDefinition,
-  state: JsonSchema,
+  state: AnySchema,
 ): string | undefined {
   for (const field of orderBy === undefined ? on : [...on, orderBy]) {
-    let schemas = alternativesOf(state);
-    let isInArray = false;
-    for (const name of field.split(".")) {
-      const known = schemas.flatMap((it) => Object.keys(it.properties ?? {}));
-      schemas = schemas.flatMap((it) => propertyOf(it, name)).flatMap(alternativesOf);
-      if (schemas.length === 0) {
-        return `the state has no field "${field}"${didYouMean(name, known)}`;
-      }
-      isInArray ||= schemas.some((it) => it.type === "array");
-      schemas = schemas.flatMap(itemsOf);
+    const steps = followPath(state, "output", field);
+    const missing = steps.find((it) => it.schemas.length === 0);
+    if (missing !== undefined) {
+      return `the state has no field "${field}"${didYouMean(missing.name, missing.siblings)}`;
     }
-    if (schemas.every((it) => it.type === "object")) {
+    if (steps.at(-1)!.schemas.every((it) => it.type === "object")) {
       return `"${field}" is an object; name one of its fields`;
     }
+    const isInArray = steps.some((it) => it.isArray);
     if (isInArray && unique) return `"${field}" is in an array, which cannot be unique`;
     if (isInArray && field === orderBy) return `"${field}" is in an array, which has no order`;
   }
-}
-
-function alternativesOf(schema: JsonSchema): JsonSchema[] {
-  const alternatives = (schema.anyOf ?? schema.oneOf) as JsonSchema[] | undefined;
-  if (Array.isArray(schema.type)) return schema.type.map((type) => ({ ...schema, type }));
-  return alternatives?.flatMap(alternativesOf) ?? [schema];
-}
-
-function itemsOf(schema: JsonSchema): JsonSchema[] {
-  return schema.type === "array" ? alternativesOf((schema.items || {}) as JsonSchema) : [schema];
-}
-
-/** Returns nothing only if the schema rules the property out. An empty schema allows anything. */
-function propertyOf(schema: JsonSchema, name: string): JsonSchema[] {
-  const properties = (schema.properties ?? {}) as Record<string, JsonSchema>;
-  if (Object.hasOwn(properties, name)) return [properties[name]];
-  const isClosed = schema.type === "object"
-    ? schema.additionalProperties === false
-    : typeof schema.type === "string" && schema.type !== "array";
-  return isClosed ? [] : [{}];
 }

@@ -58,6 +58,17 @@ export async function checkTypes(node: Node): Promise<string | null | undefined>
   defineSession("ticket", { ...parts, indexes: { byOwner: { on: ["ownr"] } } });
   // @ts-expect-error An array has no order.
   defineSession("ticket", { ...parts, indexes: { byTag: { on: [], orderBy: "tags" } } });
+  const shared = { byOwner: { on: ["owner"] } };
+  const deep = z.object({
+    a: z.array(z.object({ b: z.array(z.object({ c: z.record(z.string(), state) })) })),
+  });
+  defineSession("ticket", { ...parts, indexes: shared });
+  const nested = defineSession("nested", {
+    ...parts,
+    state: deep,
+    indexes: { x: { on: ["a.b.c.any.status"] } },
+  });
+  node.sessions(nested).index("x", { "a.b.c.any.status": "open" });
   const { index } = node.sessions(ticket);
   index("byPlace", { "address.city": "Rome", "lines.sku": 1n, tags: "red" });
   // @ts-expect-error There is no such index.

@@ -172,6 +172,8 @@ export interface ShardsOptions {
   readonly signal?: AbortSignal | undefined;
   /** How long each request is retried, in ms. Default 30 s. */
   readonly timeoutMs?: number | undefined;
+  /** True for a caller that retries by itself. */
+  readonly isOnce?: boolean | undefined;
   /** The admin token on whose behalf this node asks, for the audit log. */
   readonly by?: string | undefined;
 }

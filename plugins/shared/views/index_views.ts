@@ -5,6 +5,8 @@ import type { SessionPage } from "../backup/json.ts";
 export interface IndexFault {
   readonly key: string;
   readonly reason: string;
+  /** True if the fault is in the data: another session has the same unique value. */
+  readonly isDuplicate?: true | undefined;
 }
 
 /** One index of a session type. */

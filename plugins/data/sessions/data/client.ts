@@ -176,7 +176,7 @@ class ShardClient implements TypeShards, IndexHosts {
         answers.push({ node, shards, result });
       } catch (error) {
         this.#checkWanted();
-        if (!transientCodes.includes(codeOf(error))) throw error;
+        if (!transientCodes.includes(codeOf(error)) || this.#options.isOnce) throw error;
         if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
         await backOff(host, retries, failures, signal);
         await askAll(shards, failures + 1);

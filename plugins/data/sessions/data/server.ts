@@ -86,6 +86,7 @@ const audited: Partial<
   retryTimers: ["write", "retried parked timers"],
   clear: ["write", "restored a backup"],
   page: ["read", "queried an index"],
+  count: ["read", "queried an index"],
   check: ["read", "checked an index"],
   startDrop: ["write", "dropped an index"],
   rebuild: ["write", "rebuilt an index"],
@@ -144,7 +145,10 @@ function authorize(
   { type, shards, request, operation }: DataRequest,
 ): void {
   // The hosts of a type maintain its indexes together, and may be workers.
-  if (request === "index" && isWrite(operation!)) return policy.demand(from, "serve", type);
+  const isStatus = operation === "status" && policy.refusal(from, "read", "sessions") === undefined;
+  if (request === "index" && isWrite(operation!) && !isStatus) {
+    return policy.demand(from, "serve", type);
+  }
   policy.demand(from, "read", "sessions");
   const isRead = request === "index" || (request in shardReads && shards.length === 1);
   if (from.type === "sclerotia" || isRead) return;

@@ -11,6 +11,7 @@ import {
   type SessionRecord,
   viewRecord,
 } from "@mycnet/protocols/sessions";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
@@ -45,9 +46,10 @@ type Names = "replace" | "retryTimers" | "scan" | "close" | "clear" | "load" | "
 
 /** The requests that change sessions. */
 export const shardRestore: ShardHandlers<Names> = {
-  async replace(primary, { id, key, image, results, overwrite }) {
+  async replace(primary, { id, key, image: given, results, overwrite }) {
     const { type, term, subscriptions } = primary;
     if (primary.engine !== undefined) throw rowsAreLinked(type.name);
+    const image = given && await indexable(primary, given);
     using _lock = await lockKey(primary, key);
     checkServing(primary);
     const earlier = term.resultOf(id, 1);
@@ -159,14 +161,23 @@ export const shardRestore: ShardHandlers<Names> = {
   },
 };
 
+/** Migrates an older session for a type with indexes, which must check the values that it will have. */
+async function indexable({ type, indexes }: Primary, image: SessionImage): Promise<SessionImage> {
+  const [key, stateVersion, state, ...rest] = image;
+  if (!indexes.admission.isNeeded || stateVersion >= type.stateVersion) return image;
+  const record = { stateVersion, state, usedAt: 0, timers: [], events: undefined };
+  const migrated = await inCleanContext(() => type.migrate(key, record));
+  return [key, migrated.stateVersion, migrated.state, ...rest];
+}
+
 /** @throws `unique_violation` if another session has one of its unique values by now. */
 function admitImage(
   { indexes }: Primary,
   [key, stateVersion, state]: SessionImage,
   before: SessionRecord | undefined,
 ): Promise<Disposable> | undefined {
-  const after = { state, stateVersion };
-  return indexes.admission.admit({ key, before, after, deadline: () => lockWaitMs });
+  const call = { deadline: () => lockWaitMs };
+  return indexes.admission.admit({ key, before, after: { state, stateVersion }, call });
 }
 
 /** Takes a session's idempotency keys back too, or a call that was undone would count as done. */

@@ -176,8 +176,7 @@ export class Calls {
     const { state } = outcome;
     if (state === undefined || effects.deleted) return outcome;
     const after = { state, stateVersion: this.#type.stateVersion };
-    const deadline = () => call.deadline();
-    const claiming = this.#admission.admit({ key, before, after, transaction, deadline });
+    const claiming = this.#admission.admit({ key, before, after, transaction, call });
     return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
   }
 

@@ -102,10 +102,7 @@ export class HostedType implements AsyncDisposable {
     this.#placement = placementOf(definition);
     this.#clock = new CachedClock(host);
     this.#isEncrypted = node.isEncrypted;
-    this.indexes = new TypeIndexes(
-      type,
-      (timeoutMs, signal) => node.openIndexHosts(name, { timeoutMs, signal }),
-    );
+    this.indexes = new TypeIndexes(type, (options) => node.openIndexHosts(name, options));
     this.#dependencies = {
       type,
       indexes: this.indexes,

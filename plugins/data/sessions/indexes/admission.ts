@@ -1,21 +1,21 @@
 /** Decides whether the indexes allow a session's new state, before it is appended or staged. */
 import { textOf } from "@mycnet/protocols/text";
-import { codeOf } from "../../../../core/kernel/errors.ts";
+import { codeOf, type MycnetError } from "../../../../core/kernel/errors.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import { onAbort, orAborted } from "../../../../core/kit/timeout.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { entriesOf, isExclusive } from "./entries.ts";
-import type { Claimant, IndexHosts } from "./requests.ts";
+import { type Entries, entriesOf, isExclusive, noEntries } from "./entries.ts";
+import type { Claimant, OpenHosts } from "./requests.ts";
 import type { ShardIndexes, StoredState } from "./shard_indexes.ts";
 import { indexesFormat, type IndexSpec, labelOf, specsOf } from "./spec.ts";
 import { type Attempt, strongest, type UniqueTerms, type WantedTerm } from "./unique_terms.ts";
 
+const finalCodes: readonly unknown[] = ["unique_violation", "too_large", "invalid_argument"];
 const retries = { initial: 4, cap: 250, least: 0.5 };
 /** The time that a refusal gets to reach its caller before the deadline, in ms. */
 const answerMs = 150;
-/** The longest wait for one round of questions, after which the hosts are looked up again, in ms. */
-const attemptMs = 5000;
 /** Bounds the wait of a call without a deadline, in ms. */
 const maxWaitMs = 60_000;
 
@@ -25,12 +25,9 @@ export interface StateChange {
   readonly before: StoredState | undefined;
   readonly after: StoredState;
   readonly transaction?: string | undefined;
-  /** Returns the time that is left, in ms. */
-  readonly deadline: () => number;
+  /** The call that makes it. */
+  readonly call: { deadline(): number; readonly signal?: AbortSignal };
 }
-
-/** Returns the hosts of the type, with a limit for each request to them. */
-export type OpenHosts = (timeoutMs: number, signal: AbortSignal) => Promise<IndexHosts>;
 
 /** The checks of one term. */
 export class Admission {
@@ -57,83 +54,116 @@ export class Admission {
    * @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`, `not_finalized`.
    */
   admit(change: StateChange): Promise<Disposable> | undefined {
-    const indexes = this.#indexes;
-    if (this.#declared.some((it) => indexes.catalog.find(it.signature) === undefined)) {
-      if (indexes.isWritable) indexes.install();
-      else this.#checkUnindexed(change);
+    const { catalog } = this.#indexes;
+    if (this.#declared.some((it) => catalog.find(it.signature) === undefined)) {
+      this.#install(change);
     }
+    const wanted = this.#check(change);
+    return wanted.length === 0 ? undefined : this.#claim(change, wanted[0].spec);
+  }
+
+  /** Adds the declared indexes. If one cannot be added yet, it refuses only the values for that. */
+  #install({ before, after }: StateChange): void {
+    const indexes = this.#indexes;
+    const { type, term, catalog } = indexes;
+    let refusal: MycnetError | undefined;
+    if (type.format() >= indexesFormat) {
+      if (!indexes.isWritable) throw term.notOwner(true);
+      try {
+        return indexes.install();
+      } catch (error) {
+        if (codeOf(error) !== "too_large") throw error;
+        refusal = error as MycnetError;
+      }
+    }
+    for (const spec of this.#declared.filter((it) => catalog.find(it.signature) === undefined)) {
+      const entries = (it: StoredState | undefined) =>
+        it === undefined ? noEntries : entriesOf(spec, decodeState(it.state), it.stateVersion);
+      if (gainedTerm(entries(before), entries(after)) === undefined) continue;
+      const { code, message, remedy } = refusal ??
+        notFinalized(indexesFormat, labelOf(type.name, spec));
+      throw term.refuse(new CallError(code, message, { remedy }));
+    }
+  }
+
+  /** Checks the limits, and returns the unique terms that the session would get. */
+  #check(change: StateChange): WantedTerm[] {
+    const indexes = this.#indexes;
     const before = indexes.derive(change.before);
     const after = indexes.derive(change.after);
     const wanted: WantedTerm[] = [];
     for (let at = 0; at < after.length; at++) {
       const { spec } = indexes.catalog.active[at];
-      const { problem, terms: [term] } = after[at];
+      const { problem } = after[at];
       // A session that was stored before the index must stay usable, so that it can be corrected.
-      if (problem !== undefined && before[at].problem === undefined && !before[at].isOutdated) {
-        const message = `${
-          labelOf(indexes.type.name, spec)
-        } cannot hold the session: ${problem.message}`;
-        throw new CallError(problem.code, message, {
+      if (problem !== undefined && before[at].problem === undefined) {
+        const label = labelOf(indexes.type.name, spec);
+        throw new CallError(problem.code, `${label} cannot hold the session: ${problem.message}`, {
           remedy: "Nothing was changed. Store a value that fits.",
         });
       }
-      const isGained = spec.unique && term !== undefined && term !== before[at].terms[0];
-      if (isGained && isExclusive(term)) wanted.push({ spec, term });
+      const term = spec.unique ? gainedTerm(before[at], after[at]) : undefined;
+      if (term !== undefined) wanted.push({ spec, term });
     }
-    return wanted.length === 0 ? undefined : this.#claim(change, wanted);
+    return wanted;
   }
 
-  /** Refuses a unique value that no index can guard yet. */
-  #checkUnindexed({ before, after }: StateChange): void {
-    const { type, term } = this.#indexes;
-    if (type.format() >= indexesFormat) throw term.notOwner(true);
-    for (const spec of this.#declared) {
-      const termOf = (it: StoredState) =>
-        entriesOf(spec, decodeState(it.state), it.stateVersion).terms[0];
-      const gained = termOf(after);
-      if (gained === undefined || !isExclusive(gained) || gained === (before && termOf(before))) {
-        continue;
-      }
-      const { code, message } = notFinalized(indexesFormat, labelOf(type.name, spec));
-      throw term.refuse(new CallError(code, message));
-    }
-  }
-
-  async #claim(change: StateChange, all: readonly WantedTerm[]): Promise<Disposable> {
-    const { catalog, term: own, type: { host } } = this.#indexes;
-    const untilMs = host.now() + Math.min(maxWaitMs, waitOf(change.deadline()));
+  /** Tries until the call ends. @param first names the indexes in the error. */
+  async #claim(change: StateChange, first: IndexSpec): Promise<Disposable> {
+    const { term: own, type: { host } } = this.#indexes;
+    const { call } = change;
+    const ended = new AbortController();
+    const end = (): void => ended.abort();
+    using _timer = host.after(Math.min(maxWaitMs, waitOf(call.deadline())), end);
+    using _term = onAbort(own.primary.signal, end);
+    using _call = call.signal && onAbort(call.signal, end);
     using claims = new DisposableStack();
-    let obstacle = "another change of the same value is undecided";
-    let hasClaimed = false;
-    claims.defer(() => void (hasClaimed && this.#releaseUnused(all)));
-    for (let failures = 0; failures === 0 || host.now() < untilMs; failures++) {
-      for (let other = this.#rivalOf(all); other !== undefined; other = this.#rivalOf(all)) {
-        await other.ended;
-      }
-      if (!own.isOpen) throw own.notOwner(true);
-      const wanted = all.filter((it) => catalog.find(it.spec.signature) !== undefined);
-      using current = new DisposableStack();
-      const attempt = current.use(this.#unique.start(change.key, wanted));
+    const claimed: WantedTerm[] = [];
+    claims.defer(() => this.#releaseUnused(claimed));
+    let obstacle = "the other shards have not answered";
+    for (let failures = 0; !ended.signal.aborted && own.isOpen; failures++) {
       try {
-        if (this.#isFreeHere(change, wanted)) {
-          hasClaimed = true;
-          const leftMs = Math.max(1, Math.min(attemptMs, untilMs - host.now()));
-          const isFree = await this.#isFreeElsewhere(change, wanted, leftMs);
-          if (isFree && attempt.state === "asking" && own.isOpen) {
-            attempt.state = "granted";
-            claims.use(current.move());
-            return claims.move();
-          }
+        const attempt = await this.#tryClaim(change, claimed, ended.signal);
+        if (attempt !== undefined) {
+          claims.use(attempt);
+          return claims.move();
         }
+        obstacle = "another change of the same value is undecided";
       } catch (error) {
-        if (codeOf(error) === "unique_violation") throw error;
-        obstacle = textOf(error);
+        if (finalCodes.includes(codeOf(error))) throw error;
+        if (!ended.signal.aborted) obstacle = textOf(error);
       }
-      current.dispose();
-      const delayMs = Math.min(backoffMs(retries, failures, host.random()), untilMs - host.now());
-      await host.sleep(Math.max(0, delayMs), own.primary.signal).catch(() => {});
+      await backOff(host, retries, failures, ended.signal);
     }
-    throw own.refuse(this.#unchecked(all[0].spec, obstacle));
+    if (!own.isOpen) throw own.notOwner(true);
+    call.signal?.throwIfAborted();
+    throw own.refuse(this.#unchecked(first, obstacle));
+  }
+
+  /**
+   * Makes one attempt, and returns it if it is granted.
+   * @param claimed gets the terms for which it stores claims.
+   */
+  async #tryClaim(
+    change: StateChange,
+    claimed: WantedTerm[],
+    signal: AbortSignal,
+  ): Promise<Attempt | undefined> {
+    // An index may have been added or dropped during any wait.
+    let wanted = this.#check(change);
+    for (let rival = this.#rivalOf(wanted); rival !== undefined; rival = this.#rivalOf(wanted)) {
+      await orAborted(rival.ended, signal);
+      wanted = this.#check(change);
+    }
+    if (!this.#isFreeHere(change, wanted)) return undefined;
+    using stack = new DisposableStack();
+    const attempt = stack.use(this.#unique.start(change.key, wanted));
+    claimed.splice(0, Infinity, ...wanted);
+    const isFree = await this.#isFreeElsewhere(change, wanted, signal);
+    if (!isFree || attempt.state !== "asking" || !this.#indexes.term.isOpen) return undefined;
+    attempt.state = "granted";
+    stack.move();
+    return attempt;
   }
 
   #rivalOf(wanted: readonly WantedTerm[]): Attempt | undefined {
@@ -148,7 +178,7 @@ export class Admission {
   #isFreeHere(change: StateChange, wanted: readonly WantedTerm[]): boolean {
     const answers = wanted.map(({ spec, term }) => {
       const index = this.#indexes.catalog.find(spec.signature)!;
-      if (!index.hasEntries) throw new Error("the index is being built");
+      if (index.filled === undefined) throw new Error("the index is being built");
       const holding = this.#unique.holding(index, term, this.#claimantOf(change), change.key);
       if (holding === "taken") throw this.#violation(spec);
       return holding;
@@ -160,9 +190,9 @@ export class Admission {
   async #isFreeElsewhere(
     change: StateChange,
     wanted: readonly WantedTerm[],
-    timeoutMs: number,
+    signal: AbortSignal,
   ): Promise<boolean> {
-    const hosts = await this.#open(timeoutMs, this.#indexes.term.primary.signal);
+    const hosts = await this.#open({ signal, isOnce: true });
     const answers = await Promise.all(wanted.map(async ({ spec, term }) => {
       const [holding] = await this.#unique.claim(hosts, spec, [term], this.#claimantOf(change));
       if (holding === "taken") throw this.#violation(spec);
@@ -195,6 +225,10 @@ export class Admission {
       remedy: `Nothing was changed. Check \`mycnet sessions indexes ${name}\`, and try again.`,
     });
   }
+}
+
+function gainedTerm(before: Entries, { terms: [term] }: Entries): string | undefined {
+  return term !== undefined && term !== before.terms[0] && isExclusive(term) ? term : undefined;
 }
 
 function waitOf(deadlineMs: number): number {

@@ -6,21 +6,15 @@ import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
-import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
-import type { LiveRow, RowRange } from "../host/row_order.ts";
+import type { RowRange } from "../host/row_order.ts";
 import type { Semaphore } from "../host/semaphore.ts";
-import type { OpenHosts } from "./admission.ts";
-import {
-  backfillSome,
-  canMigrateFor,
-  deleteSomeGarbage,
-  hasDefaultsOf,
-  refreshSession,
-  stepRows,
-} from "./backfill.ts";
+import { backfillSome, deleteSomeGarbage, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { updateClaims } from "./claim_updates.ts";
-import { indexRows, keyOfMark, rowsOfKind } from "./rows.ts";
+import { Migrator } from "./migrator.ts";
+import { afterStep, currentIndex, stepsOf } from "./pacing.ts";
+import type { OpenHosts } from "./requests.ts";
+import { indexRows, rowsOfKind } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import { labelOf } from "./spec.ts";
 import type { UniqueTerms } from "./unique_terms.ts";
@@ -30,9 +24,6 @@ export const batchMs = 250;
 /** The delay before work that has failed, or that only a change elsewhere can end, in ms. */
 const retryMs = 2000;
 const requestMs = 5000;
-/** Each may have a state of a megabyte in memory. */
-const concurrentRefreshes = 32;
-const maxFailures = 20;
 
 /** The dependencies of a {@linkcode Builder}. */
 export interface BuilderDependencies {
@@ -47,8 +38,7 @@ export interface BuilderDependencies {
 
 /** The background work of one term. */
 export class Builder {
-  /** For each index by its id: some sessions that could not be migrated, with the reason. */
-  readonly failures: Map<string, Map<string, string>> = new Map();
+  readonly migrator: Migrator;
   /** What keeps an index from being correct or complete, as of the last pass. */
   problem: string | undefined;
   readonly #dependencies: BuilderDependencies;
@@ -65,12 +55,13 @@ export class Builder {
   constructor(dependencies: BuilderDependencies) {
     this.#dependencies = dependencies;
     this.#indexes = dependencies.indexes;
+    this.migrator = new Migrator(dependencies.indexes, dependencies.steps);
   }
 
   /** Makes sure of a pass within some time. */
   wake(delayMs = 0): void {
     const { term, type: { host } } = this.#indexes;
-    if (!term.isOpen) return;
+    if (!term.isOpen || delayMs === Infinity) return;
     if (this.#isRunning) {
       this.#nextMs = Math.min(this.#nextMs, host.now() + delayMs);
       return;
@@ -110,94 +101,56 @@ export class Builder {
     if (this.#nextMs < Infinity) this.wake(this.#nextMs - indexes.type.host.now());
   }
 
-  /** Returns an index as it is now, unless the work on it has to stop. */
-  #current(signature: string): ShardIndex | undefined {
-    return this.#indexes.isWritable ? this.#indexes.catalog.find(signature) : undefined;
-  }
-
   async #build(signature: string): Promise<void> {
-    const { type, term } = this.#indexes;
-    const mayBackfill = (it: ShardIndex | undefined): it is ShardIndex =>
-      it?.position !== undefined && (!it.spec.unique || it.round !== undefined) &&
-      (canMigrateFor(type, it) || !it.hasEntries || it.round !== it.claimedRound);
-    for (
-      let index = this.#current(signature);
-      mayBackfill(index);
-      index = this.#current(signature)
-    ) {
-      using _step = await this.#dependencies.steps.acquire();
-      await term.copy.prefetchRange(index.position!, stepRows);
-      if (this.#current(signature) !== index) continue;
-      backfillSome(this.#indexes, index);
-      await this.#pause();
-    }
-    await this.#refresh(signature);
-    if (this.#current(signature)?.spec.unique) await this.#updateClaims(signature);
-  }
-
-  /** Waits until a step is committed and the database has room, and lets calls run. */
-  async #pause(): Promise<void> {
-    const { type, term } = this.#indexes;
-    await term.answer(null);
-    await term.copy.untilRoom();
-    await yieldToEventLoop(type.host);
-  }
-
-  /** Yields the rows of a range in steps, while an index stays the same one. */
-  async *#stepsOf(index: ShardIndex, range: RowRange, count: number): AsyncGenerator<LiveRow[]> {
-    for (let after = range[0]; this.#current(index.spec.signature)?.id === index.id;) {
-      const rows = this.#indexes.term.scan([after, range[1]], count).take(count).toArray();
-      if (rows.length === 0) return;
-      after = rows.at(-1)!.key;
-      yield rows;
-      if (rows.length < count) return;
-      await this.#pause();
-    }
-  }
-
-  async #refresh(signature: string): Promise<void> {
     const indexes = this.#indexes;
-    const index = this.#current(signature);
+    while (await this.#backfillSome(signature));
+    const index = currentIndex(indexes, signature);
     if (index === undefined) return;
-    const failures = new Map<string, string>();
-    const found = indexes.firstMarks(index);
-    const marks = [
-      ...found.outdated && canMigrateFor(indexes.type, index) ? ["outdated" as const] : [],
-      ...found.lacksDefault && hasDefaultsOf(indexes.type, index) ? ["lacksDefault" as const] : [],
-    ];
-    for (const mark of marks) {
-      for await (const rows of this.#stepsOf(index, rowsOfKind(index, mark), concurrentRefreshes)) {
-        await Promise.all(
-          rows.map((it) => keyOfMark(it.key)).map(async (key) => {
-            try {
-              if (!await refreshSession(indexes, index, mark, key)) this.wake(batchMs);
-            } catch (error) {
-              if (failures.size < maxFailures) failures.set(key, textOf(error));
-              this.wake(retryMs);
-            }
-          }),
-        );
-      }
-    }
-    this.failures.set(index.id, failures);
+    const { isUnfinished, isGivenUp, retryInMs } = await this.migrator.run(index);
+    this.wake(isUnfinished ? batchMs : retryInMs);
+    if (!index.spec.unique || index.round === undefined) return;
+    // A migration may give a session any term, so none is handed out before it has ended.
+    const isDue = index.position === undefined && index.round !== index.claimedRound;
+    const isLeft = isDue && !this.migrator.canMigrate(index) &&
+      indexes.firstMarks(index).outdated !== undefined;
+    const isMoving = isLeft && indexes.term.primary.requestNewerHost?.() === true;
+    if (isMoving) this.wake(retryMs);
+    const endsRound = isDue && !isUnfinished && !isGivenUp && !isMoving;
+    await this.#updateClaims(
+      index,
+      endsRound && { claimedRound: index.round, awaitsMigration: isLeft },
+    );
   }
 
-  async #updateClaims(signature: string): Promise<void> {
+  /** Takes one step of a backfill. Returns false if none is due. */
+  async #backfillSome(signature: string): Promise<boolean> {
+    const indexes = this.#indexes;
+    const index = currentIndex(indexes, signature);
+    // The start of a round would have it begin again.
+    if (index?.position === undefined || (index.spec.unique && index.round === undefined)) {
+      return false;
+    }
+    using _step = await this.#dependencies.steps.acquire();
+    await indexes.term.copy.prefetchRange(index.position, stepRows);
+    if (currentIndex(indexes, signature) !== index) return true;
+    backfillSome(indexes, index);
+    await afterStep(indexes);
+    return true;
+  }
+
+  /** @param roundEnd the change with which this pass ends the shard's round, if it does. */
+  async #updateClaims(index: ShardIndex, roundEnd: Partial<ShardIndex> | false): Promise<void> {
     const { indexes, unique, open, transactionsEnded } = this.#dependencies;
-    const index = this.#current(signature)!;
-    if (index.round === undefined) return;
-    const endsRound = index.position === undefined && index.round !== index.claimedRound;
     // A transaction from before the round may bring a term whose claim was lost.
-    if (endsRound) await transactionsEnded();
-    const hosts = await open(requestMs, indexes.term.primary.signal);
-    for await (const rows of this.#stepsOf(index, rowsOfKind(index, "todo"), stepRows)) {
+    if (roundEnd) await transactionsEnded();
+    const hosts = await open({ timeoutMs: requestMs, signal: indexes.term.primary.signal });
+    for await (const rows of stepsOf(indexes, index, rowsOfKind(index, "todo"), stepRows)) {
       if (!await updateClaims(indexes, unique, hosts, index, rows)) this.wake(batchMs);
     }
-    const now = this.#current(signature);
+    const now = currentIndex(indexes, index.spec.signature);
     if (now?.id !== index.id) return;
-    if (endsRound && now.round === index.round) {
-      indexes.catalog.update(now, { claimedRound: now.round });
-    }
+    if (roundEnd && now === index) indexes.catalog.update(now, roundEnd);
+    else if (roundEnd) this.wake();
     // Only another shard may know that a duplicate is gone, so they are all asked about in turn.
     const [first, end] = rowsOfKind(index, "duplicate");
     const range: RowRange = [this.#lastDuplicate.get(index.id) ?? first, end];
@@ -209,7 +162,7 @@ export class Builder {
 
   #problemsOf(signature: string): string[] {
     const { type, term } = this.#indexes;
-    const index = this.#current(signature);
+    const index = currentIndex(this.#indexes, signature);
     if (index === undefined) return [];
     const label = labelOf(type.name, index.spec);
     const remedy = `see \`mycnet sessions indexes ${type.name}\``;
@@ -217,7 +170,7 @@ export class Builder {
     if (problem !== undefined) {
       return [`${label} cannot hold a session: ${decode(problem.value!)}; ${remedy}`];
     }
-    if (this.failures.get(index.id)?.size) {
+    if (this.migrator.failuresOf(index).length > 0) {
       return [`${label} waits for a session that cannot be migrated; ${remedy}`];
     }
     const hasDuplicates = index.spec.unique &&
@@ -230,13 +183,13 @@ export class Builder {
     const ids = indexes.catalog.active.map((it) => it.id).join();
     if (ids === this.#sweptIds || !indexes.catalog.exists) return;
     // Pending rows of an index that has just been given up are garbage too.
-    await this.#pause();
+    await afterStep(indexes);
     for (let after: string | undefined = indexRows[0]; after !== undefined;) {
       using _step = await this.#dependencies.steps.acquire();
       // Building comes first. The next pass goes on with the garbage.
       if (!indexes.isWritable || indexes.catalog.active.some((it) => !ids.includes(it.id))) return;
       after = deleteSomeGarbage(indexes, after);
-      if (after !== undefined) await this.#pause();
+      if (after !== undefined) await afterStep(indexes);
       if (this.#nextMs + retryMs < indexes.type.host.now()) return;
     }
     this.#sweptIds = ids;

@@ -14,7 +14,7 @@ import { recordRows } from "../host/row_order.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { Term } from "../host/term.ts";
 import { catalogRow, idLength, type RowSpace, writeOf } from "./rows.ts";
-import { covers, type IndexSpec, labelOf, mergeSpecs } from "./spec.ts";
+import { covers, type IndexSpec, labelOf, mergeSpecs, type StateLevel } from "./spec.ts";
 
 /** Leaves room for a second definition of each index during a deploy. */
 const maxIndexes = 2 * indexLimits.indexes;
@@ -26,15 +26,20 @@ export interface ShardIndex extends RowSpace {
   readonly position: string | undefined;
   /** The number of sessions that the backfill has read. */
   readonly sessionsRead: number;
-  /** True once a backfill has ended, so that every session has its entries. */
-  readonly hasEntries: boolean;
-  /** Like `hasEntries`, but only since the spec last changed, so that outdated sessions are marked. */
-  readonly isCurrent: boolean;
+  /**
+   * Set once a backfill has ended, so that every session has its entries. All sessions that are not
+   * up to date for this level are marked.
+   */
+  readonly filled: StateLevel | undefined;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
   readonly isDropping: boolean;
   /** For a unique index: the latest round of claims that it has started, and that it has finished. */
   readonly round: string | undefined;
   readonly claimedRound: string | undefined;
+  /** Rises when a migration may change unique terms, which then needs a new round. */
+  readonly migrations: number;
+  /** True if it has finished its round without a host that could migrate its sessions. */
+  readonly awaitsMigration: boolean;
   /** True once all shards have stored their claims of the terms that hash to this one. */
   readonly hasAllClaims: boolean;
 }
@@ -86,20 +91,25 @@ export class Catalog {
     return this.active.find((it) => it.spec.signature === signature);
   }
 
-  /** Adds the indexes that are missing, and updates the others. A void catalog starts again. */
+  /**
+   * Adds the indexes that are missing, and updates the others. A void catalog starts again.
+   * @throws `too_large`, after it has added those that fit.
+   */
   install(specs: readonly IndexSpec[]): void {
     const indexes = this.all.map((it) =>
       this.isVoid && !it.isDropping ? this.#create(it.spec) : it
     );
+    let refused: IndexSpec | undefined;
     for (const spec of specs) {
       const at = indexes.findIndex((it) => it.spec.signature === spec.signature);
       if (at >= 0) indexes[at] = this.#updated(indexes[at], spec);
       else if (indexes.length < maxIndexes) indexes.push(this.#create(spec));
-      else throw tooManyIndexes(this.#type.name, spec);
+      else refused = spec;
     }
     if (this.isVoid || indexes.some((it, at) => it !== this.all[at])) {
       this.#store(indexes, this.#lineage);
     }
+    if (refused !== undefined) throw tooManyIndexes(this.#type.name, refused);
   }
 
   /** Changes an index, in one entry with other writes. */
@@ -137,11 +147,12 @@ export class Catalog {
       secret: this.#secret(),
       position: isEmpty ? undefined : recordRows[0],
       sessionsRead: 0,
-      hasEntries: isEmpty,
-      isCurrent: isEmpty,
+      filled: isEmpty ? levelOf(spec) : undefined,
       isDropping: false,
       round: undefined,
       claimedRound: undefined,
+      migrations: 0,
+      awaitsMigration: false,
       hasAllClaims: false,
     };
   }
@@ -151,7 +162,8 @@ export class Catalog {
     const spec = mergeSpecs(index.spec, given);
     if (spec === index.spec) return index;
     if (covers(index.spec, spec)) return { ...index, spec };
-    return { ...index, spec, position: recordRows[0], sessionsRead: 0, isCurrent: false };
+    const migration = spec.stateVersion > index.spec.stateVersion && beforeMigration(index);
+    return { ...index, spec, position: recordRows[0], sessionsRead: 0, ...migration };
   }
 
   #store(
@@ -169,6 +181,16 @@ export class Catalog {
     this.#stored = stored;
     this.active = this.isVoid ? [] : stored.indexes.filter((it) => !it.isDropping);
   }
+}
+
+/** Returns the level that a backfill reaches. */
+export function levelOf({ stateVersion, defaulted }: IndexSpec): StateLevel {
+  return { stateVersion, defaulted };
+}
+
+/** Returns the change after which no unique term is handed out until all sessions are migrated. */
+export function beforeMigration({ migrations }: ShardIndex): Partial<ShardIndex> {
+  return { migrations: migrations + 1, awaitsMigration: false, hasAllClaims: false };
 }
 
 function tooManyIndexes(type: string, spec: IndexSpec): MycnetError {

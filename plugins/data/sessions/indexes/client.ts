@@ -12,7 +12,7 @@ import type {
 } from "../../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { CancellableIterator } from "../../../../core/kit/item_source.ts";
 import {
@@ -126,16 +126,17 @@ export class IndexClient {
     input: PageInput,
     { timeout, signal }: SessionQueryOptions,
   ): AsyncIterableIterator<SessionEntry<unknown>[]> {
-    const { host, signal: stopped } = this.#dependencies;
+    const timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
+    const { signal: stopped } = this.#dependencies;
     const ended = new AbortController();
-    const pages = this.#liveQueriesOf(definition.name).follow(input, ended.signal);
+    const pages = this.#liveQueriesOf(definition.name).follow(input, timeoutMs, ended.signal);
     const listeners = new DisposableStack();
     const end = (reason?: unknown): Promise<void> => {
       ended.abort(reason);
       listeners.dispose();
       return pages.return(undefined).then(() => {}, () => {});
     };
-    const start = (): ReturnType<typeof pages.next> => {
+    const listen = (): void => {
       listeners.use(
         onAbort(
           stopped,
@@ -143,26 +144,15 @@ export class IndexClient {
         ),
       );
       if (signal !== undefined) listeners.use(onAbort(signal, () => end(abortedError(signal))));
-      // The shared read reports a better reason, unless it still waits for its turn.
-      const limitMs = timeout === undefined ? 2 * defaultTimeoutMs : parseDuration(timeout);
-      return raceTimeout(host, limitMs, pages.next(), () => {
-        throw new MycnetError(
-          "unavailable",
-          `the index "${input.name}" gave no page within ${limitMs} ms`,
-          {
-            remedy: `Check \`mycnet sessions indexes ${definition.name}\`.`,
-          },
-        );
-      });
     };
     let hasStarted = false;
     return new CancellableIterator({
       async next() {
-        const isFirst = !hasStarted;
+        if (!hasStarted) listen();
         hasStarted = true;
         if (signal?.aborted) throw abortedError(signal);
         ended.signal.throwIfAborted();
-        const { done, value } = await (isFirst ? start() : pages.next());
+        const { done, value } = await pages.next();
         return done ? { done } : { value: value.map((it) => entryOf(definition, it)) };
       },
       close: () => end(),
@@ -175,7 +165,7 @@ export class IndexClient {
       return new LiveQueries({
         host,
         type,
-        open: (signal) => open(type, { signal }),
+        open: (options) => open(type, options),
         routes: () => log.routes(type),
       });
     });

@@ -4,11 +4,17 @@
  *
  * The claims in one shard are complete when all shards have stored theirs since that shard's part of
  * the index was created. A _round_ is therefore named after the index's ids on all shards: if a
- * shard starts again after a loss, the name changes and all shards claim their terms again.
+ * shard starts again after a loss, the name changes and all shards claim their terms again. So it
+ * does before a migration.
  */
 import { hash } from "node:crypto";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
 import { type IndexSpec, mergeSpecs } from "./spec.ts";
+
+/** Returns what a round's name has of one shard. */
+export function partId({ id, migrations }: Pick<ShardIndexStatus, "id" | "migrations">): string {
+  return `${id}.${migrations}`;
+}
 
 /** Returns the name of a round. */
 export function roundOf(ids: readonly string[]): string {
@@ -61,10 +67,10 @@ async function advanceRound(
   hosts: IndexHosts,
   parts: readonly ShardIndexStatus[],
 ): Promise<boolean> {
-  if (parts.every((it) => it.hasAllClaims)) return true;
-  const input = { signature: parts[0].spec.signature, ids: parts.map((it) => it.id) };
+  const input = { signature: parts[0].spec.signature, ids: parts.map(partId) };
   const round = roundOf(input.ids);
   const late = parts.filter((it) => it.round !== round).map((it) => it.shard);
+  if (late.length === 0 && parts.every((it) => it.hasAllClaims)) return true;
   if (late.length > 0) await hosts.askHosts(late, "startRound", () => input);
   else if (parts.every((it) => it.claimedRound === round)) {
     await hosts.askHosts(hosts.all, "endRound", () => input);

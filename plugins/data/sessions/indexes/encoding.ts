@@ -20,7 +20,9 @@ const maxDigits = 9_999_999;
 const float = new DataView(new ArrayBuffer(8));
 // deno-lint-ignore no-control-regex -- rows' keys may have neither these nor lone surrogates
 const unsafeCharacter = /[\x00-!\u{d7ff}-\u{dfff}]/gu;
-const escapeSequence = /[!\u{d7ff}]([0-9a-f]{4})/gu;
+const escapeSequence = /!(.)|\u{d7ff}([0-9a-f]{4})/gu;
+/** A low character is written as "!" and the character that is so far above it. */
+const lowShift = 0x30;
 
 /** The encoding of null. */
 export const encodedNull: string = kinds.null;
@@ -44,14 +46,20 @@ export function encodeValue(value: IndexValue): string {
 /** Encodes a string, such as a session's key. */
 export function encodeText(text: string): string {
   return text.replace(unsafeCharacter, (character) => {
-    const mark = character <= "!" ? "!" : "\u{d7ff}";
-    return mark + character.charCodeAt(0).toString(16).padStart(4, "0");
+    const code = character.charCodeAt(0);
+    return character <= "!"
+      ? `!${String.fromCharCode(code + lowShift)}`
+      : `\u{d7ff}${code.toString(16)}`;
   });
 }
 
 /** Reverses {@linkcode encodeText}. */
 export function decodeText(encoded: string): string {
-  return encoded.replace(escapeSequence, (_, code) => String.fromCharCode(parseInt(code, 16)));
+  return encoded.replace(escapeSequence, (_, low: string | undefined, high: string) => {
+    return String.fromCharCode(
+      low === undefined ? parseInt(high, 16) : low.charCodeAt(0) - lowShift,
+    );
+  });
 }
 
 /** The bits of a positive float rise with it, and those of a negative one fall. */

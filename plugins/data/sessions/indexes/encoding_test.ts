@@ -48,6 +48,6 @@ Deno.test("the stored form of values does not change", () => {
     "24007ffffffffffff",
     "3n999999787",
     "4bff0000000000000",
-    "5a!0020b",
+    "5a!Pb",
   ]);
 });

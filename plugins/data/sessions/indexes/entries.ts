@@ -16,6 +16,8 @@ export interface Entries {
   readonly terms: readonly string[];
   /** The encoded value of the ordered field, or "". */
   readonly order: string;
+  /** The version of the state, or 0 if there is none. */
+  readonly stateVersion: number;
   /** True if the state has to be migrated, which may change its entries. */
   readonly isOutdated: boolean;
   /** True if the state lacks a default, which would change its entries. */
@@ -27,6 +29,7 @@ export interface Entries {
 export const noEntries: Entries = {
   terms: [],
   order: "",
+  stateVersion: 0,
   isOutdated: false,
   lacksDefault: false,
   problem: undefined,
@@ -43,14 +46,17 @@ export function entriesOf(spec: IndexSpec, state: unknown, stateVersion: number)
     terms = reader.combine(terms, reader.read(state, paths[at], !spec.unique));
   }
   const orders = spec.orderBy === undefined ? [""] : reader.read(state, paths.at(-1)!, false);
+  if (terms.length > 1 && orders.length > 0) reader.checkOrderSize(terms.length, orders[0]);
   const isOutdated = stateVersion < spec.stateVersion;
   const isIndexed = orders.length > 0 && reader.problem === undefined;
   return {
     terms: isIndexed ? terms : [],
     order: isIndexed ? orders[0] : "",
+    stateVersion,
     isOutdated,
     lacksDefault: !isOutdated && reader.lacksDefault,
-    problem: isOutdated ? undefined : reader.problem,
+    // The field may mean something else in an older state, but its size counts already.
+    problem: isOutdated && reader.problem?.code !== "too_large" ? undefined : reader.problem,
   };
 }
 
@@ -104,6 +110,16 @@ class FieldValues {
       for (const value of values) combined.push(term === "" ? value : termOf([term, value]));
     }
     return combined;
+  }
+
+  /** Each entry repeats the ordered value, and all have to fit in one entry of the log. */
+  checkOrderSize(entries: number, order: string): void {
+    const bytes = entries * utf8Length(order);
+    if (bytes <= indexLimits.orderBytes) return;
+    const message =
+      `its ${entries} entries would repeat "${this.#spec.orderBy}" in ${bytes} bytes; ` +
+      `the limit is ${indexLimits.orderBytes}`;
+    this.problem ??= { code: "too_large", message };
   }
 
   #collect(

@@ -8,25 +8,28 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import type { LogRoutes } from "../../../../core/contracts/replication_log.ts";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { Semaphore } from "../host/semaphore.ts";
 import { mergePages } from "./pages.ts";
-import type { IndexHosts, PageInput } from "./requests.ts";
+import type { OpenHosts, PageInput } from "./requests.ts";
 
 /** After a failover all pages are read again, which must leave room for other requests. */
 const concurrentReads = 16;
-const retries = { initial: 100, cap: 2000, least: 0.5 };
+const retries = { initial: 20, cap: 1000, least: 0.5 };
+const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed"];
+/** An operator can end these, so a watcher that has had a page waits for that. */
+const repairableCodes: readonly unknown[] = [...transientCodes, "conflict", "corrupted"];
 
 /** The dependencies of {@linkcode LiveQueries}. */
 export interface LiveDependencies {
   readonly host: Host;
   readonly type: string;
   /** Returns the type's hosts. @throws `not_found`. */
-  open(signal: AbortSignal): Promise<IndexHosts>;
+  readonly open: OpenHosts;
   routes(): LogRoutes;
 }
 
@@ -48,6 +51,9 @@ interface LiveQuery {
   readers: number;
   page: VersionedPage | undefined;
   reading: Promise<void> | undefined;
+  /** Why the last read has failed, and how many have in a row. */
+  problem: unknown;
+  failures: number;
 }
 
 /** The notices from one host. */
@@ -67,7 +73,8 @@ export class LiveQueries {
   readonly #byName = new Map<string, LiveQuery>();
   readonly #byId = new Map<number, LiveQuery>();
   readonly #feeds = new Map<string, Feed>();
-  readonly #reads = new Semaphore(concurrentReads);
+  /** By signature, so that an index which does not answer delays no other. */
+  readonly #turns = new Map<string, Semaphore>();
   #lastId = 0;
   #readers = 0;
   #placement: Disposable | undefined;
@@ -78,25 +85,28 @@ export class LiveQueries {
 
   /**
    * Yields a query's page, and then each different one, until the signal aborts.
-   * @throws `overloaded`; as a query, except that it is retried once it has had a page.
+   * @param timeoutMs the longest wait for the first page. Later ones are retried without a limit.
+   * @throws `overloaded`; as a query.
    */
-  async *follow(input: PageInput, signal: AbortSignal): AsyncGenerator<readonly ListedSession[]> {
-    const { host } = this.#dependencies;
+  async *follow(
+    input: PageInput,
+    timeoutMs: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<readonly ListedSession[]> {
     const query = this.#join(input);
     try {
-      let shown = await this.#latestPage(query, signal);
+      const first = this.#latestPage(query, signal, transientCodes);
+      let shown = await raceTimeout(this.#dependencies.host, timeoutMs, first, () => {
+        throw query.problem ??
+          new MycnetError(
+            "unavailable",
+            `the index "${input.name}" gave no page within ${timeoutMs} ms`,
+          );
+      });
       yield shown.sessions;
-      for (let failures = 0;;) {
+      for (;;) {
         await query.changed.until(() => query.version > shown.version, signal);
-        let page: VersionedPage;
-        try {
-          page = await this.#latestPage(query, signal);
-        } catch (error) {
-          if (codeOf(error) !== "unavailable" || signal.aborted) throw error;
-          await backOff(host, retries, failures++, signal);
-          continue;
-        }
-        failures = 0;
+        const page = await this.#latestPage(query, signal, repairableCodes);
         const hasChanged = !haveSameStates(shown.sessions, page.sessions);
         shown = page;
         if (hasChanged) yield page.sessions;
@@ -126,6 +136,8 @@ export class LiveQueries {
       readers: 0,
       page: undefined,
       reading: undefined,
+      problem: undefined,
+      failures: 0,
     }));
     this.#byId.set(query.id, query);
     this.#readers++;
@@ -152,20 +164,46 @@ export class LiveQueries {
   }
 
   /** Returns a page whose read began after this call, or after the last possible change. */
-  async #latestPage(query: LiveQuery, signal: AbortSignal): Promise<VersionedPage> {
+  async #latestPage(
+    query: LiveQuery,
+    signal: AbortSignal,
+    retried: readonly unknown[],
+  ): Promise<VersionedPage> {
     const { version } = query;
     while (query.page === undefined || query.page.version < version) {
-      query.reading ??= withoutCallContext(() => this.#read(query)).finally(() =>
+      query.reading ??= withoutCallContext(() => this.#readInTurn(query)).finally(() =>
         query.reading = undefined
       );
       await orAborted(query.reading, signal);
+      query.ended.signal.throwIfAborted();
+      if (query.problem !== undefined && !retried.includes(codeOf(query.problem))) {
+        throw query.problem;
+      }
     }
     return query.page;
   }
 
+  /** A read that has failed keeps its turn during the backoff, which bounds the retries of an index. */
+  async #readInTurn(query: LiveQuery): Promise<void> {
+    const { host } = this.#dependencies;
+    const turns = this.#turns.getOrInsertComputed(
+      query.input.signature,
+      () => new Semaphore(concurrentReads),
+    );
+    using _turn = await turns.acquire();
+    if (query.failures > 0) await backOff(host, retries, query.failures - 1, query.ended.signal);
+    try {
+      await this.#read(query);
+      query.problem = undefined;
+      query.failures = 0;
+    } catch (error) {
+      query.problem = error;
+      query.failures++;
+    }
+  }
+
   async #read(query: LiveQuery): Promise<void> {
-    using _permit = await this.#reads.acquire();
-    const hosts = await this.#dependencies.open(query.ended.signal);
+    const hosts = await this.#dependencies.open({ signal: query.ended.signal, isOnce: true });
     query.ended.signal.throwIfAborted();
     this.#placement ??= this.#followPlacement(hosts.all);
     const { id, version } = query;
@@ -225,7 +263,7 @@ export class LiveQueries {
 
   /** Ends when a notice may have been lost. The pages are read again then, and report any error. */
   async #poll(feed: Feed, instance: string): Promise<void> {
-    const hosts = await this.#dependencies.open(feed.closed.signal);
+    const hosts = await this.#dependencies.open({ signal: feed.closed.signal });
     for (;;) {
       const input = { feed: feed.id, instance, ended: feed.ended.splice(0) };
       const changed = await hosts.askNode(feed.node, "changes", input);

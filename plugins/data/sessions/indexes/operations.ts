@@ -5,6 +5,7 @@ import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
 import { dropIndex, readIndexes } from "./coordinator.ts";
 import { queryPage } from "./pages.ts";
+import { asStored } from "./readiness.ts";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
 import { allPositions } from "./rows.ts";
 import { type IndexSpec, labelOf } from "./spec.ts";
@@ -65,7 +66,7 @@ async function duplicatesOf(
   const terms = [...new Set(parts.flatMap((it) => it.duplicates))].slice(0, maxReported);
   const groups: string[][] = [];
   for (const term of terms) {
-    const entries = { signature, name, term, range: allPositions, stateVersion: 0, defaulted: [] };
+    const entries = { signature, name, term, range: allPositions, ...asStored };
     const { sessions } = await queryPage(hosts, {
       ...entries,
       isBackward: false,

@@ -3,8 +3,9 @@ import { followsLoss } from "../../../shared/shards/lineage.ts";
 import type { Semaphore } from "../host/semaphore.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { Term } from "../host/term.ts";
-import { Admission, type OpenHosts } from "./admission.ts";
+import { Admission } from "./admission.ts";
 import { batchMs, Builder } from "./builder.ts";
+import type { OpenHosts } from "./requests.ts";
 import { ShardIndexes, type SharedIndexState } from "./shard_indexes.ts";
 import { specsOf } from "./spec.ts";
 import { type StagedChanges, UniqueTerms } from "./unique_terms.ts";
@@ -43,6 +44,10 @@ export class PrimaryIndexes {
         return attempt?.state === "granted" && attempt.key === key;
       },
       hasWork: () => this.builder.wake(batchMs),
+      hasChanged: () => {
+        this.builder.wake();
+        shared.coordinate();
+      },
     });
     this.unique = new UniqueTerms(this.own, transactions);
     this.admission = new Admission(this.own, this.unique, shared.open);
@@ -63,11 +68,10 @@ export class PrimaryIndexes {
   resume(): void {
     const { catalog, type, term, isWritable } = this.own;
     if (!isWritable) return;
-    const declared = specsOf(type.definition);
-    if (catalog.exists || declared.length > 0) this.builder.wake();
-    const isIncomplete = catalog.isVoid ||
-      declared.some((it) => catalog.find(it.signature) === undefined) ||
-      catalog.all.some((it) => it.isDropping || (it.spec.unique && !it.hasAllClaims));
+    if (catalog.exists || specsOf(type.definition).length > 0) this.builder.wake();
+    const isIncomplete = catalog.all.some((it) =>
+      it.isDropping || (it.spec.unique && !it.hasAllClaims)
+    );
     // A loss may have taken the catalog, which only the other shards can tell.
     const mayHaveLostCatalog = !catalog.exists && followsLoss(term.primary.lineage);
     if (isIncomplete || mayHaveLostCatalog) this.#shared.coordinate();

@@ -3,6 +3,7 @@
  * can be repeated.
  */
 import type { ListedSession, ShardsOptions } from "../../../shared/backup/shard_requests.ts";
+import type { IndexFault } from "../../../shared/views/index_views.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { PositionRange } from "./rows.ts";
 import type { IndexSpec } from "./spec.ts";
@@ -17,7 +18,7 @@ export interface EntriesInput {
   readonly name: string;
   readonly term: string;
   readonly range: PositionRange;
-  /** The caller's `stateVersion`, and the paths for which it expects defaults. */
+  /** The caller's `stateVersion`, or 0 for states as they are stored, and the defaults that it expects. */
   readonly stateVersion: number;
   readonly defaulted: readonly string[];
 }
@@ -61,6 +62,8 @@ export interface ClaimInput {
   readonly stamp: Stamp;
   readonly terms: readonly ShardTerm[];
   readonly isRelease: boolean;
+  /** The index's state version on that shard. */
+  readonly stateVersion: number;
   /** True if the answer has to name every other shard that may have the terms. */
   readonly needsAll: boolean;
 }
@@ -85,7 +88,7 @@ export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position"
   /** Why it does not answer queries yet. */
   readonly waitsFor: string | undefined;
   /** From `describe`: some of the sessions that cannot be indexed or migrated. */
-  readonly problems: readonly { readonly key: string; readonly reason: string }[];
+  readonly problems: readonly IndexFault[];
   /** From `describe`: some of the unique terms that several sessions have. */
   readonly duplicates: readonly string[];
 }
@@ -94,7 +97,7 @@ export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position"
 export interface CheckStep {
   readonly sessions: number;
   readonly entries: number;
-  readonly faults: readonly { readonly key: string; readonly reason: string }[];
+  readonly faults: readonly IndexFault[];
   /** The `after` of the next step. Undefined at the end. */
   readonly next: string | undefined;
 }
@@ -117,7 +120,7 @@ export interface IndexWrites {
   /** Like `describe`, but without the keys of sessions. */
   status(input: null): ShardIndexStatus[];
   install(input: { specs: readonly IndexSpec[] }): void;
-  /** Has the shards store all their claims again. @param ids the index's id on each shard. */
+  /** Has the shards store all their claims again. @param ids the `partId` of each shard. */
   startRound(input: { signature: string; ids: readonly string[] }): void;
   /** Tells the shards that all have finished that round. */
   endRound(input: { signature: string; ids: readonly string[] }): void;
@@ -126,7 +129,7 @@ export interface IndexWrites {
   holds(input: { signature: string; terms: readonly ShardTerm[]; claimant: Claimant }): Holding[];
   startDrop(input: { signature: string }): void;
   endDrop(input: { signature: string }): void;
-  /** @param ids as in `startRound`. A shard whose id is not among them has started already. */
+  /** @param ids the index's id on each shard. A shard whose id is not among them has started already. */
   rebuild(input: { signature: string; ids: readonly string[] }): void;
 }
 
@@ -165,6 +168,9 @@ export interface IndexHosts {
 
 /** Finds the hosts of a type. @throws `not_found` if no node has hosted it. */
 export type OpenIndexHosts = (type: string, options?: ShardsOptions) => Promise<IndexHosts>;
+
+/** Like `OpenIndexHosts`, for a type that this node hosts. */
+export type OpenHosts = (options: ShardsOptions) => Promise<IndexHosts>;
 
 /** What one host has answered for some shards. */
 export interface HostAnswer<T> {

@@ -23,6 +23,7 @@ import {
   rebuildIndex,
 } from "./operations.ts";
 import { queryPage } from "./pages.ts";
+import { asStored } from "./readiness.ts";
 import type { EntriesInput, IndexHosts } from "./requests.ts";
 
 /** How long the admin endpoint waits for a shard, in ms. Its clients wait for 30 s. */
@@ -128,8 +129,7 @@ async function entriesOfQuery(
 ): Promise<EntriesInput> {
   const conditions = parseConditions(where);
   const spec = await findIndex(hosts, name, Object.keys(conditions));
-  // The operator sees states as they are stored, and so expects neither a version nor defaults.
-  return { ...entriesFor(hosts.type, spec, conditions), stateVersion: 0, defaulted: [] };
+  return { ...entriesFor(hosts.type, spec, conditions), ...asStored };
 }
 
 function parseConditions(text: string): object {

@@ -5,9 +5,10 @@
  * |----------------------------|----------------------------------------------------------------|
  * | `x`                        | the catalog                                                    |
  * | `x<id>e<hash><position>`   | an entry. Its _position_ is its ordered value, a space and key |
- * | `x<id>o<key>`              | the session is outdated, and waits for `migrate`               |
- * | `x<id>f<key>`              | the session lacks the default of an indexed field              |
- * | `x<id>p<key>`              | the session cannot be indexed, and why                         |
+ * | `x<id>v`                   | the highest state version of its sessions, unless that is 1    |
+ * | `x<id>o<version> <key>`    | the session has an older state, and waits for `migrate`        |
+ * | `x<id>f <key>`             | the session lacks the default of an indexed field              |
+ * | `x<id>p <key>`             | the session cannot be indexed, and why                         |
  * | `x<id>c<hash>`             | the shards that have claimed a unique term                     |
  * | `x<id>t<hash>`             | this shard's claim of a unique term has to be updated          |
  * | `x<id>d<hash>`             | a unique term that several sessions have                       |
@@ -40,6 +41,8 @@ const kinds = {
 const headLength = catalogRow.length + idLength + 1;
 /** 96 bits. With them, the entries of one term are one group of rows. */
 const hashLength = groupLength - headLength;
+const versionDigits = `${Number.MAX_SAFE_INTEGER}`.length;
+const noRows: readonly Row[] = [];
 const present = Uint8Array.of(1);
 
 /** The kinds of row that are about one session. */
@@ -79,14 +82,25 @@ export function termRow({ id, secret }: RowSpace, kind: TermRowKind, term: strin
   return catalogRow + id + kinds[kind] + hashOf(secret, term);
 }
 
-/** Returns the key of a mark of a session. */
-export function markRow({ id }: RowSpace, kind: SessionMark, key: string): string {
-  return catalogRow + id + kinds[kind] + encodeText(key);
+/** Returns the key of a mark of a session. Those of the oldest states come first. */
+export function markRow(
+  { id }: RowSpace,
+  kind: SessionMark,
+  key: string,
+  stateVersion: number,
+): string {
+  const version = kind === "outdated" ? `${stateVersion}`.padStart(versionDigits, "0") : "";
+  return `${catalogRow}${id}${kinds[kind]}${version} ${encodeText(key)}`;
 }
 
-/** Returns the session of a mark's row. */
-export function keyOfMark(row: string): string {
-  return decodeText(row.slice(headLength));
+/** Returns the state version in the row of an `outdated` mark. */
+export function versionOfMark(row: string): number {
+  return Number(row.slice(headLength, headLength + versionDigits));
+}
+
+/** Returns the key of the row with an index's highest state version. */
+export function versionRow({ id }: RowSpace): string {
+  return `${catalogRow}${id}v`;
 }
 
 /** Returns all rows of one kind. */
@@ -124,8 +138,8 @@ export function positionOfEntry(row: string): string {
   return row.slice(groupLength);
 }
 
-/** Returns the session of an entry's row, or of a position. */
-export function keyOfEntry(row: string): string {
+/** Returns the session of an entry's or a mark's row, or of a position. */
+export function sessionIn(row: string): string {
   return decodeText(row.slice(row.lastIndexOf(" ") + 1));
 }
 
@@ -146,17 +160,24 @@ export function addEntryWrites(
     if (!hasMoved && before.terms.includes(term)) continue;
     rows.push(writeOf(termRow(space, "entry", term) + positionOf(after, key), present));
   }
-  if (before.isOutdated !== after.isOutdated) {
-    rows.push(writeOf(markRow(space, "outdated", key), after.isOutdated ? present : undefined));
+  const oldMarks = marksOf(space, key, before);
+  const newMarks = marksOf(space, key, after);
+  for (const { key } of oldMarks) {
+    if (!newMarks.some((it) => it.key === key)) rows.push(writeOf(key, undefined));
   }
-  if (before.lacksDefault !== after.lacksDefault) {
-    const value = after.lacksDefault ? present : undefined;
-    rows.push(writeOf(markRow(space, "lacksDefault", key), value));
-  }
-  if (before.problem?.message !== after.problem?.message) {
-    const value = after.problem && encode(after.problem.message);
-    rows.push(writeOf(markRow(space, "problem", key), value));
-  }
+  rows.push(...newMarks);
+}
+
+/** Returns the rows that say why a session's entries are not what they should be. */
+function marksOf(space: RowSpace, key: string, entries: Entries): readonly Row[] {
+  const { isOutdated, lacksDefault, problem, stateVersion } = entries;
+  const mark = (
+    kind: SessionMark,
+    value: Uint8Array,
+  ) => [writeOf(markRow(space, kind, key, stateVersion), value)];
+  if (isOutdated) return mark("outdated", present);
+  if (problem !== undefined) return mark("problem", encode(problem.message));
+  return lacksDefault ? mark("lacksDefault", present) : noRows;
 }
 
 /** Returns the write that stores or deletes a row. */

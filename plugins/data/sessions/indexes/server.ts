@@ -8,7 +8,7 @@ import { recordRows } from "../host/row_order.ts";
 import type { Eventual } from "../host/session_type.ts";
 import type { Primary } from "../host/shard.ts";
 import { changeClaims, claimantsOf } from "./claims.ts";
-import { roundOf } from "./coordinator.ts";
+import { partId, roundOf } from "./coordinator.ts";
 import type {
   Holding,
   IndexInput,
@@ -65,7 +65,7 @@ export const indexReads: Handlers<keyof IndexReads> = {
     }),
 
   async check({ shared, primaries: [primary] }, { signature, after }) {
-    const hosts = await shared.open(checkMs, primary.term.primary.signal);
+    const hosts = await shared.open({ timeoutMs: checkMs, signal: primary.term.primary.signal });
     return await checkSome(primary, hosts, signature, after);
   },
 
@@ -83,26 +83,32 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
       const { own, unique } = primary.indexes;
       const index = indexOn(primary, signature);
       const round = roundOf(ids);
-      if (index.round === round || ids[primary.term.primary.shard] !== index.id) return;
-      own.catalog.update(index, { round, position: recordRows[0], sessionsRead: 0 });
-      // The claims that these have stored may be lost.
+      if (index.round === round || ids[primary.term.primary.shard] !== partId(index)) return;
+      own.catalog.update(index, {
+        round,
+        hasAllClaims: false,
+        position: recordRows[0],
+        sessionsRead: 0,
+      });
+      // The backfill does not see these changes, and their claims may be missing or lost.
       unique.overtakeAll();
-      if (index.round !== undefined) {
-        primary.participant.dropUnprepared("an index is being rebuilt");
-      }
+      primary.participant.dropUnprepared("a unique index is being built");
     }),
 
   endRound: ({ primaries }, { signature, ids }) =>
     change(primaries, (primary) => {
       const index = indexOn(primary, signature);
-      if (index.hasAllClaims || ids[primary.term.primary.shard] !== index.id) return;
+      const isOwnRound = index.round === roundOf(ids) &&
+        ids[primary.term.primary.shard] === partId(index);
+      if (index.hasAllClaims || !isOwnRound) return;
       primary.indexes.own.catalog.update(index, { hasAllClaims: true });
     }),
 
   claim: ({ primaries }, input) =>
     forEachShard(primaries, input.terms, async (primary, terms) => {
       const index = indexOn(primary, input.signature);
-      if (input.needsAll && !index.hasAllClaims) {
+      const isComplete = index.hasAllClaims && index.spec.stateVersion >= input.stateVersion;
+      if (input.needsAll && !isComplete) {
         throw new MycnetError(
           "unavailable",
           `${labelOf(primary.type.name, index.spec)} is being built`,

@@ -7,7 +7,7 @@ import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
 import { askAboutTerms, type CheckStep, type IndexHosts } from "./requests.ts";
-import { keyOfEntry, positionOf, rowsOfKind, termRow } from "./rows.ts";
+import { positionOf, rowsOfKind, sessionIn, termRow } from "./rows.ts";
 import { indexOn } from "./shard_queries.ts";
 import { labelOf } from "./spec.ts";
 
@@ -22,7 +22,7 @@ export async function checkSome(
 ): Promise<CheckStep> {
   await primary.term.copy.prefetchRange(after || recordRows[0], stepRows);
   const index = indexOn(primary, signature);
-  if (!index.hasEntries) {
+  if (index.filled === undefined) {
     throw new MycnetError(
       "unavailable",
       `${labelOf(primary.type.name, index.spec)} is being built`,
@@ -81,7 +81,7 @@ async function checkSessions(
   // A claim that is being stored or released looks wrong for a moment, so a fault is confirmed.
   const suspects = await checkClaims(primary, hosts, index, claimed);
   return [...faults, ...await checkClaims(primary, hosts, index, suspects)]
-    .map(({ key, reason }) => ({ key, reason }));
+    .map(({ key, reason, isDuplicate }) => ({ key, reason, isDuplicate }));
 }
 
 async function checkClaims(
@@ -113,10 +113,10 @@ async function checkClaims(
   const taken = new Set(
     questions.filter((_, at) => answers[at] === "taken").map(([, term]) => term),
   );
-  return sessions.flatMap(({ key, term }, at) => {
+  return sessions.flatMap(({ key, term }, at): (Fault & { term: string }) | [] => {
     if (!unique.holdersOf(index, term).some((it) => it === key)) return [];
     if (taken.has(term) || unique.holding(index, term, claimant, key) === "taken") {
-      return { key, term, reason: "another session has the same unique value" };
+      return { key, term, reason: "another session has the same unique value", isDuplicate: true };
     }
     const isClaimed = claimants[at]?.includes(claimant.shard) ?? true;
     const isDue = own.peek(termRow(index, "todo", term)) !== undefined;
@@ -130,7 +130,7 @@ function checkEntries(
   rows: readonly LiveRow[],
 ): Fault[] {
   return rows.flatMap((row) => {
-    const key = keyOfEntry(row.key);
+    const key = sessionIn(row.key);
     const entries = indexes.own.entriesOfRow(index, term.peek(recordRow(key)));
     const position = positionOf(entries, key);
     if (entries.terms.some((it) => termRow(index, "entry", it) + position === row.key)) return [];

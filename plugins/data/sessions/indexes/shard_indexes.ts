@@ -3,7 +3,7 @@
  * entries, in the same log entry. So calls, timers, expiry and transactions need no code for it.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
-import { encode } from "@mycnet/protocols/codec";
+import { decode, encode } from "@mycnet/protocols/codec";
 import {
   type ReadRow,
   type Row,
@@ -15,11 +15,20 @@ import { utf8Length } from "@mycnet/protocols/utf8";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { PendingChange } from "../host/change_batch.ts";
 import type { SessionType } from "../host/session_type.ts";
+import { fillDefaults } from "../host/state_defaults.ts";
 import type { Term } from "../host/term.ts";
-import { Catalog, type ShardIndex } from "./catalog.ts";
-import { type Entries, entriesOf, isExclusive, noEntries } from "./entries.ts";
-import { addEntryWrites, entryRows, positionOf, rowsOfKind, termRow, writeOf } from "./rows.ts";
-import { indexesFormat, type IndexSpec, specsOf } from "./spec.ts";
+import { beforeMigration, Catalog, type ShardIndex } from "./catalog.ts";
+import { type Entries, entriesOf, haveSamePlaces, isExclusive, noEntries } from "./entries.ts";
+import {
+  addEntryWrites,
+  entryRows,
+  positionOf,
+  rowsOfKind,
+  termRow,
+  versionRow,
+  writeOf,
+} from "./rows.ts";
+import { hasDefaultsOf, indexesFormat, type IndexSpec, specsOf } from "./spec.ts";
 import type { ChangedEntry, Watchers } from "./watchers.ts";
 
 /** The part of a record that its entries depend on. */
@@ -38,6 +47,8 @@ export interface MaintenanceHooks {
   isClaimed(spec: IndexSpec, term: string, key: string): boolean;
   /** A mark or a claim needs work in the background. */
   hasWork(): void;
+  /** An index was added or changed here, which the other shards have to follow. */
+  hasChanged(): void;
 }
 
 interface Derived extends StoredState {
@@ -82,8 +93,15 @@ export class ShardIndexes {
   /** Adds the indexes that this host declares, and others. @throws as `Catalog.install`. */
   install(others: readonly IndexSpec[] = []): void {
     const before = this.catalog.active;
-    this.catalog.install([...specsOf(this.type.definition), ...others]);
-    if (this.catalog.active !== before) this.#hooks.hasWork();
+    try {
+      this.catalog.install([...specsOf(this.type.definition), ...others]);
+      for (const index of this.catalog.active) {
+        const canMigrate = this.type.stateVersion >= index.spec.stateVersion;
+        if (index.awaitsMigration && canMigrate) this.catalog.update(index, beforeMigration(index));
+      }
+    } finally {
+      if (this.catalog.active !== before) this.#hooks.hasChanged();
+    }
   }
 
   /** Gives up all entries, before a restore replaces the sessions. */
@@ -102,7 +120,7 @@ export class ShardIndexes {
     );
     if (known !== undefined) return known.entries;
     const decoded = decodeOrNothing(state);
-    const entries = indexes.map((it) => entriesOf(it.spec, decoded, stateVersion));
+    const entries = indexes.map((it) => this.#entriesOf(it.spec, decoded, stored));
     this.#recent = [{ indexes, state, stateVersion, entries }, ...this.#recent.slice(0, 1)];
     return entries;
   }
@@ -110,8 +128,14 @@ export class ShardIndexes {
   /** Returns the entries of a record's row in one index. */
   entriesOfRow({ spec }: ShardIndex, value: Uint8Array | undefined): Entries {
     if (value === undefined) return noEntries;
-    const { state, stateVersion } = viewRecord(value);
-    return entriesOf(spec, decodeOrNothing(state), stateVersion);
+    const record = viewRecord(value);
+    return this.#entriesOf(spec, decodeOrNothing(record.state), record);
+  }
+
+  /** Returns the highest state version that a session has had since an index was created. */
+  newestVersion(index: ShardIndex): number {
+    const value = this.term.read(versionRow(index));
+    return value === undefined ? 1 : decode(value) as number;
   }
 
   /** Adds the writes that replace a session's entries to `rows`, with the work that follows. */
@@ -119,7 +143,13 @@ export class ShardIndexes {
     addEntryWrites(index, key, before, after, rows);
     const isMarked = after.isOutdated || after.lacksDefault || after.problem !== undefined;
     if (isMarked) this.#unmarked.delete(index.id);
-    if (isMarked || before.problem !== undefined) this.#hooks.hasWork();
+    if (isMarked || before.isOutdated || before.problem !== undefined) this.#hooks.hasWork();
+    if (after.stateVersion > 1 && after.stateVersion > this.newestVersion(index)) {
+      const row = versionRow(index);
+      const earlier = rows.findLast((it) => it.key === row)?.value;
+      const isNewest = earlier === undefined || after.stateVersion > (decode(earlier) as number);
+      if (isNewest) rows.push(writeOf(row, encode(after.stateVersion)));
+    }
     if (!index.spec.unique || before.terms[0] === after.terms[0]) return;
     const [lost] = before.terms;
     const [gained] = after.terms;
@@ -173,6 +203,17 @@ export class ShardIndexes {
     const [problem] = this.term.scan(rowsOfKind(index, "problem"), 1);
     if ((outdated ?? lacksDefault ?? problem) === undefined) this.#unmarked.add(index.id);
     return { outdated, lacksDefault, problem };
+  }
+
+  /** A spec only says where defaults may be. The code that has them can tell for sure. */
+  #entriesOf(spec: IndexSpec, decoded: unknown, { state, stateVersion }: StoredState): Entries {
+    const { definition } = this.type;
+    const entries = entriesOf(spec, decoded, stateVersion);
+    if (!entries.lacksDefault || !hasDefaultsOf(definition, spec)) return entries;
+    const filled = decodeOrNothing(state);
+    fillDefaults(definition.session.state, filled);
+    const isSame = haveSamePlaces(entries, entriesOf(spec, filled, stateVersion));
+    return isSame ? { ...entries, lacksDefault: false } : entries;
   }
 
   readonly #addIndexRows = (change: PendingChange): PendingChange => {

@@ -1,5 +1,4 @@
 /** Answers queries from the committed entries of the shards that this host leads. */
-import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
@@ -10,10 +9,10 @@ import { checkServing } from "../data/shard_handlers.ts";
 import { type LiveRow, type RowRange, sortable } from "../host/row_order.ts";
 import type { Primary } from "../host/shard.ts";
 import { isParked } from "../host/timers.ts";
-import { canMigrateFor } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
+import { obstacleTo } from "./readiness.ts";
 import type { EntriesInput, HostPage, PageInput } from "./requests.ts";
-import { entryRows, keyOfEntry, keyOfMark, positionOfEntry } from "./rows.ts";
+import { entryRows, positionOfEntry, sessionIn } from "./rows.ts";
 import { indexesFormat, labelOf } from "./spec.ts";
 
 /** A host's page ends with the session that takes its states beyond this size, in bytes. */
@@ -53,53 +52,18 @@ export function indexOn(primary: Primary, signature: string): ShardIndex {
   });
 }
 
-/** Returns why a shard's part of an index could give a partial answer, if it could. */
-export function incompleteness(
-  { type, term, indexes }: Primary,
-  index: ShardIndex,
-  { stateVersion, defaulted }: Pick<EntriesInput, "stateVersion" | "defaulted">,
-): string | undefined {
-  const { spec } = index;
-  const marks = indexes.own.firstMarks(index);
-  if (marks.problem !== undefined) {
-    const key = JSON.stringify(keyOfMark(marks.problem.key));
-    return `cannot hold the session ${key}: ${decode(marks.problem.value!)}`;
-  }
-  const isOutdated = !index.isCurrent || marks.outdated !== undefined;
-  if (stateVersion > spec.stateVersion || (isOutdated && !canMigrateFor(type, index))) {
-    return `waits for a host with state version ${Math.max(stateVersion, spec.stateVersion)}`;
-  }
-  if (!index.isCurrent) {
-    return `is being built (shard ${term.primary.shard} has read ${index.sessionsRead} sessions)`;
-  }
-  const [failure] = indexes.builder.failures.get(index.id) ?? [];
-  if (failure !== undefined && (marks.outdated ?? marks.lacksDefault) !== undefined) {
-    return `waits for the session ${JSON.stringify(failure[0])}, which cannot be migrated: ${
-      failure[1]
-    }`;
-  }
-  if (marks.outdated !== undefined) return "waits for sessions to be migrated";
-  // Code that has no such default is right to miss the sessions without the field.
-  const lacksDefaults = defaulted.length > 0 && stateVersion === spec.stateVersion &&
-    (marks.lacksDefault !== undefined || defaulted.some((it) => !spec.defaulted.includes(it)));
-  return lacksDefaults ? "waits for a host to store the defaults of its fields" : undefined;
-}
-
 /** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
 function partOf(primary: Primary, input: EntriesInput): Part {
-  const { type, term, indexes } = primary;
+  const { type, term } = primary;
   const index = indexOn(primary, input.signature);
-  const reason = incompleteness(primary, index, input);
-  if (reason === undefined) {
+  const obstacle = obstacleTo(primary, index, input);
+  if (obstacle === undefined) {
     return { primary, index, range: entryRows(index, input.term, input.range) };
   }
-  const message = `${labelOf(type.name, index.spec)} ${reason}`;
-  if (indexes.own.firstMarks(index).problem !== undefined) {
-    throw new MycnetError("conflict", message, { remedy: "Change or delete that session." });
-  }
-  if (reason.startsWith("waits for a host")) term.primary.requestNewerHost?.();
-  throw new MycnetError("unavailable", message, {
-    remedy: `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
+  const { code = "unavailable", reason, remedy, needsNewerHost } = obstacle;
+  if (needsNewerHost) term.primary.requestNewerHost?.();
+  throw new MycnetError(code, `${labelOf(type.name, index.spec)} ${reason}`, {
+    remedy: remedy ?? `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
   });
 }
 
@@ -154,7 +118,7 @@ export async function readPage(primaries: readonly Primary[], input: PageInput):
   let bytes = 0;
   for (const { primary, position } of found) {
     if (items.length === input.limit || bytes >= pageBytes) break;
-    const session = listedSession(primary, keyOfEntry(position), input.name);
+    const session = listedSession(primary, sessionIn(position), input.name);
     bytes += session[1];
     items.push([position, session]);
   }
@@ -172,7 +136,7 @@ async function prefetchPage(
   const applied = parts.map((it) => it.primary.term.copy.applied);
   await Promise.all(
     found.slice(0, Math.min(input.limit, maxPrefetched)).map((it) => {
-      return it.primary.term.copy.prefetch(recordRow(keyOfEntry(it.position)));
+      return it.primary.term.copy.prefetch(recordRow(sessionIn(it.position)));
     }),
   );
   return { found, applied };

@@ -3,10 +3,10 @@ import { decode } from "@mycnet/protocols/codec";
 import type { Primary } from "../host/shard.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { termInRow } from "./claim_updates.ts";
+import { asStored, obstacleTo } from "./readiness.ts";
 import type { ShardIndexStatus } from "./requests.ts";
-import { keyOfMark, rowsOfKind } from "./rows.ts";
-import { incompleteness } from "./shard_queries.ts";
-import { specsOf } from "./spec.ts";
+import { rowsOfKind, sessionIn } from "./rows.ts";
+import { specsOf, type StateLevel } from "./spec.ts";
 
 /** The most problems, duplicates, and sessions of a duplicate that one shard reports. */
 const maxReported = 20;
@@ -21,24 +21,25 @@ export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexSt
       ...known,
       shard: term.primary.shard,
       isDeclared: specsOf(type.definition).some((it) => it.signature === index.spec.signature),
-      waitsFor: isDetailed ? incompleteness(primary, index, ownView(primary, index)) : undefined,
+      waitsFor: isDetailed
+        ? obstacleTo(primary, index, levelOfHost(primary, index))?.reason
+        : undefined,
       problems: isDetailed ? problemsOf(primary, index) : [],
       duplicates: isDetailed ? duplicatesOf(primary, index) : [],
     };
   });
 }
 
-/** After a rollback, no code expects the defaults that the index has recorded. */
-function ownView({ type }: Primary, { spec }: ShardIndex): Parameters<typeof incompleteness>[2] {
-  const declared = specsOf(type.definition).find((it) => it.signature === spec.signature);
-  return declared ?? { stateVersion: spec.stateVersion, defaulted: [] };
+/** An index counts as ready if it answers the code that its host runs. */
+function levelOfHost({ type }: Primary, { spec }: ShardIndex): StateLevel {
+  return specsOf(type.definition).find((it) => it.signature === spec.signature) ?? asStored;
 }
 
 function problemsOf({ term, indexes }: Primary, index: ShardIndex): ShardIndexStatus["problems"] {
   const unindexable = term.scan(rowsOfKind(index, "problem"), maxReported).take(maxReported)
-    .map((it) => ({ key: keyOfMark(it.key), reason: decode(it.value) as string }));
-  const unmigrated = [...indexes.builder.failures.get(index.id) ?? []]
-    .map(([key, reason]) => ({ key, reason: `it cannot be migrated: ${reason}` }));
+    .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string }));
+  const unmigrated = indexes.builder.migrator.failuresOf(index).slice(0, maxReported)
+    .map(({ key, reason }) => ({ key, reason: `it cannot be migrated: ${reason}` }));
   return [...unindexable, ...unmigrated];
 }
 

@@ -1,6 +1,7 @@
 /** An index as data, with which a host can maintain it without the application's code. */
 import type { IndexDefinition } from "../../../../core/contracts/session_indexes.ts";
 import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import { followPath } from "../../../../core/kit/schema_fields.ts";
 import { fillDefaults } from "../host/state_defaults.ts";
 
 /** The cluster's format from which every host maintains indexes. */
@@ -17,7 +18,7 @@ export interface IndexSpec {
   readonly plaintextOrder: boolean;
   /** Sessions with a lower version have to be migrated before the index can answer. */
   readonly stateVersion: number;
-  /** The paths whose absence a default would fill with an indexed value. */
+  /** The paths whose absence a default may fill with an indexed value. */
   readonly defaulted: readonly string[];
 }
 
@@ -46,33 +47,30 @@ function specOf(definition: SessionDefinition, name: string, index: IndexDefinit
   };
 }
 
-/** Tries the schema on states that end before each part of a field's path. */
-function defaultedPaths({ session }: SessionDefinition, field: string): string[] {
+/** Returns the parts of a field's path that may have a default. Too many only cost a second look. */
+function defaultedPaths({ session: { state } }: SessionDefinition, field: string): string[] {
   const names = field.split(".");
-  return names.flatMap((_, depth) => {
+  const steps = followPath(state, "input", field);
+  // Not every schema shows its defaults, so it is tried on a state that ends before each part.
+  const isFilled = (depth: number): boolean => {
+    const innermost = {};
     const parents = names.slice(0, depth);
-    const hasDefault = [(it: object) => it, (it: object) => [it]].some((wrap) => {
-      const innermost = {};
-      const state = parents.reduceRight<object>(
-        (inner, name) => ({ [name]: inner === innermost ? wrap(inner) : inner }),
-        innermost,
-      );
-      fillDefaults(session.state, state);
-      return hasPath(innermost, names.slice(depth));
-    });
-    return hasDefault ? [names.slice(0, depth + 1).join(".")] : [];
-  });
+    fillDefaults(
+      state,
+      parents.reduceRight<object>((inner, name) => ({ [name]: inner }), innermost),
+    );
+    return Object.hasOwn(innermost, names[depth]);
+  };
+  return names.flatMap((_, depth) =>
+    steps[depth].hasDefault || isFilled(depth) ? names.slice(0, depth + 1).join(".") : []
+  );
 }
 
-function hasPath(value: unknown, names: readonly string[]): boolean {
-  if (Array.isArray(value)) return value.some((it) => hasPath(it, names));
-  if (names.length === 0) return value !== undefined;
-  if (typeof value !== "object" || value === null) return false;
-  return hasPath(Reflect.get(value, names[0]), names.slice(1));
-}
+/** The part of a spec that says which sessions are up to date. */
+export type StateLevel = Pick<IndexSpec, "stateVersion" | "defaulted">;
 
 /** True if sessions that are up to date for `spec` are so for `other` too. */
-export function covers(spec: IndexSpec, other: IndexSpec): boolean {
+export function covers(spec: StateLevel, other: StateLevel): boolean {
   if (spec.stateVersion !== other.stateVersion) return spec.stateVersion > other.stateVersion;
   return other.defaulted.every((it) => spec.defaulted.includes(it));
 }
@@ -90,4 +88,9 @@ export function mergeSpecs(spec: IndexSpec, other: IndexSpec): IndexSpec {
 /** Names an index in messages. */
 export function labelOf(type: string, { name }: Pick<IndexSpec, "name">): string {
   return `the index "${name}" of "${type}"`;
+}
+
+/** True if a definition has the code that fills in the defaults which an index expects. */
+export function hasDefaultsOf(definition: SessionDefinition, spec: IndexSpec): boolean {
+  return specsOf(definition).some((it) => it.signature === spec.signature && covers(it, spec));
 }

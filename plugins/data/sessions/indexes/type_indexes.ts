@@ -5,9 +5,9 @@ import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { Semaphore } from "../host/semaphore.ts";
 import type { SessionType } from "../host/session_type.ts";
-import type { OpenHosts } from "./admission.ts";
 import { coordinate } from "./coordinator.ts";
 import type { IndexDependencies } from "./primary_indexes.ts";
+import type { OpenHosts } from "./requests.ts";
 import { indexesFormat, type IndexSpec, labelOf, specsOf } from "./spec.ts";
 import { Watchers } from "./watchers.ts";
 
@@ -67,7 +67,10 @@ export class TypeIndexes implements IndexDependencies, Disposable {
       await backOff(host, retries, waits, signal);
       this.#isDue = false;
       try {
-        const isDone = await coordinate(await this.open(requestMs, signal), this.declared);
+        const isDone = await coordinate(
+          await this.open({ timeoutMs: requestMs, signal }),
+          this.declared,
+        );
         this.#isDue ||= !isDone;
       } catch (error) {
         // The shards report why they do not answer, and queries what the indexes wait for.

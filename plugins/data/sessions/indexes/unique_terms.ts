@@ -19,7 +19,7 @@ import {
   type IndexHosts,
   type Stamp,
 } from "./requests.ts";
-import { entryRows, keyOfEntry } from "./rows.ts";
+import { entryRows, sessionIn } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import type { IndexSpec } from "./spec.ts";
 
@@ -115,7 +115,7 @@ export class UniqueTerms {
 
   /** Returns some of the sessions that have a term, committed or not. */
   holdersOf(index: ShardIndex, term: string): IteratorObject<string> {
-    return this.#indexes.term.scan(entryRows(index, term), 1).map((it) => keyOfEntry(it.key));
+    return this.#indexes.term.scan(entryRows(index, term), 1).map((it) => sessionIn(it.key));
   }
 
   /** True if a session may get a term without another attempt. */
@@ -139,7 +139,7 @@ export class UniqueTerms {
 
   /** Looks at the sessions and transactions of this shard, other than the session `ownKey`. */
   holding(index: ShardIndex, term: string, claimant: Claimant, ownKey?: string): Holding {
-    if (!index.hasEntries && !claimant.isPassive) return "busy";
+    if (index.filled === undefined && !claimant.isPassive) return "busy";
     const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
     let holding: Holding = "free";
     for (const key of this.holdersOf(index, term)) {
@@ -161,12 +161,13 @@ export class UniqueTerms {
   /** Claims terms, and returns for each what the other shards say about it. */
   async claim(
     hosts: IndexHosts,
-    { signature }: IndexSpec,
+    { signature, stateVersion }: IndexSpec,
     terms: readonly string[],
     claimant: Claimant,
   ): Promise<Holding[]> {
     const input = {
       signature,
+      stateVersion,
       from: claimant.shard,
       stamp: this.stamp(),
       isRelease: false,
@@ -186,12 +187,12 @@ export class UniqueTerms {
   /** Releases terms that this shard did not have at the time of `stamp`. */
   async release(
     hosts: IndexHosts,
-    { signature }: IndexSpec,
+    { signature, stateVersion }: IndexSpec,
     terms: readonly string[],
     stamp: Stamp,
   ): Promise<void> {
     const from = this.#indexes.term.primary.shard;
-    const input = { signature, from, stamp, isRelease: true, needsAll: false };
+    const input = { signature, stateVersion, from, stamp, isRelease: true, needsAll: false };
     const homes = terms.map((it) => [hosts.shardOf(it), it] as const);
     await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
