@@ -1,6 +1,7 @@
 /** The ticket shop. Every node runs this program; README.md has the commands. */
 import {
   type Authorize,
+  codeOf,
   defineQueue,
   defineService,
   defineSession,
@@ -20,6 +21,8 @@ const seat = z.string().regex(/^[A-J](1[0-6]|[1-9])$/);
 const customer = z.string().regex(/^[\w-]{1,64}$/);
 const purchase = z.object({ customer, seats: z.array(seat).min(1).max(160) });
 const ticket = z.object({ show: showName, seat });
+const orderInput = purchase.extend({ show: showName });
+const bookedOrder = orderInput.extend({ bookedAt: z.date() });
 
 export const holdInput = z.object({ customer, seat, seconds: z.int().min(1).max(300).default(60) });
 /** A held or sold seat. A sold one has no `heldUntil`. */
@@ -46,52 +49,72 @@ export const show = defineSession("show", {
   },
 });
 
-/** The tickets of one customer. */
-export const wallet = defineSession("wallet", {
+/** One customer. No two have the same email. */
+export const account = defineSession("account", {
   version: 1,
   shards: 4,
-  state: z.object({ tickets: z.array(ticket) }),
+  state: z.object({ email: z.email().optional() }),
   methods: {
-    add: { input: z.array(ticket), output: z.void() },
-    list: { input: z.void(), output: z.array(ticket), readOnly: true },
+    setEmail: { input: z.email(), output: z.void() },
+    email: { input: z.void(), output: z.email().optional(), readOnly: true },
   },
+  indexes: { byEmail: { on: ["email"], unique: true } },
+});
+
+/** One paid order, under the id of its checkout. */
+export const order = defineSession("order", {
+  version: 1,
+  shards: 4,
+  state: bookedOrder,
+  methods: { book: { input: orderInput, output: z.void() } },
+  indexes: { byCustomer: { on: ["customer"], orderBy: "bookedAt" } },
 });
 
 /** Browsers make all their changes through this service. */
 export const shop = defineService("shop", {
   version: 1,
-  errors: { soldOut: show.errors.soldOut },
-  httpStatuses: { soldOut: 409 },
+  errors: { soldOut: show.errors.soldOut, emailTaken: z.object({ email: z.string() }) },
+  httpStatuses: { soldOut: 409, emailTaken: 409 },
   methods: {
     hold: { input: holdInput.extend({ show: showName }), output: z.void(), idempotent: true },
     checkout: {
-      input: purchase.extend({ show: showName, order: z.uuid() }),
+      input: orderInput.extend({ order: z.uuid() }),
       output: z.array(ticket),
       idempotent: true,
       timeout: "10s",
     },
-    tickets: { input: customer, output: z.array(ticket), idempotent: true },
+    setEmail: {
+      input: z.object({ customer, email: z.email() }),
+      output: z.void(),
+      idempotent: true,
+    },
+    orders: {
+      input: z.object({ customer }),
+      stream: z.array(bookedOrder.extend({ id: z.string() })),
+      endless: true,
+      idempotent: true,
+    },
   },
 });
 
 /** One order: it is either paid and booked, or refunded. */
 export const checkout = defineWorkflow("checkout", {
   version: 1,
-  input: purchase.extend({ show: showName }),
+  input: orderInput,
   output: z.array(ticket),
   status: z.enum(["charging", "booking"]),
   blockOnBugs: true,
 });
 
-export const receipts = defineQueue("receipts", { version: 1, input: checkout.workflow.input });
+export const receipts = defineQueue("receipts", { version: 1, input: orderInput });
 
 // Who may do what through the gateway. An order's id starts with its customer.
 export const publicSeatMap = ({ method }: { method: string }): boolean =>
   method === "map" || method === "subscribe";
 const ownOrders: Authorize<typeof checkout> = ({ client, key }) =>
   client.name === `jwt:${key.split("/")[0]}`;
-export const ownPurchases: Authorize<typeof shop> = ({ client, method, input }) =>
-  client.name === `jwt:${method === "tickets" ? input : input.customer}`;
+export const ownPurchases: Authorize<typeof shop> = ({ client, input }) =>
+  client.name === `jwt:${input.customer}`;
 
 type ShowState = z.infer<typeof show.session.state>;
 
@@ -149,10 +172,17 @@ export const showHandlers = {
   expire: (_, context: ShowContext) => expire(context),
 } satisfies SessionHandlers<typeof show>;
 
-export const walletHandlers: SessionHandlers<typeof wallet> = {
-  create: () => ({ tickets: [] }),
-  add: (tickets, { state }) => void state.tickets.push(...tickets),
-  list: (_, { state }) => state.tickets,
+export const accountHandlers: SessionHandlers<typeof account> = {
+  create: () => ({}),
+  // An index compares strings exactly, so the address is stored in lower case.
+  setEmail: (email, { state }) => void (state.email = email.toLowerCase()),
+  email: (_, { state }) => state.email,
+};
+
+export const orderHandlers: SessionHandlers<typeof order> = {
+  // Never stored: `book` replaces it.
+  create: () => ({ customer: "nobody", show: "hamlet", seats: ["A1"], bookedAt: new Date(0) }),
+  book: (input, { state }) => void Object.assign(state, input, { bookedAt: new Date() }),
 };
 
 /** Stand-ins for a payment provider and a mail service, which ignore a repeated key. */
@@ -163,9 +193,12 @@ export const providers = {
 
 /** Runs the orders, and sends their receipts. */
 export function hostCheckout(node: Node): ReturnType<Node["host"]> {
-  node.work(receipts, ({ show, seats }, job) => providers.mail(`${seats} for ${show}`, job.id));
-  return node.host(checkout, async (order, run) => {
-    const { customer, seats } = order;
+  node.work(receipts, async ({ customer, show, seats }, job) => {
+    const email = await node.session(account, customer).email();
+    providers.mail(`to ${email ?? customer}: ${seats} for ${show}`, job.id);
+  });
+  return node.host(checkout, async (input, run) => {
+    const { customer, seats } = input;
     const cents = seats.length * seatCents;
     run.setStatus("charging");
     await run.step("charge", ({ idempotencyKey }) => providers.charge(cents, idempotencyKey), {
@@ -173,11 +206,10 @@ export function hostCheckout(node: Node): ReturnType<Node["host"]> {
     });
     run.setStatus("booking");
     return await run.transaction("book", async (tx) => {
-      const tickets = seats.map((seat) => ({ show: order.show, seat }));
-      await tx.session(show, order.show).sell({ customer, seats });
-      await tx.session(wallet, customer).add(tickets);
-      await tx.queue(receipts).add(order);
-      return tickets;
+      await tx.session(show, input.show).sell({ customer, seats });
+      await tx.session(order, run.id).book(input);
+      await tx.queue(receipts).add(input);
+      return seats.map((seat) => ({ show: input.show, seat }));
     });
   }, { authorize: ownOrders });
 }
@@ -186,20 +218,32 @@ export function hostCheckout(node: Node): ReturnType<Node["host"]> {
 export function shopHandlers(node: Node): Handlers<typeof shop> {
   return {
     hold: ({ show: key, ...hold }) => node.session(show, key).hold(hold),
-    async checkout({ order, ...input }) {
-      const run = await node.workflow(checkout, `${input.customer}/${order}`).start(input);
+    async checkout({ order: id, ...input }) {
+      const run = await node.workflow(checkout, `${input.customer}/${id}`).start(input);
       return await run.result().catch((error) => {
         throw isServiceError(show, error.cause) ? error.cause : error;
       });
     },
-    tickets: (customer) => node.session(wallet, customer).list(),
+    async setEmail({ customer, email }) {
+      await node.session(account, customer).setEmail(email).catch((error) => {
+        if (codeOf(error) !== "unique_violation") throw error;
+        throw serviceError(shop, "emailTaken", { email });
+      });
+    },
+    async *orders({ customer }, { signal }) {
+      const mine = node.sessions(order).index("byCustomer", { customer });
+      for await (const items of mine.watch({ order: "desc", limit: 20, signal })) {
+        yield items.map(({ key, state }) => ({ ...state, id: key }));
+      }
+    },
   };
 }
 
 export default async function start(node: Node): Promise<void> {
   const hosted = [
     node.host(show, showHandlers, { authorize: publicSeatMap }),
-    node.host(wallet, walletHandlers),
+    node.host(account, accountHandlers),
+    node.host(order, orderHandlers),
     hostCheckout(node),
   ];
   await Promise.all(hosted.map((it) => it.whenReady({ timeout: "5m" })));

@@ -87,7 +87,8 @@ const showHandlers: SessionHandlers<typeof show> = {
 export default async function start(node: Node): Promise<void> {
   const hosted = [
     node.host(show, showHandlers, { authorize: v1.publicSeatMap }),
-    node.host(v1.wallet, v1.walletHandlers),
+    node.host(v1.account, v1.accountHandlers),
+    node.host(v1.order, v1.orderHandlers),
     v1.hostCheckout(node),
   ];
   await Promise.all(hosted.map((it) => it.whenReady({ timeout: "5m" })));

@@ -7,12 +7,15 @@ import type { shop } from "../../examples/tickets/v2.ts";
 export type Version = 1 | 2;
 type Show = typeof showName.options[number];
 type Purchase = Parameters<Client<typeof shop>["checkout"]>[0];
+type Orders = readonly { id: string; show: string; seats: readonly string[] }[];
 type Seats = readonly { seat: string; status: string }[];
 
 /** A cluster that runs the shop, as a customer of one version and an operator reach it. */
 export interface Deployment {
   /** Makes one call of the shop, with no retry of its own. */
   call(version: Version, method: string, input: unknown): Promise<unknown>;
+  /** Follows the list of a customer's orders. */
+  orders(customer: string): AsyncIterable<Orders>;
   map(show: Show): Promise<{ seats: Seats }>;
   /** Stops a node as planned, starts it with a version, and waits until it is ready. */
   replace(id: string, version: Version): Promise<void>;
@@ -22,6 +25,11 @@ export interface Deployment {
 export const ids: readonly string[] = ["a", "b", "c"];
 const rows = "ABCDEFGHIJ";
 const pick = <T>(items: ArrayLike<T>): T => items[Math.floor(Math.random() * items.length)];
+
+async function firstOf<T>(stream: AsyncIterable<T>): Promise<T> {
+  for await (const item of stream) return item;
+  assert.fail("the stream ended without an item");
+}
 
 /** Customers who compete for seats. A new one arrives every `periodMs`, until disposal. */
 export class Customers implements Disposable {
@@ -73,16 +81,19 @@ export class Customers implements Disposable {
     clearInterval(this.#timer);
   }
 
-  /** Ends the load. Every sold seat must have one buyer, who was told so and has its ticket. */
+  /** Ends the load. Every sold seat must have one buyer, who was told so and has its order. */
   async checkSales(): Promise<readonly Purchase[]> {
     this[Symbol.dispose]();
     await this.settle();
     assert.deepEqual(this.#failures, []);
     const sold: string[] = [];
-    for (const { customer, show, seats } of this.#orders) {
-      const expected = seats.map((seat) => ({ show, seat }));
-      assert.deepEqual(await this.#shop.call(1, "tickets", customer), expected);
-      sold.push(...expected.map(({ seat }) => `${show}/${seat}`));
+    for (const { customer, show, seats, order } of this.#orders) {
+      const listed = await firstOf(this.#shop.orders(customer));
+      assert.deepEqual(
+        listed.map((it) => [it.id, it.show, it.seats]),
+        [[`${customer}/${order}`, show, seats]],
+      );
+      sold.push(...seats.map((seat) => `${show}/${seat}`));
     }
     assert.deepEqual(sold.filter((it, at) => sold.indexOf(it) !== at), [], "sold twice");
     assert.ok(sold.length > 0 && this.soldOut > 0, "the customers did not compete");

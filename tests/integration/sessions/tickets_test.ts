@@ -2,7 +2,7 @@
 // Test weight: 0.75
 import assert from "node:assert/strict";
 import { client, sessions } from "../../../client/mod.ts";
-import type { show } from "../../../examples/tickets/v1.ts";
+import type { shop as shopService, show } from "../../../examples/tickets/v1.ts";
 import { browserTest } from "../../harness/chromium.ts";
 import { ask, running, type RunningProcess, TestCluster } from "../../harness/cluster.ts";
 import { freePort } from "../../harness/ports.ts";
@@ -26,7 +26,9 @@ async function startSite(gateway: string) {
   stack.use(startDeno(["run", "-A", `${example}/site.ts`, `${port}`, `http://${gateway}`]));
   await waitFor("the site", async () => await (await fetch(url)).text());
   const settings = { origins: [url], jwt: { jwksUrl: `${url}/keys` } };
-  return Object.assign(stack.move(), { url, settings });
+  const tokenOf = async (user: string): Promise<string> =>
+    await (await fetch(`${url}/token?user=${user}`)).text();
+  return Object.assign(stack.move(), { url, settings, tokenOf });
 }
 
 Deno.test("the ticket shop is deployed and rolled back with no failed call", async () => {
@@ -56,9 +58,12 @@ Deno.test("the ticket shop is deployed and rolled back with no failed call", asy
     `http://${gateways.get([...ready.keys()][turn++ % ready.size])}/services/${service}`;
   const shop: Deployment = {
     async call(version, method, input) {
-      const user = input.customer ?? input;
-      const token = await (await fetch(`${site.url}/token?user=${user}`)).text();
+      const token = await site.tokenOf(input.customer ?? "anyone");
       return await client(url("shop"), { attempts: 1, version, token })[method](input);
+    },
+    orders(customer) {
+      const token = () => site.tokenOf(customer);
+      return client<typeof shopService>(url("shop"), { attempts: 1, token }).orders({ customer });
     },
     map: (key) => sessions<typeof show>(url("show"), { attempts: 1 })(key).map(),
     async replace(id, version) {
@@ -83,7 +88,7 @@ Deno.test("the ticket shop is deployed and rolled back with no failed call", asy
 });
 
 browserTest(
-  "a purchase appears on another's seat map, but its order is private",
+  "a purchase appears on another's seat map, but its order and its list are private",
   async (browser) => {
     await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
     const bindAddress = `127.0.0.1:${freePort()}`;
@@ -115,7 +120,41 @@ browserTest(
     await buyer.click("#buy");
     await watcher.waitForSelector("#A2.sold");
 
-    await buyer.getByText("Show the order").click();
+    // Ada's second tab makes a purchase, which her first lists without a reload.
+    await buyer.getByRole("link", { name: "A1, A2 for hamlet" }).waitFor();
+    const secondTab = await browser.newPage();
+    secondTab.setDefaultTimeout(patienceMs);
+    await secondTab.goto(`${site.url}/?user=ada&show=macbeth`);
+    await secondTab.click("#B1");
+    await secondTab.getByText("B1 is yours").waitFor();
+    await secondTab.click("#buy");
+    await buyer.getByRole("link", { name: "B1 for macbeth" }).waitFor();
+    assert.deepEqual(await buyer.locator("#orders li").allTextContents(), [
+      "B1 for macbeth",
+      "A1, A2 for hamlet",
+    ]);
+    assert.equal(await watcher.locator("#orders li").count(), 0);
+
+    const bob = client<typeof shopService>(`http://${bindAddress}/services/shop`, {
+      token: await site.tokenOf("bob"),
+    });
+    const refusal = { code: "permission_denied" };
+    await assert.rejects(Array.fromAsync(bob.orders({ customer: "ada" })), refusal);
+    await assert.rejects(bob.setEmail({ customer: "ada", email: "bob@example.com" }), refusal);
+
+    for (
+      const [page, email, outcome] of [
+        [buyer, "ada@example.com", "Saved."],
+        [watcher, "Ada@example.com", "Ada@example.com is taken."],
+        [watcher, "bob@example.com", "Saved."],
+      ] as const
+    ) {
+      await page.getByLabel("Email for receipts").fill(email);
+      await page.getByRole("button", { name: "Save" }).click();
+      await page.getByText(outcome).waitFor();
+    }
+
+    await buyer.getByRole("link", { name: "A1, A2 for hamlet" }).click();
     await buyer.getByText("Tickets: A1, A2").waitFor();
     await buyer.getByText("charging… booking…").waitFor();
     await watcher.goto(buyer.url());

@@ -48,6 +48,7 @@ async function start(
   const shop: Deployment = {
     call: (version, method, input) =>
       Reflect.get(web.client(programs[version].shop), method)(input, { attempts: 1 }),
+    orders: (customer) => web.client(v1.shop).orders({ customer }),
     map: (show) => nodes[0].value.session(v1.show, show).map(),
     async replace(id, version) {
       await sim.stop(id);
@@ -71,6 +72,51 @@ scenario("the ticket shop is deployed and rolled back with no failed call", once
   const shop = await start(sim);
   using customers = new Customers(shop, 300);
   await deployAndRollBack(shop, customers);
+  await assertHeals(sim, shop.nodes);
+});
+
+scenario("both versions keep an email unique and a list of orders live", once, async (sim) => {
+  using _providers = recordProviders();
+  const shop = await start(sim, new Map([["a", 2]]));
+  const [newer, older] = [shop.nodes[0].value, shop.nodes[1].value];
+  const setEmail = (version: Version, customer: string, email: string) =>
+    shop.call(version, "setEmail", { customer, email });
+
+  const rivals = ["ada", "bob"];
+  const outcomes = await Promise.allSettled([
+    setEmail(1, rivals[0], "a@example.com"),
+    setEmail(2, rivals[1], "A@example.com"),
+  ]);
+  const errors = outcomes.map((it) => it.status === "rejected" ? it.reason.errorName : "none");
+  assert.deepEqual(errors.toSorted(), ["emailTaken", "none"]);
+  await setEmail(1, rivals[errors.indexOf("none")], "b@example.com");
+  await setEmail(2, rivals[errors.indexOf("emailTaken")], "a@example.com");
+
+  const buy = (version: Version, customer: string, seat: string) =>
+    shop.call(version, "checkout", {
+      show: "hamlet",
+      customer,
+      seats: [seat],
+      order: crypto.randomUUID(),
+    });
+  const lists = [newer, older].map((node) =>
+    node.client(v1.shop).orders({ customer: "ada" }, { node: node.id })[Symbol.asyncIterator]()
+  );
+  async function assertNextLists(expected: string[]): Promise<void> {
+    for (const list of lists) {
+      const { done, value } = await list.next();
+      assert.ok(!done);
+      assert.deepEqual(value.flatMap((it) => it.seats), expected);
+    }
+  }
+  await assertNextLists([]);
+  await buy(1, "ada", "A1");
+  await assertNextLists(["A1"]);
+  await shop.replace("c", 2);
+  await buy(1, "bob", "A2");
+  await buy(2, "ada", "A3");
+  await assertNextLists(["A3", "A1"]);
+  for (const list of lists) await list.return?.();
   await assertHeals(sim, shop.nodes);
 });
 
