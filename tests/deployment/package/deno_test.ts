@@ -15,7 +15,7 @@ Deno.test("with a clone, the project decides imports however the node is started
     SYSTEMD_UNIT_PATH: at("units"),
   });
   await Deno.symlink(rootPath, at("mycnet"));
-  const guide = await Deno.readTextFile(`${rootPath}docs/getting-started.md`);
+  const guide = await Deno.readTextFile(`${rootPath}docs/installation.md`);
   await shell.run(/^deno install .*$/m.exec(guide)![0].split(" "), temp.path);
 
   const project = at("project");

@@ -1,6 +1,6 @@
 /**
- * The README's "A cluster", command by command, on three machines that share neither names nor files:
- * nothing is carried from one to another but tokens.
+ * "Join machines" in docs/operations/clustering.md, command by command, on three machines that share
+ * neither names nor files: nothing is carried from one to another but tokens.
  */
 // Test weight: 0.5
 import assert from "node:assert/strict";
