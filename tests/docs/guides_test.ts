@@ -1,5 +1,6 @@
 // What `deno test --doc` cannot see of the guides: their commands, and what is generated.
 import assert from "node:assert/strict";
+import { parse as parseJsonc } from "jsonc-parser";
 import { catalog } from "../../plugins/mod.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import {
@@ -12,13 +13,33 @@ import {
 } from "../harness/processes.ts";
 
 const read = (path: string) => Deno.readTextFileSync(rootPath + path);
+/** The first code block of a language. */
+const block = (text: string, language: string): string =>
+  text.split(`\`\`\`${language}\n`)[1].split("```")[0];
 
-clusterTest("getting started leads from an empty folder to an answered call", async () => {
-  const page = read("docs/getting-started.md");
+clusterTest("the README's deno.json starts a node with the plugins that it names", async () => {
+  await using folder = await tempFolder();
+  const text = block(read("README.md"), "jsonc");
+  await Deno.writeTextFile(`${folder.path}/deno.json`, text);
+  // Only the addresses are replaced, so that the node neither dials nor takes a fixed port.
+  const anyPort = { bindAddress: "127.0.0.1:0" };
+  const overlay = { mycnet: { node: anyPort, plugins: { admin: anyPort, static: { seeds: [] } } } };
+  await Deno.writeTextFile(`${folder.path}/overlay.json`, JSON.stringify(overlay));
+  const options = { cwd: folder.path, env: { MYCNET_CONFIG_OVERLAY: "overlay.json" } };
+
+  await using init = startMycnet(["init"], options);
+  assert.equal((await init.ended()).code, 0, init.stderr.join("\n"));
+  await using node = startMycnet(nodeArguments, options);
+  const { plugins } = await node.event<{ plugins: { id: string }[] }>("started");
+  const running = plugins.map(({ id }) => id);
+  const named = Object.keys(parseJsonc(text).mycnet.plugins);
+  assert.deepEqual(named.filter((id) => !running.includes(id)), []);
+  assert.equal((await node.stop()).code, 0, node.stderr.join("\n"));
+});
+
+clusterTest("the installation page leads from an empty folder to an answered call", async () => {
   const installation = read("docs/installation.md");
-  const block = (text: string, language: string) =>
-    text.split(`\`\`\`${language}\n`)[1].split("```")[0];
-  const service = page.slice(page.indexOf("## Write a service"));
+  const service = installation.slice(installation.indexOf("## Run a module on a node"));
   await using folder = await tempFolder();
   const cwd = `${folder.path}/project`;
   await Deno.mkdir(cwd);
