@@ -10,6 +10,8 @@ type Seat = z.infer<typeof seatView>;
 type Orders = z.infer<typeof shop.methods.orders.stream>;
 
 const reconnectMs = 1000;
+/** Errors that asking again would not change. */
+const refusals: readonly string[] = ["permission_denied", "invalid_argument"];
 
 export function visit(gateways: string[], key: z.infer<typeof showName>, customer: string) {
   const urls = (service: string): string[] => gateways.map((it) => `${it}/services/${service}`);
@@ -33,7 +35,7 @@ export function visit(gateways: string[], key: z.infer<typeof showName>, custome
         try {
           yield* orders({ customer });
         } catch (error) {
-          if (error instanceof CallError && error.code === "permission_denied") throw error;
+          if (error instanceof CallError && refusals.includes(error.code)) throw error;
         }
         await new Promise((resolve) => setTimeout(resolve, reconnectMs));
       }

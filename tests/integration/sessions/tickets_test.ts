@@ -139,7 +139,8 @@ browserTest(
       token: await site.tokenOf("bob"),
     });
     const refusal = { code: "permission_denied" };
-    await assert.rejects(Array.fromAsync(bob.orders({ customer: "ada" })), refusal);
+    const listOfAda = bob.orders({ customer: "ada" })[Symbol.asyncIterator]();
+    await assert.rejects(listOfAda.next(), refusal);
     await assert.rejects(bob.setEmail({ customer: "ada", email: "bob@example.com" }), refusal);
 
     for (
