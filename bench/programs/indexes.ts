@@ -5,8 +5,9 @@ import { defineSession, type Node, type SessionHandlers } from "../../mod.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { memory } from "../lib/memory.ts";
-import { type Commands, serveCommands } from "../lib/program.ts";
+import { type Commands, programArgument, serveCommands } from "../lib/program.ts";
 import { median } from "../lib/rounds.ts";
+import type { GroupNode } from "./coordination.ts";
 import { settled, startNode } from "./sessions.ts";
 
 /** The number of sessions of each type. `few` has the same indexes as `many`, and `plain` none. */
@@ -14,7 +15,6 @@ export type Sizes = Readonly<Record<"many" | "few" | "plain", number>>;
 
 /** Half of them are open, so a query has about 50 results. */
 const ticketsPerOwner = 100;
-const token = crypto.randomUUID();
 const patient = { timeout: "100s" } as const;
 
 const parts = {
@@ -66,6 +66,8 @@ const handlers: SessionHandlers<typeof types.plain> = {
 
 /** Calls a route about indexes on this node's admin endpoint. */
 async function callAdmin(node: Node, method: string, path: string): Promise<string> {
+  const { stateDir, id } = programArgument<GroupNode>();
+  const token = Deno.readTextFileSync(`${stateDir}/nodes/${id}/admin.token`).trim();
   const headers = { authorization: `Bearer ${token}` };
   const request = new Request(`http://127.0.0.1/api/v1/sessions/${path}`, { method, headers });
   return await (await node.get(admin).fetch(request)).text();
@@ -163,7 +165,7 @@ function clientCommands(node: Node): Commands {
 
 if (import.meta.main) {
   const policy = { allow: [{ nodes: ["client"], read: ["sessions"] }] };
-  await using node = await startNode({ admin: { bindAddress: "127.0.0.1:0", token }, policy });
+  await using node = await startNode({ admin: { bindAddress: "127.0.0.1:0" }, policy });
   const isHost = node.self.type === "sclerotia";
   await serveCommands("", isHost ? hostCommands(node) : clientCommands(node));
 }

@@ -61,8 +61,10 @@ export function sortedRows(rows: Iterable<Row>, range: RowRange): Row[] {
   let shared = 0;
   while (shared < after.length && after[shared] === before[shared]) shared++;
   const prefix = range[0].slice(0, shared);
+  // Most rows of other kinds are told by their first character, if the range ends with an ASCII one.
+  const lastStart = before < "\x80" ? before.charCodeAt(0) : Infinity;
   for (const row of rows) {
-    if (!row.key.startsWith(prefix)) continue;
+    if (row.key.charCodeAt(0) > lastStart || !row.key.startsWith(prefix)) continue;
     const order = sortable(row.key);
     if (order > after && order < before) found.push({ order, row });
   }

@@ -2,7 +2,7 @@
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { recordRows } from "../host/row_order.ts";
 import { levelOf, type ShardIndex } from "./catalog.ts";
-import { noEntries } from "./entries.ts";
+import { isExclusive, noEntries } from "./entries.ts";
 import { indexRows, rowsOfSameIndex, writeOf } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 
@@ -10,30 +10,37 @@ import type { ShardIndexes } from "./shard_indexes.ts";
 export const stepRows = 256;
 export const stepBytes: number = 256 * 1024;
 
-/** Appends the entries of the next sessions, together with the new position. */
-export function backfillSome(indexes: ShardIndexes, index: ShardIndex): void {
+/** What one step of a backfill has appended. */
+export interface BackfillStep {
+  /** The unique terms of its sessions, which have to be claimed. */
+  readonly terms: readonly string[];
+  /** The change that records the step as done. */
+  readonly progress: Partial<ShardIndex>;
+}
+
+/** Appends the entries of the next sessions. */
+export function backfillSome(indexes: ShardIndexes, index: ShardIndex): BackfillStep {
+  const { type, term: own } = indexes;
   const rows: Row[] = [];
+  const terms: string[] = [];
   let position: string | undefined;
   let sessions = 0;
   let bytes = 0;
-  for (const { key, value } of indexes.term.scan([index.position!, recordRows[1]], stepRows)) {
+  for (const { key, value } of own.scan([index.position!, recordRows[1]], stepRows)) {
     const firstRow = rows.length;
-    indexes.addWrites(
-      index,
-      sessionOfRow(key)!,
-      noEntries,
-      indexes.entriesOfRow(index, value),
-      rows,
-    );
+    const entries = indexes.entriesOfRow(index, value);
+    indexes.addWrites(index, sessionOfRow(key)!, noEntries, entries, rows);
+    if (index.spec.unique) terms.push(...entries.terms.filter(isExclusive));
     sessions++;
     bytes += rows.slice(firstRow).reduce((sum, it) => sum + it.key.length, value.length);
     if (sessions < stepRows && bytes < stepBytes) continue;
     position = key;
     break;
   }
+  if (rows.length > 0) own.append({ time: type.host.wallTime(), rows });
   const sessionsRead = index.sessionsRead + sessions;
   const filled = position === undefined ? levelOf(index.spec) : index.filled;
-  indexes.catalog.update(index, { position, sessionsRead, filled }, rows);
+  return { terms, progress: { position, sessionsRead, filled } };
 }
 
 /**

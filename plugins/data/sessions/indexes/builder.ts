@@ -10,17 +10,17 @@ import type { RowRange } from "../host/row_order.ts";
 import type { Semaphore } from "../host/semaphore.ts";
 import { backfillSome, deleteSomeGarbage, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
-import { updateClaims } from "./claim_updates.ts";
+import { claimFound, updateClaims } from "./claim_updates.ts";
 import { Migrator } from "./migrator.ts";
 import { afterStep, currentIndex, stepsOf } from "./pacing.ts";
-import type { OpenHosts } from "./requests.ts";
+import type { IndexHosts, OpenHosts } from "./requests.ts";
 import { indexRows, rowsOfKind } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import { labelOf } from "./spec.ts";
 import type { UniqueTerms } from "./unique_terms.ts";
 
-/** The delay before work that can wait, so that it comes in batches, in ms. */
-export const batchMs = 250;
+/** The delay before work whose session or term is in use, in ms. */
+const busyMs = 250;
 /** The delay before work that has failed, or that only a change elsewhere can end, in ms. */
 const retryMs = 2000;
 const requestMs = 5000;
@@ -30,7 +30,7 @@ export interface BuilderDependencies {
   readonly indexes: ShardIndexes;
   readonly unique: UniqueTerms;
   readonly open: OpenHosts;
-  /** One shard of the host takes a step at a time, which leaves most of the time to calls. */
+  /** Few shards of the host take a step at a time, which leaves most of the time to calls. */
   readonly steps: Semaphore;
   /** Resolves when the transactions that are prepared now have ended. */
   readonly transactionsEnded: () => Promise<unknown>;
@@ -107,7 +107,7 @@ export class Builder {
     const index = currentIndex(indexes, signature);
     if (index === undefined) return;
     const { isUnfinished, isGivenUp, retryInMs } = await this.migrator.run(index);
-    this.wake(isUnfinished ? batchMs : retryInMs);
+    this.wake(isUnfinished ? busyMs : retryInMs);
     if (!index.spec.unique || index.round === undefined) return;
     // A migration may give a session any term, so none is handed out before it has ended.
     const isDue = index.position === undefined && index.round !== index.claimedRound;
@@ -124,28 +124,32 @@ export class Builder {
 
   /** Takes one step of a backfill. Returns false if none is due. */
   async #backfillSome(signature: string): Promise<boolean> {
-    const indexes = this.#indexes;
+    const { indexes, unique, steps } = this.#dependencies;
     const index = currentIndex(indexes, signature);
     // The start of a round would have it begin again.
     if (index?.position === undefined || (index.spec.unique && index.round === undefined)) {
       return false;
     }
-    using _step = await this.#dependencies.steps.acquire();
+    using _step = await steps.acquire();
     await indexes.term.copy.prefetchRange(index.position, stepRows);
     if (currentIndex(indexes, signature) !== index) return true;
-    backfillSome(indexes, index);
+    const { terms, progress } = backfillSome(indexes, index);
+    const todos = terms.length === 0
+      ? []
+      : await claimFound(indexes, unique, await this.#hosts(), index, terms);
+    if (currentIndex(indexes, signature) === index) indexes.catalog.update(index, progress, todos);
     await afterStep(indexes);
     return true;
   }
 
   /** @param roundEnd the change with which this pass ends the shard's round, if it does. */
   async #updateClaims(index: ShardIndex, roundEnd: Partial<ShardIndex> | false): Promise<void> {
-    const { indexes, unique, open, transactionsEnded } = this.#dependencies;
+    const { indexes, unique, transactionsEnded } = this.#dependencies;
     // A transaction from before the round may bring a term whose claim was lost.
     if (roundEnd) await transactionsEnded();
-    const hosts = await open({ timeoutMs: requestMs, signal: indexes.term.primary.signal });
+    const hosts = await this.#hosts();
     for await (const rows of stepsOf(indexes, index, rowsOfKind(index, "todo"), stepRows)) {
-      if (!await updateClaims(indexes, unique, hosts, index, rows)) this.wake(batchMs);
+      if (!await updateClaims(indexes, unique, hosts, index, rows)) this.wake(busyMs);
     }
     const now = currentIndex(indexes, index.spec.signature);
     if (now?.id !== index.id) return;
@@ -158,6 +162,13 @@ export class Builder {
     this.#lastDuplicate.set(index.id, rows.length < stepRows ? first : rows.at(-1)!.key);
     if (rows.length > 0) await updateClaims(indexes, unique, hosts, index, rows);
     if (rows.length > 0 || range[0] !== first) this.wake(retryMs);
+  }
+
+  #hosts(): Promise<IndexHosts> {
+    return this.#dependencies.open({
+      timeoutMs: requestMs,
+      signal: this.#indexes.term.primary.signal,
+    });
   }
 
   #problemsOf(signature: string): string[] {

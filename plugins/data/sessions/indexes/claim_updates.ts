@@ -1,6 +1,6 @@
 /**
  * Brings a shard's claims in line with its sessions, in the background: it releases the terms that
- * they have given up, and claims those that they got without asking, as in a backfill or a migration.
+ * they have given up, and claims those that they got without asking, as in a migration.
  * A term that turns out to have several sessions is recorded as a duplicate.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
@@ -16,6 +16,29 @@ import type { UniqueTerms } from "./unique_terms.ts";
 /** Returns the term of a `todo` or `duplicate` row. */
 export function termInRow({ value }: LiveRow): string {
   return (decode(value) as [string])[0];
+}
+
+/**
+ * Claims the terms that a backfill has found. Nearly all have no other claimant, and are done.
+ * @returns the writes that have the others looked at.
+ */
+export async function claimFound(
+  indexes: ShardIndexes,
+  unique: UniqueTerms,
+  hosts: IndexHosts,
+  index: ShardIndex,
+  found: readonly string[],
+): Promise<Row[]> {
+  const copies = Map.groupBy(found, (it) => it);
+  const terms = [...copies.keys()];
+  const claimants = await unique.register(hosts, index.spec, terms, false);
+  const rows: Row[] = [];
+  for (const [at, term] of terms.entries()) {
+    if (claimants[at].length > 0 || copies.get(term)!.length > 1) {
+      indexes.addTodo(index, term, rows);
+    }
+  }
+  return rows;
 }
 
 /**

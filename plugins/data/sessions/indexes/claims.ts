@@ -24,7 +24,7 @@ export async function claimantsOf(
   return claimsIn(own.read(row)).map(([shard]) => shard);
 }
 
-/** Appends the claims or releases of some terms. Returns the other claimants of each. */
+/** Appends the claims or releases of some terms. Returns the earlier claimants of each. */
 export async function changeClaims(
   { type, term: own }: ShardIndexes,
   index: ShardIndex,
@@ -42,7 +42,7 @@ export async function changeClaims(
     const isNew = earlier === undefined ? !isRelease : isLater(stamp, earlier[1]);
     const next: Claim[] = isRelease ? others : [...others, [from, stamp]];
     if (isNew) rows.push(writeOf(key, next.length > 0 ? encode(next) : undefined));
-    return others.map(([shard]) => shard);
+    return claims.map(([shard]) => shard);
   });
   if (rows.length > 0) own.append({ time: type.host.wallTime(), rows });
   return claimants;

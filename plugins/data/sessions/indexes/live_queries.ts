@@ -277,6 +277,14 @@ export class LiveQueries {
     feed.closed.abort();
     this.#feeds.delete(feed.node);
     this.#markChanged(feed.queries);
+    // Otherwise the host forgets the feed when it is no longer polled.
+    withoutCallContext(() => this.#sendEnd(feed)).catch(() => {});
+  }
+
+  async #sendEnd({ id, node, instance }: Feed): Promise<void> {
+    if (instance === undefined) return;
+    const hosts = await this.#dependencies.open({});
+    await hosts.askNode(node, "changes", { feed: id, instance, ended: [], isLast: true });
   }
 }
 

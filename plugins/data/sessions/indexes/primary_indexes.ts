@@ -4,7 +4,7 @@ import type { Semaphore } from "../host/semaphore.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { Term } from "../host/term.ts";
 import { Admission } from "./admission.ts";
-import { batchMs, Builder } from "./builder.ts";
+import { Builder } from "./builder.ts";
 import type { OpenHosts } from "./requests.ts";
 import { ShardIndexes, type SharedIndexState } from "./shard_indexes.ts";
 import { specsOf } from "./spec.ts";
@@ -43,7 +43,7 @@ export class PrimaryIndexes {
         const attempt = this.unique.attemptAt({ spec, term });
         return attempt?.state === "granted" && attempt.key === key;
       },
-      hasWork: () => this.builder.wake(batchMs),
+      hasWork: (delayMs) => this.builder.wake(delayMs),
       hasChanged: () => {
         this.builder.wake();
         shared.coordinate();

@@ -47,6 +47,8 @@ export interface ChangesInput {
   readonly instance: string;
   /** The watches that have ended since the last poll. */
   readonly ended: readonly number[];
+  /** True if the feed ends, with all its watches. */
+  readonly isLast?: boolean;
 }
 
 /** Orders the claims and releases of one shard: its epoch, and a number within that. */
@@ -124,7 +126,7 @@ export interface IndexWrites {
   startRound(input: { signature: string; ids: readonly string[] }): void;
   /** Tells the shards that all have finished that round. */
   endRound(input: { signature: string; ids: readonly string[] }): void;
-  /** Returns the other shards that have claimed each term. */
+  /** Returns the shards that had claimed each term before. */
   claim(input: ClaimInput): number[][];
   holds(input: { signature: string; terms: readonly ShardTerm[]; claimant: Claimant }): Holding[];
   startDrop(input: { signature: string }): void;

@@ -62,19 +62,18 @@ export type PositionRange = readonly [after: string, before: string];
 /** All positions. Each starts with a space or a digit. */
 export const allPositions: PositionRange = ["", "~"];
 
-/** A query asks many shards for one term, and most of them share their secret. */
-const recent = { term: "", hashes: new Map<string, string>() };
-const maxRecentSecrets = 64;
+/** A query needs a hash for many shards that share their secret, and a claim for several rows. */
+let recentHashes = new Map<string, string>();
+const maxRecentHashes = 1024;
 
 function hashOf(secret: string, term: string): string {
-  if (recent.term !== term || recent.hashes.size > maxRecentSecrets) {
-    recent.term = term;
-    recent.hashes.clear();
-  }
-  return recent.hashes.getOrInsertComputed(
-    secret,
-    () => hash("sha256", secret + term, "base64url").slice(0, hashLength),
-  );
+  const input = secret + term;
+  const known = recentHashes.get(input);
+  if (known !== undefined) return known;
+  if (recentHashes.size >= maxRecentHashes) recentHashes = new Map();
+  const hashed = hash("sha256", input, "base64url").slice(0, hashLength);
+  recentHashes.set(input, hashed);
+  return hashed;
 }
 
 /** Returns the key of a term's row. For entries, it is the start of their keys. */

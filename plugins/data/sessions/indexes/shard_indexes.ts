@@ -31,6 +31,10 @@ import {
 import { hasDefaultsOf, indexesFormat, type IndexSpec, specsOf } from "./spec.ts";
 import type { ChangedEntry, Watchers } from "./watchers.ts";
 
+/** How long marks and claims wait, to be worked on in batches, in ms. Only marks delay queries. */
+const markMs = 100;
+const todoMs = 1000;
+
 /** The part of a record that its entries depend on. */
 export type StoredState = Pick<SessionRecord, "state" | "stateVersion">;
 
@@ -45,8 +49,8 @@ export interface SharedIndexState {
 export interface MaintenanceHooks {
   /** True if a session has claimed a unique term for the change that is being appended. */
   isClaimed(spec: IndexSpec, term: string, key: string): boolean;
-  /** A mark or a claim needs work in the background. */
-  hasWork(): void;
+  /** A mark or a claim needs work in the background, within so many ms. */
+  hasWork(delayMs: number): void;
   /** An index was added or changed here, which the other shards have to follow. */
   hasChanged(): void;
 }
@@ -138,19 +142,23 @@ export class ShardIndexes {
     return value === undefined ? 1 : decode(value) as number;
   }
 
-  /** Adds the writes that replace a session's entries to `rows`, with the work that follows. */
+  /** Adds the writes that replace a session's entries and marks to `rows`. */
   addWrites(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
     addEntryWrites(index, key, before, after, rows);
     const isMarked = after.isOutdated || after.lacksDefault || after.problem !== undefined;
     if (isMarked) this.#unmarked.delete(index.id);
-    if (isMarked || before.isOutdated || before.problem !== undefined) this.#hooks.hasWork();
+    if (isMarked || before.isOutdated || before.problem !== undefined) this.#hooks.hasWork(markMs);
     if (after.stateVersion > 1 && after.stateVersion > this.newestVersion(index)) {
       const row = versionRow(index);
       const earlier = rows.findLast((it) => it.key === row)?.value;
       const isNewest = earlier === undefined || after.stateVersion > (decode(earlier) as number);
       if (isNewest) rows.push(writeOf(row, encode(after.stateVersion)));
     }
-    if (!index.spec.unique || before.terms[0] === after.terms[0]) return;
+  }
+
+  /** Adds the work that a change leaves for the claims of a unique index. */
+  #addTodos(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
+    if (before.terms[0] === after.terms[0]) return;
     const [lost] = before.terms;
     const [gained] = after.terms;
     if (lost !== undefined) this.addTodo(index, lost, rows);
@@ -179,7 +187,7 @@ export class ShardIndexes {
     if (!isExclusive(term)) return;
     // The stamp tells a later write of the row from the one that is being worked on.
     rows.push(writeOf(termRow(index, "todo", term), encode([term, this.nextStamp()])));
-    this.#hooks.hasWork();
+    this.#hooks.hasWork(todoMs);
   }
 
   /** Has the claims of those terms released that no session of this shard has. It never throws. */
@@ -245,6 +253,7 @@ export class ShardIndexes {
     const indexes = this.catalog.active;
     for (let at = 0; at < indexes.length; at++) {
       this.addWrites(indexes[at], key, before[at], after[at], added);
+      if (indexes[at].spec.unique) this.#addTodos(indexes[at], key, before[at], after[at], added);
       if (this.#watchers.isEmpty) continue;
       this.#findWatched(indexes[at], key, before[at], watched);
       this.#findWatched(indexes[at], key, after[at], watched);

@@ -13,13 +13,15 @@ import { Watchers } from "./watchers.ts";
 
 const retries = { initial: 10, cap: 1000, least: 0.5 };
 const requestMs = 10_000;
+/** One step can use the CPU while the other waits for its commit. */
+const concurrentSteps = 2;
 const secretBytes = 18;
 
 /** Runs the coordinator while there is work for it, and holds the type's watchers. */
 export class TypeIndexes implements IndexDependencies, Disposable {
   readonly watchers: Watchers;
   readonly open: OpenHosts;
-  readonly steps: Semaphore = new Semaphore(1);
+  readonly steps: Semaphore = new Semaphore(concurrentSteps);
   readonly declared: readonly IndexSpec[];
   readonly #type: SessionType;
   readonly #stopped = new AbortController();

@@ -158,30 +158,40 @@ export class UniqueTerms {
     return holding;
   }
 
-  /** Claims terms, and returns for each what the other shards say about it. */
-  async claim(
+  /** Claims terms, and returns for each the shards that had claimed it before. */
+  register(
     hosts: IndexHosts,
     { signature, stateVersion }: IndexSpec,
     terms: readonly string[],
-    claimant: Claimant,
-  ): Promise<Holding[]> {
+    needsAll: boolean,
+  ): Promise<number[][]> {
+    const from = this.#indexes.term.primary.shard;
     const input = {
       signature,
       stateVersion,
-      from: claimant.shard,
+      from,
       stamp: this.stamp(),
       isRelease: false,
-      needsAll: !claimant.isPassive,
+      needsAll,
     };
     const homes = terms.map((it) => [hosts.shardOf(it), it] as const);
-    const claimants = await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
-    const questions = claimants.flatMap((shards, at) =>
-      shards.map((it) => [it, terms[at]] as const)
-    );
+    return askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
+  }
+
+  /** Claims terms, and returns for each what the other shards say about it. */
+  async claim(
+    hosts: IndexHosts,
+    spec: IndexSpec,
+    terms: readonly string[],
+    claimant: Claimant,
+  ): Promise<Holding[]> {
+    const claimants = await this.register(hosts, spec, terms, !claimant.isPassive);
+    const others = claimants.map((shards) => shards.filter((it) => it !== claimant.shard));
+    const questions = others.flatMap((shards, at) => shards.map((it) => [it, terms[at]] as const));
     const answers = await askAboutTerms(hosts, "holds", questions, (terms) => {
-      return { signature, terms, claimant };
+      return { signature: spec.signature, terms, claimant };
     });
-    return claimants.map(({ length }) => strongest(answers.splice(0, length)));
+    return others.map(({ length }) => strongest(answers.splice(0, length)));
   }
 
   /** Releases terms that this shard did not have at the time of `stamp`. */

@@ -123,6 +123,10 @@ export class Watchers implements Disposable {
   async poll(node: string, input: ChangesInput): Promise<number[] | null> {
     const feed = this.#feeds.get(`${node} ${input.feed}`);
     if (feed?.instance !== input.instance) return null;
+    if (input.isLast) {
+      this.#removeFeed(feed);
+      return null;
+    }
     this.#renew(feed);
     for (const id of input.ended) this.#removeWatch(feed.watches.get(id));
     feed.wake?.();
