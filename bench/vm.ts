@@ -68,7 +68,7 @@ async function ours(boot: readonly string[], times: number): Promise<Row[]> {
         Deno.kill(guest!.pid!, "SIGKILL");
         const { afterMs } = await logged(
           lab.nodes.get(backup!)!,
-          "A guest runs at this node.",
+          "Guest running on this node.",
           { epoch: epoch + 1 },
         );
         running.push(performance.now() - killedAt);
