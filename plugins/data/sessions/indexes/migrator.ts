@@ -92,7 +92,7 @@ export class Migrator {
     return {
       isUnfinished,
       isGivenUp: failures >= maxFailures,
-      retryInMs: Math.max(0, retryMs - host.now()),
+      retryInMs: Math.max(retries.initial, retryMs - host.now()),
     };
   }
 
