@@ -31,6 +31,8 @@ async function generatePages(modules: readonly PublicModule[], output: string): 
       await write(path, await facadeSource(module));
       facades.push(path);
     }
+    // `deno doc` creates its folder, but not that folder's parent.
+    await Deno.mkdir(output, { recursive: true });
     await deno("doc", "--html", "--name=mycnet", `--output=${output}`, ...facades);
   } finally {
     await Deno.remove(folder, { recursive: true });
