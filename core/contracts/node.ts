@@ -164,6 +164,8 @@ export interface NodeReport {
   readonly status: HealthStatus;
   /** The reasons of all health reports that are not healthy. */
   readonly reasons: readonly string[];
+  /** True if the node is not healthy, but all those reports have `allowsDeploy`. */
+  readonly allowsDeploy?: true | undefined;
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
   /** The node's first restart blocker, if any. See `restartBlockers`. */

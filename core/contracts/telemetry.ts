@@ -13,6 +13,8 @@ export interface HealthReport {
   readonly status: HealthStatus;
   /** A one-sentence reason, if the status is not healthy. */
   readonly reason?: string;
+  /** True if the problem is no reason to stop a rolling restart, such as a new type's single copy. */
+  readonly allowsDeploy?: boolean;
 }
 
 /** Returns a health report on each health query. It must be cheap and must not throw. */

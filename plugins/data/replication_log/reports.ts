@@ -21,7 +21,8 @@ const maxReasons = 8;
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
-  if (copies > 1) reasons.push(...singleCopyProblem(logs));
+  const singleCopy = copies > 1 ? singleCopyProblem(logs) : [];
+  reasons.push(...singleCopy);
   for (const { name, hosts } of logs.unreachable) {
     const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
     reasons.push(`"${name}" has all shards out of service: none of its hosts answers (${nodes})`);
@@ -34,7 +35,10 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   }
   if (reasons.length === 0) return { status: "healthy" };
   const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
-  return { status: "degraded", reason: [...reasons.slice(0, maxReasons), ...more].join("; ") };
+  const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
+  if (reasons.length > singleCopy.length) return { status: "degraded", reason };
+  // A new type gets its second copy from the next node of the deploy.
+  return { status: "degraded", reason, allowsDeploy: true };
 }
 
 function problemsOf(name: string, log: LogHost): string[] {

@@ -161,6 +161,11 @@ export class HostedType implements AsyncDisposable {
       this.#parkedTimers;
   }
 
+  /** See `Builder.warning`. */
+  get indexWarning(): string | undefined {
+    return this.#shards.map((it) => it?.primary?.indexes.builder.warning).find(Boolean);
+  }
+
   /** The state key may have come after an index that the code no longer declares. */
   #plaintextIndex({ indexes }: Primary): string | undefined {
     const recorded = this.#isEncrypted ? indexes.own.catalog.active : [];

@@ -171,7 +171,8 @@ export class SessionHost implements AsyncDisposable {
         `${unavailable}; run \`mycnet init\``;
       return { status: "degraded", reason };
     }
-    return { status: "healthy" };
+    const reason = this.#hosted.keys().map((it) => it.indexWarning).find(Boolean);
+    return reason ? { status: "degraded", reason, allowsDeploy: true } : { status: "healthy" };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

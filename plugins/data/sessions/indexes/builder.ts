@@ -41,6 +41,8 @@ export class Builder {
   readonly migrator: Migrator;
   /** What keeps an index from being correct or complete, as of the last pass. */
   problem: string | undefined;
+  /** A problem that stopping a deploy or a rollback would not help with. */
+  warning: string | undefined;
   readonly #dependencies: BuilderDependencies;
   readonly #indexes: ShardIndexes;
   #timer: LazyTimer | undefined;
@@ -79,6 +81,7 @@ export class Builder {
     this.#isRunning = true;
     this.#nextMs = Infinity;
     const problems: string[] = [];
+    const warnings: string[] = [];
     const attempt = async (label: string, work: () => unknown): Promise<void> => {
       try {
         await work();
@@ -93,10 +96,12 @@ export class Builder {
       await attempt(labelOf(indexes.type.name, spec), async () => {
         await this.#build(spec.signature);
         problems.push(...this.#problemsOf(spec.signature));
+        warnings.push(...this.#warningsOf(spec.signature));
       });
     }
     await attempt(label, () => this.#sweep());
     this.problem = problems[0];
+    this.warning = warnings[0];
     this.#isRunning = false;
     if (this.#nextMs < Infinity) this.wake(this.#nextMs - indexes.type.host.now());
   }
@@ -172,17 +177,30 @@ export class Builder {
   }
 
   #problemsOf(signature: string): string[] {
-    const { type, term } = this.#indexes;
+    const { type } = this.#indexes;
     const index = currentIndex(this.#indexes, signature);
     if (index === undefined) return [];
     const label = labelOf(type.name, index.spec);
-    const remedy = `see \`mycnet sessions indexes ${type.name}\``;
+    const remedy = remedyFor(type.name);
     const { problem } = this.#indexes.firstMarks(index);
     if (problem !== undefined) {
       return [`${label} cannot hold a session: ${decode(problem.value!)}; ${remedy}`];
     }
     if (this.migrator.failuresOf(index).length > 0) {
       return [`${label} waits for a session that cannot be migrated; ${remedy}`];
+    }
+    return [];
+  }
+
+  #warningsOf(signature: string): string[] {
+    const { type, term } = this.#indexes;
+    const index = currentIndex(this.#indexes, signature);
+    if (index === undefined) return [];
+    const label = labelOf(type.name, index.spec);
+    const remedy = remedyFor(type.name);
+    const newest = this.#indexes.newestVersion(index);
+    if (newest > type.stateVersion) {
+      return [`${label} has sessions of state version ${newest}, which this code lacks; ${remedy}`];
     }
     const hasDuplicates = index.spec.unique &&
       !term.scan(rowsOfKind(index, "duplicate"), 1).next().done;
@@ -205,4 +223,8 @@ export class Builder {
     }
     this.#sweptIds = ids;
   }
+}
+
+function remedyFor(type: string): string {
+  return `see \`mycnet sessions indexes ${type}\``;
 }

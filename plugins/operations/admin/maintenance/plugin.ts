@@ -80,6 +80,7 @@ const reportSchema = z.lazy(() =>
     supervised: z.boolean(),
     status: z.enum(["healthy", "degraded", "unhealthy"]),
     reasons: texts,
+    allowsDeploy: z.literal(true).optional(),
     services: texts,
     owes: z.string().max(4096).optional(),
     stopBlocker: z.string().max(4096).optional(),
@@ -315,7 +316,9 @@ class NodeMaintenance implements Maintenance {
 
   #report(): NodeReport {
     const { control, services, self: { id, type, generation } } = this.#deps;
-    const { status, reasons } = control.health();
+    const { status, reasons, reports } = control.health();
+    const problems = Object.values(reports).filter((it) => it.status !== "healthy");
+    const allowsDeploy = problems.length > 0 && problems.every((it) => it.allowsDeploy);
     const state = isReady(control)
       ? "ready"
       : this.isDrained
@@ -334,6 +337,7 @@ class NodeMaintenance implements Maintenance {
       supervised,
       status,
       reasons,
+      allowsDeploy: allowsDeploy || undefined,
       services: names,
     };
     const { duties, blockers } = this.#deps;

@@ -63,7 +63,8 @@ function missing(
   if (now.generation <= before.generation) return now.owes ?? "to finish in-flight work";
   if (now.state !== "ready") return "to be ready";
   if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
-  if (severity.indexOf(now.status) <= severity.indexOf(before.status)) return now.owes;
+  const isWorse = severity.indexOf(now.status) > severity.indexOf(before.status);
+  if (!isWorse || now.allowsDeploy) return now.owes;
   return `to be ${before.status}: ${now.reasons.slice(0, 3).join("; ")}`;
 }
 

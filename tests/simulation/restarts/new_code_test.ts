@@ -1,0 +1,80 @@
+// A rolling restart deploys a program whose additions degrade health until the deploy has ended.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineSession, type Node } from "../../../mod.ts";
+import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+
+const once = { seeds: 1, runs: 1 };
+
+function hostUsers(node: Node, indexes = {}) {
+  const user = defineSession("user", {
+    version: 1,
+    shards: 6,
+    state: z.object({ email: z.string() }),
+    methods: { setEmail: { input: z.string(), output: z.void() } },
+    indexes,
+  });
+  node.host(user, {
+    create: () => ({ email: "" }),
+    setEmail: (email, { state }) => void (state.email = email),
+  });
+  return user;
+}
+
+/** Starts three supervised nodes, which run `program` at each start. */
+async function start(sim: Simulation, program: (node: Node) => void): Promise<SimNode<Node>[]> {
+  const names = ["a", "b", "c"];
+  const plugins = { static: { seeds: names.map((it) => `${it}:7000`) }, raft: true };
+  const startNode = simulatedNode({ node: { supervised: true }, plugins });
+  const nodes: SimNode<Node>[] = [];
+  for (const name of names) {
+    const started = await sim.node(name, async (host, context) => {
+      const node = await startNode(host, context);
+      program(node);
+      void node.closed.then(() => node.restarting ? sim.restart(name) : undefined);
+      return node;
+    });
+    nodes.push(started);
+  }
+  await sim.run(20_000);
+  return nodes;
+}
+
+/** Deploys to all nodes, and returns their health reasons afterwards. */
+async function deploy(sim: Simulation, nodes: readonly SimNode<Node>[]): Promise<string[]> {
+  const result = await nodes[0].value.cluster.rollingRestart({ delay: "30s" });
+  assert.deepEqual(result, { restarted: ["b", "c"], restartsSelf: true });
+  await sim.run(30_000);
+  return nodes.flatMap((it) => it.value.health().reasons);
+}
+
+scenario("it goes on while a new session type has only one copy", once, async (sim) => {
+  let isDeployed = false;
+  const nodes = await start(sim, (node) => void (isDeployed && hostUsers(node)));
+  isDeployed = true;
+  assert.deepEqual(await deploy(sim, nodes), []);
+});
+
+/** Stores an email in many sessions, and deploys a unique index of it. */
+async function deployUniqueIndex(sim: Simulation, emailOf: (at: number) => string) {
+  let indexes = {};
+  let user;
+  const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes)));
+  for (let at = 0; at < 60; at++) {
+    await nodes[0].value.session(user, `u${at}`).setEmail(emailOf(at));
+  }
+  indexes = { byEmail: { on: ["email"], unique: true } };
+  return await deploy(sim, nodes);
+}
+
+scenario("it goes on when a new unique index finds duplicates", once, async (sim) => {
+  assert.match(`${await deployUniqueIndex(sim, (at) => `e${at % 30}`)}`, /has duplicates/);
+});
+
+scenario("it stops when a new index cannot hold the sessions", once, async (sim) => {
+  await assert.rejects(deployUniqueIndex(sim, (at) => `${at}`.repeat(2000)), {
+    code: "timeout",
+    message: /"b" to be healthy.*cannot hold a session/,
+  });
+});
