@@ -138,20 +138,22 @@ function showFaults(out: Output, faults: readonly IndexFault[]): void {
 }
 
 function explain(out: Output, type: string, index: IndexView): void {
-  const { name, state, reason, problems, duplicates, isDeclared } = index;
+  const { name, state, reason, remedy, problems, duplicates, isDeclared } = index;
   const paragraph = (text: string): void => out.line(`\n${printable(text)}`);
   if (reason !== undefined) paragraph(`"${name}" is ${state}: ${reason}.`);
   if (problems.length > 0) {
     paragraph(`To unblock "${name}", correct these problems or delete the sessions:`);
     showFaults(out, problems);
-  }
+  } else if (remedy !== undefined) paragraph(remedy);
   if (duplicates.length > 0) {
     paragraph(`"${name}" has duplicates. Change or delete all sessions but one of each line:`);
     for (const keys of duplicates) out.line(`  ${keys.map((it) => printableJson(it)).join(", ")}`);
   }
   if (!isDeclared && state !== "dropping") {
     const command = `mycnet sessions drop-index ${type} ${name} --yes`;
-    paragraph(`No running host declares "${name}". It is kept until \`${command}\`.`);
+    const order = index.orderBy === undefined ? "" : `, ordered by ${index.orderBy}`;
+    const definition = `"${name}"${index.unique ? ", unique" : ""} on [${index.on.join(", ")}]`;
+    paragraph(`No running host declares ${definition}${order}. It is kept until \`${command}\`.`);
   }
 }
 
@@ -276,13 +278,23 @@ async function check(context: Context, type: string, index: string): Promise<voi
     if (faultCount > faults.length) out.note(`Only the first ${faults.length} faults are listed.`);
     out.line(`Checked: ${summaryOf(total)}.`);
   }
-  if (faultCount === 0) return;
+  if (faultCount === 0) return await checkNotBlocked(context, type, index);
   const remedies = [
     faultCount > duplicateCount && `Run \`mycnet sessions rebuild-index ${type} ${index}\`.`,
     duplicateCount > 0 && "Change or delete the sessions that have the same unique value.",
   ];
   throw new MycnetError("conflict", `the index "${index}" of "${type}" has faults`, {
     remedy: remedies.filter(Boolean).join(" "),
+  });
+}
+
+/** A blocked index may agree with the sessions, and still answers no query. */
+async function checkNotBlocked(context: Context, type: string, index: string): Promise<void> {
+  const { indexes } = await ask<IndexesView>(context, "GET", "/indexes");
+  const blocked = indexes.find((it) => it.name === index && it.state === "blocked");
+  if (blocked === undefined) return;
+  throw new MycnetError("conflict", `the index "${index}" of "${type}" is blocked`, {
+    remedy: `\`mycnet sessions indexes ${type}\` says why, and what to do.`,
   });
 }
 

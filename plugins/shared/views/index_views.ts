@@ -15,10 +15,12 @@ export interface IndexView {
   readonly on: readonly string[];
   readonly orderBy?: string | undefined;
   readonly unique: boolean;
-  /** A `blocked` index answers again once its `problems` are corrected. */
+  /** A `blocked` index answers again once its `problems` are corrected, or after its `remedy`. */
   readonly state: "building" | "ready" | "blocked" | "dropping";
   /** Why it is not ready. */
   readonly reason?: string | undefined;
+  /** What unblocks it. */
+  readonly remedy?: string | undefined;
   /** False if no running host declares it, so that it can be dropped. */
   readonly isDeclared: boolean;
   /** The number of the type's shards, and of those on which it is ready. */

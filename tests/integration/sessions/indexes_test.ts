@@ -108,7 +108,7 @@ clusterTest("the commands show, check, rebuild and drop indexes", async () => {
   assert.match(described, /^byOwner +owner +rank +no +no +ready +3\/3 shards$/m);
   assert.match(described, /^ {2}"<b>ada\\u001b.*", "ada"$/m);
   assert.match(described, /KEY +PROBLEM\n"<b>ada\\u001b.*128/);
-  assert.match(described, /No running host declares "byOwner"/);
+  assert.match(described, /No running host declares "byOwner" on \[owner\], ordered by rank/);
   assert.ok(!described.includes("\u001b"));
   // On a busy machine, an overview may leave the indexes out.
   const overview = (pattern: RegExp, ...words: string[]) =>
@@ -128,6 +128,7 @@ clusterTest("the commands show, check, rebuild and drop indexes", async () => {
   const faulty = await it.sessions("check-index", "item", "byEmail");
   assert.match(faulty, /2 sessions, 2 entries, 2 faults.*Change or delete the sessions.*exit 1/s);
   assert.doesNotMatch(faulty, /rebuild-index/);
+  assert.match(await it.sessions("check-index", "item", "byTag"), /is blocked.*exit 1/s);
   await it.set(hostile, { email: "other", tags: [] });
   assert.match(await it.sessions("rebuild-index", "item", "byEmail"), /Started.*exit 0/s);
   assert.match(

@@ -25,7 +25,10 @@ scenario(
 
     await items.deploy(item(), [first]);
     await items.set(keyOf(1), { owner: "o0", rank: -1 });
-    await assert.rejects(items.set("new", { email: "e7" }), { code: "unique_violation" });
+    await assert.rejects(items.set("new", { email: "e7" }), {
+      code: "unique_violation",
+      remedy: /drop-index item byEmail/,
+    });
     assert.deepEqual(await items.keys("byOwner", { owner: "o0" }, { limit: 1000 }), [
       keyOf(1),
       ...even(3000),
@@ -94,6 +97,21 @@ scenario(
     await items.set("new", { email: "e4" });
   },
 );
+
+scenario("status and health say why an index fails after a rollback", once, async (sim) => {
+  const newer = item({ byOwner }, { stateVersion: 2 });
+  const items = await Items.start(sim, "a", newer);
+  await items.fill(20, owned);
+  await items.deploy(item({ byOwner }));
+  const { state, reason, remedy } = await items.status("byOwner");
+  assert.equal(state, "blocked");
+  assert.match(reason, /has sessions of state version 2/);
+  assert.match(remedy, /Deploy the newer code/);
+  assert.match(items.reasons, /"byOwner" of "item" has sessions of state version 2/);
+  await items.deploy(newer);
+  await items.until("byOwner");
+  assert.doesNotMatch(items.reasons, /byOwner/);
+});
 
 scenario(
   "an index finds the default of a field, also in sessions that older code creates",

@@ -149,7 +149,8 @@ scenario("a change beyond a limit is refused whole, and names the index", once, 
 scenario("a malformed query names what is wrong", once, async (sim) => {
   const items = await Items.start(sim, "a", item({ byOwner }));
   assert.throws(() => items.index("byOwnr", {}), /no index "byOwnr".*"byOwner"/);
-  assert.throws(() => items.index("byOwner", {}), /"owner" needs a string/);
+  assert.throws(() => items.index("byOwner", {}), /"owner" is missing/);
+  assert.throws(() => items.index("byOwner", { owner: {} }), /"owner" needs a string/);
   assert.throws(() => items.index("byOwner", { ownr: "a" }), /no field "ownr".*"owner"/);
   assert.throws(() => items.index("byOwner", { owner: "a", rank: 3 }), /"rank".*takes a range/);
   assert.throws(() => items.index("byOwner", { owner: "a", rank: { from: 3 } }), /"rank".*from/);
@@ -219,4 +220,30 @@ scenario("an index of a memory-only type starts again with its shards", once, as
   await items.deploy(items.definition);
   await items.set("new", { owner: "ada", rank: 1 });
   assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), ["new"]);
+});
+
+scenario("the cursor of another index is refused", once, async (sim) => {
+  const items = await Items.start(sim, "a", item({ byOwner, byTag }));
+  await items.fill(3, (at) => ({ owner: "ada", rank: at, tags: ["x"] }));
+  const { next } = await items.index("byTag", { tags: "x" }).page({ limit: 1 });
+  await assert.rejects(items.index("byOwner", { owner: "ada" }).page({ after: next }), {
+    code: "invalid_argument",
+    message: /an earlier page of this index/,
+  });
+});
+
+scenario("a query waits for the first host of its type, until its timeout", once, async (sim) => {
+  const items = new Items(sim, item({ byOwner }));
+  items.hosts.push(await items.add("a", "sclerotia", false));
+  await sim.run(2000);
+  const query = items.index("byOwner", { owner: "ada" });
+  await assert.rejects(query.count({ timeout: "1s" }), { code: "not_found" });
+  await assert.rejects(query.watch({ timeout: "1s" }).next(), { code: "not_found" });
+  await assert.rejects(query.count({ signal: AbortSignal.abort() }), { code: "aborted" });
+  const pages = query.watch();
+  const answers = Promise.all([query.count(), pages.next()]);
+  await sim.run(2000);
+  await items.add("b", "sclerotia");
+  assert.deepEqual(await answers, [0, { done: false, value: [] }]);
+  await pages.return();
 });

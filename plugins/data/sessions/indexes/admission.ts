@@ -213,9 +213,13 @@ export class Admission {
     const { name } = this.#indexes.type;
     const message = `${labelOf(name, spec)} is unique, and another session has this ` +
       spec.on.join(" and ");
-    return new CallError("unique_violation", message, {
-      details: { type: name, index: spec.name },
-    });
+    const details = { type: name, index: spec.name };
+    if (this.#declared.some((it) => it.signature === spec.signature)) {
+      return new CallError("unique_violation", message, { details });
+    }
+    const remedy = "This host does not declare that index. If it is no longer wanted, run " +
+      `\`mycnet sessions drop-index ${name} ${spec.name}\`.`;
+    return new CallError("unique_violation", message, { details, remedy });
   }
 
   #unchecked(spec: IndexSpec, obstacle: string): CallError {

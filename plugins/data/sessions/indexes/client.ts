@@ -11,7 +11,7 @@ import type {
   SessionQueryOptions,
 } from "../../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { CancellableIterator } from "../../../../core/kit/item_source.ts";
@@ -22,7 +22,8 @@ import {
   type OptionRules,
   validateStrictly,
 } from "../../../../core/kit/options.ts";
-import { abortedError, onAbort } from "../../../../core/kit/timeout.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import { abortedError, anySignal, onAbort } from "../../../../core/kit/timeout.ts";
 import { entryOf } from "../data/listing.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { LiveQueries } from "./live_queries.ts";
@@ -32,6 +33,7 @@ import { specsOf } from "./spec.ts";
 
 export const defaultLimit = 100;
 const defaultTimeoutMs = 30_000;
+const retries = { initial: 20, cap: 1000, least: 0.5 };
 
 const countRules: OptionRules<SessionQueryOptions> = {
   timeout: option.duration,
@@ -60,7 +62,7 @@ export interface IndexClientDependencies {
 export function pageInputOf(entries: EntriesInput, options: IndexPageOptions): PageInput {
   const { order, limit = defaultLimit, after } = options;
   const isBackward = order === "desc";
-  const range = after === undefined ? entries.range : rangeAfter(entries.range, after, isBackward);
+  const range = after === undefined ? entries.range : rangeAfter(entries, after, isBackward);
   return { ...entries, range, isBackward, limit };
 }
 
@@ -89,7 +91,10 @@ export class IndexClient {
         input,
         spec.unique,
       );
-      return { items: sessions.map((it) => entryOf(definition, it)), next: next && cursorOf(next) };
+      return {
+        items: sessions.map((it) => entryOf(definition, it)),
+        next: next && cursorOf(spec.signature, next),
+      };
     };
     return {
       async page(options = {}) {
@@ -113,12 +118,25 @@ export class IndexClient {
     };
   }
 
-  #open(
+  /** Waits for the type's first host, because the programs of a new cluster start in any order. */
+  async #open(
     { name }: SessionDefinition,
     { timeout, signal }: SessionQueryOptions,
   ): Promise<IndexHosts> {
-    const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout);
-    return this.#dependencies.open(name, { signal, timeoutMs });
+    const { host, open, signal: stopped } = this.#dependencies;
+    let timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
+    const untilMs = host.now() + timeoutMs;
+    for (let failures = 0;; failures++) {
+      try {
+        return await open(name, { signal, timeoutMs });
+      } catch (error) {
+        if (codeOf(error) !== "not_found" || host.now() >= untilMs) throw error;
+      }
+      await backOff(host, retries, failures, anySignal(stopped, signal));
+      if (signal?.aborted) throw abortedError(signal);
+      if (stopped.aborted) throw stopping();
+      timeoutMs = Math.max(0, Math.ceil(untilMs - host.now()));
+    }
   }
 
   #watch(
@@ -137,12 +155,7 @@ export class IndexClient {
       return pages.return(undefined).then(() => {}, () => {});
     };
     const listen = (): void => {
-      listeners.use(
-        onAbort(
-          stopped,
-          () => end(new MycnetError("closed", "this node is stopping or reloading")),
-        ),
-      );
+      listeners.use(onAbort(stopped, () => end(stopping())));
       if (signal !== undefined) listeners.use(onAbort(signal, () => end(abortedError(signal))));
     };
     let hasStarted = false;
@@ -170,4 +183,8 @@ export class IndexClient {
       });
     });
   }
+}
+
+function stopping(): MycnetError {
+  return new MycnetError("closed", "this node is stopping or reloading");
 }

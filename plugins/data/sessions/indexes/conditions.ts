@@ -1,4 +1,5 @@
 /** Turns the conditions and the cursor of a query into the entries that it asks for. */
+import { hash } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
 import { indexLimits, type IndexRange } from "../../../../core/contracts/session_indexes.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
@@ -13,6 +14,7 @@ import { type IndexSpec, labelOf } from "./spec.ts";
 const valueKinds = "a string, number, boolean, bigint or date";
 /** Above the length of any position, with all its characters escaped. */
 const maxPositionLength = 8 * indexLimits.valueBytes;
+const cursorTagLength = 6;
 const bound = {
   expected: `${valueKinds} of at most ${indexLimits.valueBytes} bytes`,
   accepts: (it: unknown) =>
@@ -33,6 +35,7 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   }
   const values = on.map((field) => {
     const value = given.get(field);
+    if (value === undefined) throw invalidOption(label, `the condition "${field}" is missing`);
     if (!isIndexValue(value)) throw invalidOption(label, `"${field}" needs ${valueKinds}, or null`);
     const bytes = sizeOfValue(value);
     if (bytes <= indexLimits.valueBytes) return encodeValue(value);
@@ -71,28 +74,34 @@ function intersect(a: PositionRange, b: PositionRange): PositionRange {
   ];
 }
 
-/** Returns the cursor of a position. */
-export function cursorOf(position: string): string {
-  return encodeUtf8(position).toBase64({ alphabet: "base64url", omitPadding: true });
+/** Returns the cursor of a position. It starts with a tag, since another index has another order. */
+export function cursorOf(signature: string, position: string): string {
+  const tag = hash("sha256", signature, "hex").slice(0, cursorTagLength);
+  return tag + encodeUtf8(position).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 
-/** Returns the part of a range that follows a cursor. @throws `invalid_argument`. */
+/** Returns the part of a query's range that follows a cursor. @throws `invalid_argument`. */
 export function rangeAfter(
-  range: PositionRange,
+  { signature, range }: EntriesInput,
   cursor: string,
   isBackward: boolean,
 ): PositionRange {
-  const position = positionOfCursor(cursor);
+  const position = positionOfCursor(signature, cursor);
   if (position === undefined) {
-    throw invalidOption("page", 'the option "after" must be the "next" of an earlier page');
+    throw invalidOption(
+      "page",
+      'the option "after" must be the "next" of an earlier page of this index',
+    );
   }
   return intersect(range, isBackward ? [range[0], position] : [position, range[1]]);
 }
 
-function positionOfCursor(cursor: string): string | undefined {
+function positionOfCursor(signature: string, cursor: string): string | undefined {
   try {
-    const position = decodeUtf8(Uint8Array.fromBase64(cursor, { alphabet: "base64url" }));
-    const isPosition = /^(\d[^ ]*)? [^ ]+$/.test(position) && cursorOf(position) === cursor;
+    const bytes = Uint8Array.fromBase64(cursor.slice(cursorTagLength), { alphabet: "base64url" });
+    const position = decodeUtf8(bytes);
+    const isPosition = /^(\d[^ ]*)? [^ ]+$/.test(position) &&
+      cursorOf(signature, position) === cursor;
     return isPosition && position.length <= maxPositionLength ? position : undefined;
   } catch {
     return undefined;

@@ -20,7 +20,8 @@ import type { OpenHosts, PageInput } from "./requests.ts";
 /** After a failover all pages are read again, which must leave room for other requests. */
 const concurrentReads = 16;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
-const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed"];
+/** A type is `not_found` until its first host has started. */
+const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed", "not_found"];
 /** An operator can end these, so a watcher that has had a page waits for that. */
 const repairableCodes: readonly unknown[] = [...transientCodes, "conflict", "corrupted"];
 

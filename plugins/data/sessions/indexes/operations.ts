@@ -32,8 +32,7 @@ export async function listIndexes({ hosts, declared }: IndexOperator): Promise<I
     const readyShards = parts.filter(isReady).length;
     const problems = parts.flatMap((it) => it.problems).slice(0, maxReported);
     const state = stateOf(parts, readyShards === hosts.all.length);
-    const waitsFor = (parts.find((it) => it.problems.length > 0) ?? parts.find((it) => it.waitsFor))
-      ?.waitsFor;
+    const { waitsFor, remedy } = parts.find(isBlocked) ?? parts.find((it) => it.waitsFor) ?? {};
     return {
       name,
       on,
@@ -41,6 +40,7 @@ export async function listIndexes({ hosts, declared }: IndexOperator): Promise<I
       unique,
       state,
       reason: waitsFor && `it ${waitsFor}`,
+      remedy,
       isDeclared: signatures.has(signature),
       shards: hosts.all.length,
       readyShards,
@@ -52,9 +52,13 @@ export async function listIndexes({ hosts, declared }: IndexOperator): Promise<I
   return views.sort((a, b) => a.name.localeCompare(b.name));
 }
 
+function isBlocked({ problems, remedy }: ShardIndexStatus): boolean {
+  return problems.length > 0 || remedy !== undefined;
+}
+
 function stateOf(parts: readonly ShardIndexStatus[], isReady: boolean): IndexView["state"] {
   if (parts.some((it) => it.isDropping)) return "dropping";
-  if (parts.some((it) => it.problems.length > 0)) return "blocked";
+  if (parts.some(isBlocked)) return "blocked";
   return isReady ? "ready" : "building";
 }
 

@@ -11,6 +11,7 @@ export interface Obstacle {
   readonly reason: string;
   /** Set if waiting does not help. */
   readonly code?: "conflict";
+  /** Set if an operator has to act. */
   readonly remedy?: string;
   readonly needsNewerHost?: boolean;
 }
@@ -45,7 +46,7 @@ export function obstacleTo(
   if (newest > caller.stateVersion) {
     return {
       reason:
-        `has sessions of state version ${newest}, but the caller has version ${caller.stateVersion}`,
+        `has sessions of state version ${newest}, but the code has version ${caller.stateVersion}`,
       remedy:
         "Deploy the newer code. If those sessions are gone, run `mycnet sessions rebuild-index`.",
     };

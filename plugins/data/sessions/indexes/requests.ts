@@ -89,6 +89,8 @@ export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position"
   readonly isDeclared: boolean;
   /** Why it does not answer queries yet. */
   readonly waitsFor: string | undefined;
+  /** What an operator has to do about that, if anything. */
+  readonly remedy: string | undefined;
   /** From `describe`: some of the sessions that cannot be indexed or migrated. */
   readonly problems: readonly IndexFault[];
   /** From `describe`: some of the unique terms that several sessions have. */

@@ -77,7 +77,7 @@ export function indexRoutes({ host, log, open }: RouteDependencies): AdminRoutes
         const hasStates = input.query.states === "true";
         return {
           sessions: sessions.map((it) => listedJson(it, hasStates)),
-          next: next && cursorOf(next),
+          next: next && cursorOf(entries.signature, next),
         };
       },
     }),

@@ -17,13 +17,15 @@ export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexSt
   return indexes.own.catalog.all.map((index) => {
     const { secret: _secret, position: _position, ...known } = index;
     const isDetailed = namesSessions && !index.isDropping;
+    const obstacle = isDetailed
+      ? obstacleTo(primary, index, levelOfHost(primary, index))
+      : undefined;
     return {
       ...known,
       shard: term.primary.shard,
       isDeclared: specsOf(type.definition).some((it) => it.signature === index.spec.signature),
-      waitsFor: isDetailed
-        ? obstacleTo(primary, index, levelOfHost(primary, index))?.reason
-        : undefined,
+      waitsFor: obstacle?.reason,
+      remedy: obstacle?.remedy,
       problems: isDetailed ? problemsOf(primary, index) : [],
       duplicates: isDetailed ? duplicatesOf(primary, index) : [],
     };

@@ -57,9 +57,9 @@ function select(id) {
 }
 
 /** @param {IndexView} index */
-function notesOf({ name, state, reason, problems, duplicates }) {
+function notesOf({ name, state, reason, remedy = "", problems, duplicates }) {
   return [
-    reason && h(`p.note.wrap.${tones[state]}`, `${name} is ${state}: ${reason}.`),
+    reason && h(`p.note.wrap.${tones[state]}`, `${name} is ${state}: ${reason}. ${remedy}`),
     problems.length > 0 && table(problems, {
       [`Session that blocks ${name}`]: (it) => h("span.mono.wrap", displayName(it.key)),
       Problem: (it) => h("span.wrap", it.reason),
