@@ -247,3 +247,14 @@ scenario("a query waits for the first host of its type, until its timeout", once
   assert.deepEqual(await answers, [0, { done: false, value: [] }]);
   await pages.return();
 });
+
+scenario("a page is full even if one host has all its sessions", once, async (sim) => {
+  const items = await Items.start(sim, "abc", item({ byOwner }));
+  const keys = keysOf(400, (at) => items.shardOf(keyOf(at)) === 0).slice(0, 50);
+  for (const key of keys) await items.set(key, { owner: "ada", rank: 1 });
+  const query = items.index("byOwner", { owner: "ada" });
+  const page = await query.page({ limit: 40 });
+  assert.deepEqual(page.items.map((it) => it.key), keys.slice(0, 40));
+  const rest = await query.page({ limit: 40, after: page.next });
+  assert.deepEqual([rest.items.map((it) => it.key), rest.next], [keys.slice(40), undefined]);
+});

@@ -17,12 +17,8 @@ export async function queryPage(
   input: PageInput,
   isUnique: boolean,
 ): Promise<MergedPage> {
-  const read = async (shards: readonly number[]): Promise<MergedPage> => {
-    const answers = await hosts.askHosts(shards, "page", () => input);
-    return mergePages(answers.map((it) => it.result), input);
-  };
   const { signature, term } = input;
-  if (!isUnique || !isExclusive(term)) return await read(hosts.all);
+  if (!isUnique || !isExclusive(term)) return await readShards(hosts, hosts.all, input);
   const home = [hosts.shardOf(term), term] as const;
   const [claimants] = await askAboutTerms(
     hosts,
@@ -30,9 +26,38 @@ export async function queryPage(
     [home],
     (terms) => ({ signature, terms }),
   );
-  const page = await read(claimants ?? []);
+  const page = await readShards(hosts, claimants ?? [], input);
   // Claims are hints, so only all shards together can tell that no session has a value.
-  return page.sessions.length > 0 ? page : await read(hosts.all);
+  return page.sessions.length > 0 ? page : await readShards(hosts, hosts.all, input);
+}
+
+/** Asks each host for its likely share of the page, and for a whole page if that was too little. */
+async function readShards(
+  hosts: IndexHosts,
+  shards: readonly number[],
+  input: PageInput,
+): Promise<MergedPage> {
+  const limitFor = (own: readonly number[]) => likelyShare(input.limit, own.length / shards.length);
+  const shares = await hosts.askHosts(
+    shards,
+    "page",
+    (own) => ({ ...input, limit: limitFor(own) }),
+  );
+  const page = mergePages(shares.map((it) => it.result), input);
+  const isCutByShare = page.sessions.length < input.limit &&
+    shares.some(({ shards, result }) => result.hasMore && result.items.length === limitFor(shards));
+  if (!isCutByShare) return page;
+  const answers = await hosts.askHosts(shards, "page", () => input);
+  return mergePages(answers.map((it) => it.result), input);
+}
+
+/**
+ * Returns how many sessions to ask of a host with a fraction of the shards. Keys are hashed to
+ * shards, so its part of a page is binomial, and rarely exceeds the mean by three deviations.
+ */
+function likelyShare(limit: number, fraction: number): number {
+  const mean = limit * fraction;
+  return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))));
 }
 
 /** Merges the pages of hosts. A page that its size has cut short ends the merged one too. */

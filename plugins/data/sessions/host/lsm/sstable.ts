@@ -6,6 +6,7 @@
  * damaged, missing or outdated is noticed.
  */
 import { crc32 } from "node:zlib";
+import { sortable } from "../row_order.ts";
 import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
 import { blockFor, checksumAt, mayContain } from "./block_index.ts";
 import type { BlockStore } from "./block_store.ts";
@@ -41,6 +42,9 @@ export class Sstable {
   /** The id of its index. A newer SSTable has a higher one. */
   readonly id: number;
   readonly summary: SstableSummary;
+  /** Its first and last key, as they are compared. */
+  readonly firstOrder: string;
+  readonly lastOrder: string;
   /** The due rows before this are known to be replaced by newer SSTables. */
   firstDue: DuePosition | undefined;
   readonly #store: BlockStore;
@@ -53,6 +57,8 @@ export class Sstable {
     this.#owner = owner;
     this.id = id;
     this.summary = summary;
+    this.firstOrder = sortable(summary.first);
+    this.lastOrder = sortable(summary.last);
     const { earliestDue: due, rowBlocks: block } = summary;
     this.firstDue = due > 0 ? { due, block, offset: 0 } : undefined;
   }

@@ -111,8 +111,7 @@ export class LsmTree {
     const group = groupOfRange(range);
     const hash = group === undefined ? undefined : hashText(group);
     return this.partitions[partition].sstables.filter((it) =>
-      (hash === undefined || it.mayHave(hash)) &&
-      sortable(it.summary.last) > after && sortable(it.summary.first) < before
+      it.lastOrder > after && it.firstOrder < before && (hash === undefined || it.mayHave(hash))
     );
   }
 
