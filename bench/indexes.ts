@@ -86,14 +86,16 @@ async function fill(cluster: Cluster, sizes: Sizes): Promise<number> {
   return buildMs / 1000;
 }
 
+/** One caller makes too few queries for V8 to optimize them, so each side first has many. */
+async function latencyOf(on: Program, what: string, ms: number): Promise<number> {
+  await run(on, what, 16, ms);
+  return (await run(on, what, 1, ms)).p50Us;
+}
+
 async function queryRows(setup: Setup): Promise<Row[]> {
   const ours = ["read", "page", "lookUp"].flatMap((it) => [`${it} many`, `${it} few`]);
   const kinds = [...ours, "postgresPage", "postgresLookUp"];
-  const us = await inTurns(
-    setup,
-    kinds,
-    async (on, what) => (await run(on, what, 1, setup.ms / 3)).p50Us,
-  );
+  const us = await inTurns(setup, kinds, (on, what) => latencyOf(on, what, setup.ms / 3));
   const { watchUs, queryUs } = await setup.cluster.client.ask<Record<string, number>>(
     "watchLatency",
     30 * setup.rounds,
@@ -122,8 +124,12 @@ async function rateOf(on: Program, what: string, ms: number): Promise<number> {
 
 async function updateRows(setup: Setup): Promise<Row[]> {
   const { cluster: { client }, rounds, ms } = setup;
-  const kinds = ["toggle many", "postgresToggle", "view many", "view plain"];
-  const rates = await inTurns(setup, kinds, (on, what) => rateOf(on, what, ms));
+  const ratesOf = (...kinds: string[]) => inTurns(setup, kinds, (on, what) => rateOf(on, what, ms));
+  // The updates of another field come first, or they would pay for the merges of changed entries.
+  const rates = {
+    ...await ratesOf("view many", "view plain"),
+    ...await ratesOf("toggle many", "postgresToggle"),
+  };
   const beside = (count: number) => async () => {
     await client.ask("watch", count);
     return await rateOf(client, "toggle many", ms);
