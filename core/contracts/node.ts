@@ -164,7 +164,7 @@ export interface NodeReport {
   readonly status: HealthStatus;
   /** The reasons of all health reports that are not healthy. */
   readonly reasons: readonly string[];
-  /** True if the node is not healthy, but all those reports have `allowsDeploy`. */
+  /** True if the node is not healthy, but none of its problems stops a rolling restart. */
   readonly allowsDeploy?: true | undefined;
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
