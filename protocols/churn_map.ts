@@ -45,6 +45,11 @@ export class ChurnMap<K, V> {
     this.#deletions++;
   }
 
+  /** Returns the keys. */
+  keys(): MapIterator<K> {
+    return this.#map.keys();
+  }
+
   /** Returns the values. */
   values(): MapIterator<V> {
     return this.#map.values();

@@ -13,8 +13,8 @@ export type EncodeRest = (value: unknown) => Uint8Array;
 const tooDeep = new Error("nested too deeply");
 
 const initialBytes = 4096;
-/** Longer strings are faster in the library, which uses the platform's encoder. */
-const maxInlineEncodeLength = 96;
+/** Longer strings have a longer header, and are left to the library. */
+const maxInlineEncodeLength = 255;
 const { charCodeAt } = String.prototype;
 
 /**

@@ -89,8 +89,7 @@ export function checkChangeVersion(version: number): void {
   );
 }
 
-/** Reads the row at the reader's position. */
-export function readRow(reader: FieldReader): Row {
+function readRow(reader: FieldReader): Row {
   const key = reader.string();
   const exists = reader.count() !== 0;
   const due = exists ? reader.number() : 0;

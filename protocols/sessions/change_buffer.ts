@@ -4,14 +4,14 @@
  * Nothing reads a backup's rows between checkpoints. Most entries are overwritten or acknowledged by a
  * later one within moments, so decoding each of them would mostly make garbage.
  */
-import { checkChangeVersion, readReceipt, readRow, type Receipt, type Row } from "./change.ts";
+import { checkChangeVersion, readReceipt, type Receipt, type Row } from "./change.ts";
 import { FieldReader } from "./fields.ts";
 
 /** The combined effect of several entries. */
 export interface MergedChanges {
   /** The time of the last entry. */
   readonly time: number;
-  /** The last write to each row. */
+  /** The last write to each row. The values are views of one buffer. */
   readonly rows: readonly Row[];
   /** The results that their clients have not acknowledged, in order. */
   readonly receipts: readonly Receipt[];
@@ -62,7 +62,7 @@ export class ChangeBuffer {
     const ends = this.#ends;
     this.#bytes = undefined;
     this.#ends = [];
-    const rowStarts = new Map<string, number>();
+    const valueStarts = new Map<string, number>();
     const acknowledged = new Map<string, number>();
     const calls: { client: string; sequence: number; start: number }[] = [];
     let time = 0;
@@ -70,8 +70,8 @@ export class ChangeBuffer {
       reader.seek(at === 0 ? 0 : ends[at - 1]).count();
       time = reader.number();
       for (let left = reader.count(); left > 0; left--) {
-        const start = reader.position;
-        rowStarts.set(reader.string(), start);
+        const key = reader.string();
+        valueStarts.set(key, reader.position);
         if (reader.count() !== 0) reader.seek(reader.position + 8).skipBytes();
       }
       for (let start; (start = reader.position) < ends[at];) {
@@ -81,11 +81,20 @@ export class ChangeBuffer {
         reader.seek(reader.position + 8).skipBytes();
       }
     }
+    const rows: Row[] = [];
+    valueStarts.forEach((start, key) => rows.push(viewRow(key, reader.seek(start))));
     return {
       time,
-      rows: Array.from(rowStarts.values(), (start) => readRow(reader.seek(start))),
+      rows,
       receipts: calls.filter((it) => it.sequence >= acknowledged.get(it.client)!)
         .map((it) => readReceipt(reader.seek(it.start))),
     };
   }
+}
+
+/** Reads the part of a row that follows its key. */
+function viewRow(key: string, reader: FieldReader): Row {
+  if (reader.count() === 0) return { key, value: undefined, due: 0 };
+  const due = reader.number();
+  return { key, value: reader.view(), due };
 }

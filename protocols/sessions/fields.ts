@@ -129,6 +129,11 @@ export class FieldReader {
     return copyRange(this.#bytes, this.#skip(this.count()), this.#at);
   }
 
+  /** Like `bytes`, but returns a view. */
+  view(): Uint8Array {
+    return this.#bytes.subarray(this.#skip(this.count()), this.#at);
+  }
+
   string(): string {
     return decodeUtf8(this.#bytes, this.#skip(this.count()), this.#at);
   }

@@ -240,7 +240,7 @@ export class Calls {
         const message = `the deadline passed while the call waited for ${this.#type.name}/${key}`;
         throw new CallError("deadline_exceeded", message);
       }
-      context.signal.throwIfAborted();
+      if (context.isAborted) throw context.signal.reason;
     } catch (error) {
       term.locks.release(key);
       throw error;

@@ -129,7 +129,7 @@ export class EngineRunner {
       const message = `the deadline passed while ${this.#type.name}/${key} was read from disk`;
       throw new CallError("deadline_exceeded", message);
     }
-    context.signal.throwIfAborted();
+    if (context.isAborted) throw context.signal.reason;
     return await this.#run(name, input, context);
   }
 

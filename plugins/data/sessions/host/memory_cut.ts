@@ -7,7 +7,7 @@
 import type { Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Cut } from "../../../shared/backup/shard_requests.ts";
-import { type LiveRow, overlay, type RowRange, sortedRows } from "./row_order.ts";
+import { type LiveRow, overlay, type RowRange, sortedKeys } from "./row_order.ts";
 import type { Term } from "./term.ts";
 
 /** The most memory that the old rows of one shard may take, in bytes. */
@@ -60,6 +60,7 @@ export class MemoryCut {
 
   /** Like `ShardCopy.scan`, as of the cut. */
   scan(range: RowRange, expected?: number): Generator<LiveRow> {
-    return overlay(this.#term.copy.scan(range, expected), sortedRows(this.#saved.values(), range));
+    const saved = sortedKeys(this.#saved.keys(), range).map((it) => this.#saved.get(it)!);
+    return overlay(this.#term.copy.scan(range, expected), saved);
   }
 }

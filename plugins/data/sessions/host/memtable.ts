@@ -1,14 +1,8 @@
 /** The writes of a shard that wait for a flush. */
 import type { Row } from "@mycnet/protocols/sessions";
 import { findInBlock, RowCursor, searchKey } from "./lsm/block.ts";
-import {
-  groupOfRange,
-  groupOfRow,
-  type RowRange,
-  sizeOfRow,
-  sortable,
-  sortedRows,
-} from "./row_order.ts";
+import { PackedRows } from "./packed_rows.ts";
+import { groupOfRange, groupOfRow, type RowRange, sortable, sortedKeys } from "./row_order.ts";
 
 /** A block, with the facts that spare a search or its decoding. */
 interface HeldBlock {
@@ -21,43 +15,42 @@ interface HeldBlock {
 
 /** The latest write of each key. The blocks of a restore stay encoded for as long as they can. */
 export class Memtable {
-  /** The estimated memory that it takes. */
-  bytes = 0;
-  readonly #rows = new Map<string, Row>();
+  readonly #rows = new PackedRows();
   /** The oldest first. They are newer than `#rows`. */
   #blocks: HeldBlock[] = [];
+  #blockBytes = 0;
   /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
   #groups: Map<string, string[]> | undefined;
 
+  /** The estimated memory that it takes. */
+  get bytes(): number {
+    return this.#rows.bytes + this.#blockBytes;
+  }
+
+  get hasDeletions(): boolean {
+    return this.#rows.hasDeletions;
+  }
+
   get(key: string): Row | undefined {
-    if (this.#blocks.length === 0) return this.#rows.get(key);
-    const wanted = searchKey(key);
-    for (const block of this.#blocksAround(key).reverse()) {
-      const found = findInBlock(block.bytes, wanted);
-      if (found !== undefined) return found.row(key);
-    }
-    return this.#rows.get(key);
+    return this.#findInBlocks(key)?.row(key) ?? this.#rows.get(key);
   }
 
   has(key: string): boolean {
-    return this.get(key) !== undefined;
+    return this.#rows.has(key) || this.#findInBlocks(key) !== undefined;
   }
 
-  /** Returns the write that it replaces. */
-  set(row: Row): Row | undefined {
+  /** Adds a write, whose value may be a view. */
+  set(row: Row): void {
     if (this.#blocks.length > 0 && this.#blocksAround(row.key).length > 0) this.decodeBlocks();
-    const before = this.#rows.get(row.key);
-    this.#rows.set(row.key, row);
-    if (this.#groups !== undefined && before === undefined) this.#addToGroup(row.key);
-    this.bytes += sizeOfRow(row) - (before === undefined ? 0 : sizeOfRow(before));
-    return before;
+    const isNew = this.#rows.set(row);
+    if (this.#groups !== undefined && isNew) this.#addToGroup(row.key);
   }
 
   /** Adds sorted rows without tombstones. */
   addBlock(block: Uint8Array): void {
     if (block.length === 0) return;
     this.#blocks.push(describe(block));
-    this.bytes += block.length;
+    this.#blockBytes += block.length;
   }
 
   /** Adds the writes of a newer memtable. */
@@ -67,48 +60,66 @@ export class Memtable {
   }
 
   /** Returns all writes, in no order. */
-  values(): IteratorObject<Row> {
+  values(): Row[] {
     this.decodeBlocks();
     return this.#rows.values();
   }
 
   /** Returns the writes of a range, in order. */
   sorted(range: RowRange): Row[] {
-    const group = groupOfRange(range);
-    if (group === undefined) return sortedRows(this.values(), range);
-    if (this.#groups === undefined) {
-      this.#groups = new Map();
-      for (const key of this.#rows.keys()) this.#addToGroup(key);
-    }
-    const keys = this.#groups.get(group);
-    return keys === undefined ? [] : sortedRows(keys.map((it) => this.#rows.get(it)!), range);
+    return sortedKeys(this.#keysAround(range), range).map((it) => this.#rows.get(it)!);
   }
 
-  /** Returns at least the writes that have a due time, in no order. */
-  dueValues(): IteratorObject<Row> {
-    if (this.#blocks.some((it) => it.hasDueRows)) return this.values();
-    if (this.#blocks.length === 0) return this.#rows.values();
-    return this.#rows.values().filter((it) => it.due > 0 && this.get(it.key) === it);
+  /** Returns the keys of the writes that have a due time, with that time, in no order. */
+  dueTimes(): Iterable<[key: string, due: number]> {
+    if (this.#blocks.some((it) => it.hasDueRows)) this.decodeBlocks();
+    const { dueTimes } = this.#rows;
+    if (this.#blocks.length === 0) return dueTimes;
+    return dueTimes.entries().filter(([key]) => this.#findInBlocks(key) === undefined);
   }
 
   /** Returns all writes as they are held. The blocks are newer than the rows. */
   parts(): { readonly rows: Row[]; readonly blocks: Uint8Array[] } {
-    return { rows: [...this.#rows.values()], blocks: this.#blocks.map((it) => it.bytes) };
+    return { rows: this.#rows.values(), blocks: this.#blocks.map((it) => it.bytes) };
   }
 
   /** Turns the blocks into rows. */
   decodeBlocks(): void {
     const blocks = this.#blocks;
     this.#blocks = [];
+    this.#blockBytes = 0;
     for (const { bytes } of blocks) {
-      this.bytes -= bytes.length;
       for (const row of rowsOf(bytes)) this.set(row);
     }
+  }
+
+  /** Returns at least the keys of a range. */
+  #keysAround(range: RowRange): Iterable<string> {
+    const group = groupOfRange(range);
+    if (group === undefined) {
+      this.decodeBlocks();
+      return this.#rows.keys();
+    }
+    if (this.#groups === undefined) {
+      this.#groups = new Map();
+      for (const key of this.#rows.keys()) this.#addToGroup(key);
+    }
+    return this.#groups.get(group) ?? [];
   }
 
   #addToGroup(key: string): void {
     const group = groupOfRow(key);
     if (group !== undefined) this.#groups!.getOrInsert(group, []).push(key);
+  }
+
+  #findInBlocks(key: string): RowCursor | undefined {
+    if (this.#blocks.length === 0) return undefined;
+    const wanted = searchKey(key);
+    for (const block of this.#blocksAround(key).reverse()) {
+      const found = findInBlock(block.bytes, wanted);
+      if (found !== undefined) return found;
+    }
+    return undefined;
   }
 
   /** Returns the blocks that may have a key, the oldest first. */
@@ -127,8 +138,8 @@ function describe(bytes: Uint8Array): HeldBlock {
   return { bytes, first, last: sortable(cursor.key), hasDueRows };
 }
 
-/** Decodes a block without tombstones. */
+/** Decodes a block without tombstones. The values are views of it. */
 export function* rowsOf(block: Uint8Array): Generator<Row> {
   const cursor = RowCursor.over(block);
-  while (cursor.next()) yield cursor.row()!;
+  while (cursor.next()) yield cursor.view()!;
 }

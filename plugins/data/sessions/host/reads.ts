@@ -5,7 +5,7 @@
  * transaction can be answered, or seen on another shard, while it is only prepared here. So a read
  * waits for a prepared transaction that changes its key.
  */
-import { decodeRecord, recordRow } from "@mycnet/protocols/sessions";
+import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { ShardParticipant } from "../participant/shard_participant.ts";
@@ -47,7 +47,7 @@ export class Reads {
     let result: unknown;
     try {
       const stored = term.copy.get(recordRow(key));
-      const record = stored && decodeRecord(stored);
+      const record = stored && viewRecord(stored);
       const effects = new Effects(record?.timers ?? []);
       const invocation = { key, method, input, call: context, record, effects };
       const outcome = this.#calls.run(invocation, context);

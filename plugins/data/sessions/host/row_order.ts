@@ -54,21 +54,21 @@ export function keyOrder(key: string): string {
   return sortable(rowPrefix(key));
 }
 
-/** Returns the rows of a range, in order. */
-export function sortedRows(rows: Iterable<Row>, range: RowRange): Row[] {
+/** Returns the keys of a range, in order. */
+export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
   const [after, before] = range.map(sortable);
-  const found: { order: string; row: Row }[] = [];
+  const found: { order: string; key: string }[] = [];
   let shared = 0;
   while (shared < after.length && after[shared] === before[shared]) shared++;
   const prefix = range[0].slice(0, shared);
   // Most rows of other kinds are told by their first character, if the range ends with an ASCII one.
   const lastStart = before < "\x80" ? before.charCodeAt(0) : Infinity;
-  for (const row of rows) {
-    if (row.key.charCodeAt(0) > lastStart || !row.key.startsWith(prefix)) continue;
-    const order = sortable(row.key);
-    if (order > after && order < before) found.push({ order, row });
+  for (const key of keys) {
+    if (key.charCodeAt(0) > lastStart || !key.startsWith(prefix)) continue;
+    const order = sortable(key);
+    if (order > after && order < before) found.push({ order, key });
   }
-  return found.sort(byOrder).map((it) => it.row);
+  return found.sort(byOrder).map((it) => it.key);
 }
 
 /** Returns rows with distinct keys in order. */

@@ -22,6 +22,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
+import { allocate as fromSlab, copyOf } from "../../../../core/kit/slab.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
@@ -210,8 +211,12 @@ export class SessionType {
     return isDue ? [this.write(key, { ...record, usedAt: time })] : [];
   }
 
-  /** Returns the write that stores a record. */
-  write(key: string, record: SessionRecord, allocate?: (bytes: number) => Uint8Array): Row {
+  /** Returns the write that stores a record. A memtable copies its value, so a slab will do. */
+  write(
+    key: string,
+    record: SessionRecord,
+    allocate: (bytes: number) => Uint8Array = fromSlab,
+  ): Row {
     const checkAt = record.timers.some(isParked) ? this.host.wallTime() + parkedCheckMs : Infinity;
     return writeRecord(key, record, Math.min(this.expiryOf(record), checkAt), allocate);
   }
@@ -364,7 +369,7 @@ function forbidState(draft: Draft, { error }: Unreadable): void {
 }
 
 function encodeState(state: unknown): Uint8Array {
-  const bytes = encode(state, "state");
+  const bytes = copyOf(encodeShared(state, "state"));
   checkStateSize(bytes);
   return bytes;
 }

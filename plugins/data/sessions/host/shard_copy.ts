@@ -23,8 +23,9 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import { bulkBlockOf } from "./bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
 import { Memtable, rowsOf } from "./memtable.ts";
+import { PackedRows } from "./packed_rows.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
-import { type LiveRow, overlay, type RowRange, sizeOfRow } from "./row_order.ts";
+import { type LiveRow, overlay, type RowRange } from "./row_order.ts";
 import { chunkKinds, Snapshot } from "./snapshot.ts";
 import type { Checkpoint, StoredShard } from "./stored_shard.ts";
 
@@ -61,7 +62,7 @@ export class ShardCopy implements Disposable {
   readonly #budget: RowBudget;
   readonly #changed: (() => void) | undefined;
   readonly #buffers: readonly RowBuffer[] = [
-    { size: () => this.#cacheBytes, release: () => this.#emptyCache() },
+    { size: () => this.#cache.bytes, release: () => this.#emptyCache() },
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
     // Rows that cannot be written yet are bounded by the backlog limits instead.
     { size: () => this.#mayFlush ? this.#dirty.bytes : 0, release: () => this.flushSoon() },
@@ -73,8 +74,7 @@ export class ShardCopy implements Disposable {
   #replayBytes = 0;
   #flushing: Memtable | undefined;
   /** Rows that were recently read from the database, and have not changed since. */
-  readonly #cache = new Map<string, Row>();
-  #cacheBytes = 0;
+  #cache = new PackedRows();
   /** The stored rows do not count, and the next flush deletes them. */
   #storedIsStale: boolean;
   #storedSequence = 0;
@@ -177,14 +177,12 @@ export class ShardCopy implements Disposable {
   prefetch(key: string): Promise<void> | undefined {
     const running = this.#prefetches.size > 0 ? this.#prefetches.get(key) : undefined;
     if (running !== undefined) return running;
-    if (this.#inMemory(key) !== undefined || this.#storedIsStale) {
-      return undefined;
-    }
+    if (this.#isInMemory(key) || this.#storedIsStale) return undefined;
     const flushNumber = this.#flushNumber;
     const finish = (row: Row | undefined): void => {
       this.#prefetches.delete(key);
       // A flush may have stored a newer version meanwhile.
-      const isCurrent = flushNumber === this.#flushNumber && this.#inMemory(key) === undefined;
+      const isCurrent = flushNumber === this.#flushNumber && !this.#isInMemory(key);
       if (row !== undefined && isCurrent) this.#addToCache(row);
     };
     const started = this.#stored.fetch(key)?.then(finish, () => finish(undefined));
@@ -324,7 +322,7 @@ export class ShardCopy implements Disposable {
   /** Flushes if rows were deleted. They take little memory, so the budget might never do that. */
   async flushDeletions(): Promise<void> {
     this.catchUp();
-    if (this.#dirty.parts().rows.some((it) => it.value === undefined)) await this.checkpoint(0);
+    if (this.#dirty.hasDeletions) await this.checkpoint(0);
   }
 
   /** True if the last flush has failed, or the current one hangs. */
@@ -397,18 +395,20 @@ export class ShardCopy implements Disposable {
   due(time: number, limit: number, skip: ReadonlySet<string>): DueRows {
     const keys: string[] = [];
     let next = Infinity;
-    const consider = ({ key, due }: Pick<Row, "key" | "due">): void => {
+    const consider = (key: string, due: number): void => {
       if (due === 0 || skip.has(key)) return;
       if (due <= time && keys.length < limit) keys.push(key);
       else next = Math.min(next, due);
     };
-    this.#dirty.dueValues().forEach(consider);
-    this.#flushing?.dueValues().forEach((row) => this.#dirty.has(row.key) || consider(row));
+    for (const [key, due] of this.#dirty.dueTimes()) consider(key, due);
+    for (const [key, due] of this.#flushing?.dueTimes() ?? []) {
+      if (!this.#dirty.has(key)) consider(key, due);
+    }
     for (let count = 4, seen = 0; !this.#storedIsStale; count *= 4) {
       const rows = this.#stored.earliest(count);
       for (const { key, due } of rows.slice(seen)) {
         if (key === undefined) return { keys, next: Math.min(next, due) };
-        if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider({ key, due });
+        if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider(key, due);
       }
       seen = rows.length;
       if (seen < count || next <= Math.max(time, rows.at(-1)!.due)) break;
@@ -420,28 +420,27 @@ export class ShardCopy implements Disposable {
     return this.#dirty.get(key) ?? this.#flushing?.get(key) ?? this.#cache.get(key);
   }
 
+  #isInMemory(key: string): boolean {
+    return this.#dirty.has(key) || this.#flushing?.has(key) || this.#cache.has(key);
+  }
+
   #addToCache(row: Row): void {
-    this.#cache.set(row.key, row);
-    this.#cacheBytes += sizeOfRow(row);
-    this.#budget.grew(sizeOfRow(row));
+    const before = this.#cache.bytes;
+    this.#cache.set(row);
+    this.#budget.grew(this.#cache.bytes - before);
   }
 
   #put(row: Row): void {
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
-    const replaced = this.#dirty.set(row);
+    this.#dirty.set(row);
+    this.#cache.delete(row.key);
     const grown = this.#dirty.bytes - before;
-    const cached = replaced === undefined ? this.#cache.get(row.key) : undefined;
-    if (cached !== undefined) {
-      this.#cache.delete(row.key);
-      this.#cacheBytes -= sizeOfRow(cached);
-    }
     if (grown > 0) this.#budget.grew(grown);
   }
 
   #emptyCache(): void {
-    this.#cache.clear();
-    this.#cacheBytes = 0;
+    this.#cache = new PackedRows();
   }
 
   #inOrder(work: () => Promise<void>): Promise<void> {

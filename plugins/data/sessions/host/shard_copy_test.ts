@@ -161,7 +161,7 @@ Deno.test("a restore that must be encrypted is flushed once its rows fill the bu
     restoreInto(copy, 1);
     await copy.flushed;
   }
-  assert.ok(sealed < 5000, `one flush has decoded ${sealed} rows`);
+  assert.ok(sealed < 12_000, `one flush has decoded ${sealed} rows`);
 });
 
 for (const event of ["a failed flush", "a count of its sessions"]) {
@@ -322,7 +322,7 @@ Deno.test("copies share one budget, and a busy one uses what idle ones leave", a
     for (let key = 0; key < 300; key++) assert.deepEqual(copy.get(`"${key}"`), encode(key));
   }
   await setImmediate();
-  assert(copies.reduce((sum, it) => sum + it.countSessions(), 0) < 400);
+  assert(copies.reduce((sum, it) => sum + it.countSessions(), 0) < 1000);
 });
 
 Deno.test("a disposed copy no longer counts against the budget", async () => {

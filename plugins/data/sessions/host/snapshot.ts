@@ -9,6 +9,7 @@ import { joinBytes } from "@mycnet/protocols/bytes";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import { PackedRows } from "./packed_rows.ts";
 import { groupRows, sizeOfRow, sortable } from "./row_order.ts";
 import type { StoredShard } from "./stored_shard.ts";
 import { WriteThrottle } from "./write_throttle.ts";
@@ -39,8 +40,7 @@ export class Snapshot implements Disposable {
   /** The last key whose page has been read, as it is compared. */
   #position = "";
   /** The latest version of rows that the new copy may lack, and that no later page may have. */
-  readonly #changed = new Map<string, Row>();
-  #changedBytes = 0;
+  #changed = new PackedRows();
   #failure: MycnetError | undefined;
 
   constructor(source: SnapshotSource, host: Pick<Host, "after">) {
@@ -57,10 +57,8 @@ export class Snapshot implements Disposable {
   add(row: Row): void {
     if (this.#failure !== undefined) return;
     if (this.#hasSent(row.key)) this.#throttle.changed(sizeOfRow(row));
-    this.#forget(row.key);
-    this.#changed.set(row.key, row);
-    this.#changedBytes += sizeOfRow(row);
-    if (this.#changedBytes <= maxChangedBytes) return;
+    this.#changed.set(row);
+    if (this.#changed.bytes <= maxChangedBytes) return;
     this.fail(new MycnetError("overloaded", "the shard changes faster than it can be copied"));
   }
 
@@ -76,7 +74,7 @@ export class Snapshot implements Disposable {
   /** Has the transfer end with an error. */
   fail(error: MycnetError): void {
     this.#failure = error;
-    this.#changed.clear();
+    this.#changed = new PackedRows();
     this.#throttle[Symbol.dispose]();
   }
 
@@ -90,12 +88,12 @@ export class Snapshot implements Disposable {
       after = page.last;
       this.#position = sortable(after);
       yield* this.#rowChunks(page.rows, advance);
-      if (this.#changedBytes < resendBytes) continue;
+      if (this.#changed.bytes < resendBytes) continue;
       yield* this.#rowChunks(this.#takeBehind(), advance);
     }
     // All in one turn, so that these are the state as of one entry.
     const receipts = this.#source.receipts();
-    const rows = [...this.#changed.values()];
+    const rows = this.#changed.values();
     if (this.#failure !== undefined) throw this.#failure;
     advance();
     this[Symbol.dispose]();
@@ -126,23 +124,16 @@ export class Snapshot implements Disposable {
   #forgetStored(): void {
     for (const key of this.#changed.keys()) {
       if (sortable(key) > this.#position && !this.#source.isUnwritten(key)) {
-        this.#forget(key);
+        this.#changed.delete(key);
       }
     }
   }
 
   /** A row that is sent before its page would be replaced by the page's older version. */
   #takeBehind(): Row[] {
-    const rows = [...this.#changed.values().filter((it) => sortable(it.key) <= this.#position)];
-    for (const { key } of rows) this.#forget(key);
+    const rows = this.#changed.values().filter((it) => sortable(it.key) <= this.#position);
+    for (const { key } of rows) this.#changed.delete(key);
     return rows;
-  }
-
-  #forget(key: string): void {
-    const row = this.#changed.get(key);
-    if (row === undefined) return;
-    this.#changed.delete(key);
-    this.#changedBytes -= sizeOfRow(row);
   }
 }
 

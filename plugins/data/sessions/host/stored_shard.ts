@@ -57,7 +57,7 @@ export class StoredShard {
 
   /**
    * Reads a row in the background. Returns no promise if `get` needs no read, or if it is the only
-   * way. The promise gives undefined if only `get` can tell.
+   * way. The promise gives a view of the row, or undefined if only `get` can tell.
    */
   fetch(key: string): Promise<Row | undefined> | undefined {
     return this.#rows.tree?.version.fetch(key)?.then((found) =>

@@ -5,13 +5,13 @@
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import {
   type Change,
-  decodeRecord,
   encodeChange,
   type Receipt,
   receiptLimits,
   recordRow,
   type Row,
   type SessionRecord,
+  viewRecord,
 } from "@mycnet/protocols/sessions";
 import { textOf } from "@mycnet/protocols/text";
 import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
@@ -27,7 +27,7 @@ import { differencesFormat, encodeWithDifferences } from "./differences.ts";
 import { KeyLocks } from "./key_locks.ts";
 import { readRepairState } from "./repair/loss_rows.ts";
 import { readRestoreState, type RestoreState } from "./restore_state.ts";
-import { type LiveRow, overlay, type RowRange, sortedRows } from "./row_order.ts";
+import { type LiveRow, overlay, type RowRange, sortedKeys } from "./row_order.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import type { SessionType } from "./session_type.ts";
 import type { ShardCopy } from "./shard_copy.ts";
@@ -111,12 +111,13 @@ export class Term {
 
   /** Like `ShardCopy.scan`, but includes uncommitted writes. */
   scan(range: RowRange, expected: number): Generator<LiveRow> {
-    return overlay(this.copy.scan(range, expected), sortedRows(this.#rows.values(), range));
+    const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
+    return overlay(this.copy.scan(range, expected), writes);
   }
 
   /** The keys of the rows that have an uncommitted change. */
   get uncommittedKeys(): string[] {
-    return Array.from(this.#rows.values(), (it) => it.key);
+    return [...this.#rows.keys()];
   }
 
   /** True if timers may fire and messages may be delivered. */
@@ -133,7 +134,7 @@ export class Term {
   /** Returns the latest record of a session. */
   recordOf(key: string): SessionRecord | undefined {
     const value = this.read(recordRow(key));
-    return value && decodeRecord(value);
+    return value && viewRecord(value);
   }
 
   /** Returns true if a session has an uncommitted change. */

@@ -169,7 +169,13 @@ export class RowCursor {
     const value = new Uint8Array(end - keyEnd);
     if (value.length > smallBytes) value.set(block.subarray(keyEnd, end));
     else for (let at = keyEnd; at < end; at++) value[at - keyEnd] = block[at];
-    return { key, due: this.due, sealed: block[this.start + 14] & flags.sealed ? 1 : 0, value };
+    return this.#rowWith(key, value);
+  }
+
+  /** Like `row`, but its value is a view of the block. */
+  view(key: string = this.key): StoredRow | undefined {
+    if (this.isDeleted) return undefined;
+    return this.#rowWith(key, this.block.subarray(this.keyEnd, this.end));
   }
 
   /** Compares the row's key with these bytes. */
@@ -180,6 +186,11 @@ export class RowCursor {
   /** Compares the row's key with that of another cursor. */
   compare({ block, keyStart, keyEnd }: RowCursor): number {
     return compareBytes(this.block, this.keyStart, this.keyEnd, block, keyStart, keyEnd);
+  }
+
+  #rowWith(key: string, value: Uint8Array): StoredRow {
+    const sealed = this.block[this.start + 14] & flags.sealed ? 1 : 0;
+    return { key, due: this.due, sealed, value };
   }
 }
 

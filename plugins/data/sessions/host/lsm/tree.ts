@@ -75,7 +75,7 @@ export class LsmTree {
 
   /**
    * Like `row`, but reads in the background. Returns no promise if there is nothing to read.
-   * The promise gives "unknown" if only `row` can tell.
+   * The promise gives a view of the row, or "unknown" if only `row` can tell.
    */
   fetch(key: string): Promise<StoredRow | "unknown" | undefined> | undefined {
     const wanted = searchKey(key);
@@ -86,7 +86,7 @@ export class LsmTree {
       for (const sstable of candidates) {
         const found = await sstable.fetch(wanted);
         if (found !== undefined) {
-          return found === "unknown" ? found : found.row(key);
+          return found === "unknown" ? found : found.view(key);
         }
       }
     })();
