@@ -154,6 +154,15 @@ export interface BackgroundDatabase extends AsyncDisposable {
    * @throws `unavailable` if the disk fails.
    */
   read?(sql: string, values: readonly SqlValue[]): Promise<SqlRow[]>;
+  /**
+   * Like `read`, but passes the rows to `visitor`. Their byte arrays are valid only until it
+   * returns, so frequent queries need not allocate them.
+   */
+  visit?(
+    sql: string,
+    values: readonly SqlValue[],
+    visitor: (rows: SqlRow[]) => void,
+  ): Promise<void>;
 }
 
 /**

@@ -1,11 +1,12 @@
 /** A thread with its own connection to a SQLite database. */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import type { SqlBatch, SqlRow, SqlValue } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { remedyFor } from "../../shared/storage/sqlite_errors.ts";
 
 /**
  * The worker's program. It is a string so that it also loads from a bundle or a compiled binary.
- * Each message is one {@linkcode Task}, and gets one {@linkcode Answer}.
+ * Each message is one {@linkcode Task}, and gets one {@linkcode Answer}. The first has the setup too.
  *
  * `rebuild` does the work of VACUUM, which Deno allows only with all permissions: it fills a scratch
  * file, and copies that over the database in one transaction. Implicit row ids may change.
@@ -14,6 +15,7 @@ const program = `
 import * as sqlite from "node:sqlite";
 const { DatabaseSync } = sqlite;
 let database;
+let setup;
 const statements = new Map();
 function open(path, role) {
   const opened = new DatabaseSync(path);
@@ -27,16 +29,34 @@ function prepared(sql) {
   if (!statements.has(sql)) statements.set(sql, database.prepare(sql));
   return statements.get(sql);
 }
-function answerQuery(query, values) {
+function answerQuery(query, values, shared) {
   const rows = prepared(query).all(...values);
+  if (shared) return self.postMessage({ rows, places: moveBlobs(rows, shared) });
   const blobs = rows.flatMap(Object.values).filter((it) => it instanceof Uint8Array);
   self.postMessage({ rows }, blobs.map((it) => it.buffer));
 }
-function run({ sql, width, values, blobs, lengths }) {
-  const statement = prepared(sql);
-  for (let at = 0, offset = 0; at < lengths.length; at++) {
-    if (lengths[at] >= 0) values[at] = blobs.subarray(offset, offset += lengths[at]);
+function moveBlobs(rows, shared) {
+  const places = [];
+  let start = 0;
+  for (const [row, columns] of rows.entries()) {
+    for (const [column, value] of Object.entries(columns)) {
+      if (!(value instanceof Uint8Array) || start + value.length > shared.length) continue;
+      shared.set(value, start);
+      columns[column] = null;
+      places.push({ row, column, start, end: start + value.length });
+      start += value.length;
+    }
   }
+  return places;
+}
+function unpack(batches, blobs) {
+  let offset = 0;
+  for (const { values, blobPlaces } of batches) {
+    for (const at of blobPlaces) values[at] = blobs.subarray(offset, offset += values[at]);
+  }
+}
+function run({ sql, width, values }) {
+  const statement = prepared(sql);
   for (let at = 0; at < values.length; at += width) statement.run(...values.slice(at, at + width));
 }
 async function rebuild(path, scratch) {
@@ -66,16 +86,20 @@ async function rebuild(path, scratch) {
     copy.close();
   }
 }
-self.onmessage = async ({ data: { path, role, close, query, values, sql, scratch, batches } }) => {
+self.onmessage = async ({ data }) => {
+  const { close, query, values, isLent, sql, scratch, batches, blobs } = data;
+  setup ??= { path: data.path, role: data.role, shared: data.shared };
+  const { path, role, shared } = setup;
   try {
     if (close) database?.close();
     else {
       database ??= open(path, role);
-      if (query) return answerQuery(query, values);
+      if (query) return answerQuery(query, values, isLent && shared);
       if (database.isTransaction) database.exec("ROLLBACK");
       if (sql) database.prepare(sql).all(); // With exec, incremental_vacuum frees only one page.
       else if (scratch) await rebuild(path, scratch);
       else {
+        unpack(batches, blobs);
         database.exec("BEGIN IMMEDIATE");
         batches.forEach(run);
         database.exec("COMMIT");
@@ -88,26 +112,49 @@ self.onmessage = async ({ data: { path, role, close, query, values, sql, scratch
 };
 `;
 
-/** A batch whose byte arrays are joined unless they are given, because cloning many is slow. */
 interface PackedBatch extends SqlBatch {
-  readonly blobs: Uint8Array<ArrayBuffer>;
-  /** The length of each value that is a byte array, otherwise -1. */
-  readonly lengths: Int32Array;
+  /** The positions of the values that stand for a part of `blobs`. Each is that part's length. */
+  readonly blobPlaces: readonly number[];
+}
+
+/** Batches whose byte arrays are joined unless they are given, because cloning many is slow. */
+interface PackedTransaction {
+  readonly batches: readonly PackedBatch[];
+  readonly blobs: Uint8Array;
 }
 
 type Role = "writer" | "reader";
 
+interface Query {
+  readonly query: string;
+  readonly values: readonly SqlValue[];
+  /** Has the byte arrays of its rows returned in memory that the next such query overwrites. */
+  readonly isLent?: boolean;
+}
+
+/** The position of a row's byte array in the shared memory. */
+interface BlobPlace {
+  readonly row: number;
+  readonly column: string;
+  readonly start: number;
+  readonly end: number;
+}
+
+/** The size of the memory that a reader shares. Byte arrays that do not fit are copied. */
+const sharedBytes = 512 * 1024;
+
 /** A transaction, a query, a statement, a rebuild through a scratch file, or the connection's end. */
 type Task =
-  | { readonly batches: readonly PackedBatch[] }
-  | { readonly query: string; readonly values: readonly SqlValue[] }
+  | PackedTransaction
+  | Query
   | { readonly sql: string }
   | { readonly scratch: string }
   | { readonly close: true };
 
 /** The result of a task. */
 interface Answer {
-  readonly rows?: SqlRow[];
+  readonly rows?: Record<string, SqlRow[string]>[];
+  readonly places?: readonly BlobPlace[];
   readonly error?: { readonly message: string; readonly errcode: number | undefined };
 }
 
@@ -116,6 +163,7 @@ export class SqlWorker implements AsyncDisposable {
   readonly #path: string;
   readonly #role: Role;
   #worker: Worker | undefined;
+  #shared: Uint8Array | undefined;
   #idle: Promise<unknown> = Promise.resolve();
 
   constructor(path: string, role: Role) {
@@ -132,7 +180,12 @@ export class SqlWorker implements AsyncDisposable {
 
   /** Runs a task, and returns the rows of a query. @throws `unavailable`. */
   send(task: Task): Promise<SqlRow[]> {
+    const isFirst = this.#worker === undefined;
     const worker = this.#worker ??= new Worker(programUrl(), { type: "module" });
+    if (isFirst && this.#role === "reader") {
+      this.#shared = new Uint8Array(new SharedArrayBuffer(sharedBytes));
+    }
+    const setup = isFirst && { path: this.#path, role: this.#role, shared: this.#shared };
     return new Promise((resolve, reject) => {
       const fail = (cause: NonNullable<Answer["error"]>): void => {
         const verb = this.#role === "writer" ? "written" : "read";
@@ -141,16 +194,16 @@ export class SqlWorker implements AsyncDisposable {
           new MycnetError("unavailable", message, { remedy: remedyFor(cause.message), cause }),
         );
       };
-      worker.onmessage = ({ data: { rows = [], error } }: MessageEvent<Answer>) =>
-        error === undefined ? resolve(rows) : fail(error);
+      worker.onmessage = ({ data }: MessageEvent<Answer>) =>
+        data.error === undefined ? resolve(this.#rowsOf(data)) : fail(data.error);
       worker.onerror = (event) => {
         event.preventDefault();
         worker.terminate();
         this.#worker = undefined;
         fail({ message: event.message, errcode: undefined });
       };
-      const buffers = "batches" in task ? task.batches.flatMap(buffersOf) : [];
-      worker.postMessage({ path: this.#path, role: this.#role, ...task }, buffers);
+      const buffers = "batches" in task ? buffersOf(task) : [];
+      worker.postMessage({ ...setup, ...task }, buffers);
     });
   }
 
@@ -162,36 +215,41 @@ export class SqlWorker implements AsyncDisposable {
     }
     this.#worker?.terminate();
   }
+
+  #rowsOf({ rows = [], places = [] }: Answer): SqlRow[] {
+    for (const { row, column, start, end } of places) {
+      rows[row][column] = this.#shared!.subarray(start, end);
+    }
+    return rows;
+  }
 }
 
 function programUrl(): string {
   return `data:text/javascript,${encodeURIComponent(program)}`;
 }
 
-/** Returns the buffers that move to the worker with a batch. */
-function buffersOf({ values, blobs }: PackedBatch): ArrayBuffer[] {
-  const buffers = new Set([blobs.buffer]);
-  for (const value of values) {
+/** Returns the buffers that move to the worker with a transaction. */
+function buffersOf({ batches, blobs }: PackedTransaction): ArrayBuffer[] {
+  const buffers = new Set([blobs.buffer as ArrayBuffer]);
+  for (const value of batches.flatMap((it) => it.values)) {
     if (value instanceof Uint8Array) buffers.add(value.buffer as ArrayBuffer);
   }
   return [...buffers];
 }
 
-/** Prepares a batch for a task. */
-export function pack({ sql, width, values, isGiven }: SqlBatch): PackedBatch {
-  if (isGiven) return { sql, width, values, blobs: new Uint8Array(), lengths: new Int32Array() };
-  let size = 0;
-  for (const value of values) {
-    if (value instanceof Uint8Array) size += value.length;
-  }
-  const blobs = new Uint8Array(size);
-  const lengths = new Int32Array(values.length).fill(-1);
-  let offset = 0;
-  const others = values.map((value, at): SqlValue => {
-    if (!(value instanceof Uint8Array)) return value;
-    blobs.set(value, offset);
-    offset += lengths[at] = value.length;
-    return null;
-  });
-  return { sql, width, values: others, blobs, lengths };
+/** Prepares the batches of a transaction for a task. */
+export function pack(batches: readonly SqlBatch[]): PackedTransaction {
+  const blobs: Uint8Array[] = [];
+  const packBatch = ({ sql, width, values, isGiven }: SqlBatch): PackedBatch => {
+    const blobPlaces: number[] = [];
+    const packed = values.map((value, at): SqlValue => {
+      if (isGiven || !(value instanceof Uint8Array)) return value;
+      blobs.push(value);
+      blobPlaces.push(at);
+      return value.length;
+    });
+    return { sql, width, values: packed, blobPlaces };
+  };
+  const packed = batches.filter((it) => it.values.length > 0).map(packBatch);
+  return { batches: packed, blobs: joinBytes(blobs) };
 }

@@ -50,7 +50,7 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
       const group: SqlBatch[] = [];
       const done = this.#writer.inOrder(async () => {
         this.#waiting = undefined;
-        await this.#writer.send({ batches: group.map(pack) });
+        await this.#writer.send(pack(group));
       });
       this.#waiting = { batches: group, done };
     }
@@ -59,10 +59,15 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   }
 
   read(query: string, values: readonly SqlValue[]): Promise<SqlRow[]> {
-    if (this.#closed) {
-      return Promise.reject(new MycnetError("closed", `${this.path} is closed`));
-    }
-    return this.#reader.inOrder(() => this.#reader.send({ query, values }));
+    return this.#withReader(() => this.#reader.send({ query, values }));
+  }
+
+  visit(
+    query: string,
+    values: readonly SqlValue[],
+    visitor: (rows: SqlRow[]) => void,
+  ): Promise<void> {
+    return this.#withReader(() => this.#reader.send({ query, values, isLent: true }).then(visitor));
   }
 
   get bytes(): number {
@@ -103,6 +108,11 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     await this.#reader[Symbol.asyncDispose]();
     await this.#writer[Symbol.asyncDispose]();
     this.#opened[Symbol.dispose]();
+  }
+
+  #withReader<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#closed) return Promise.reject(new MycnetError("closed", `${this.path} is closed`));
+    return this.#reader.inOrder(work);
   }
 
   #pragma(name: string): number {

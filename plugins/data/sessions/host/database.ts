@@ -191,6 +191,18 @@ export class SessionDatabase implements AsyncDisposable {
     return await this.file.read(sql, values).catch((error) => Promise.reject(this.#noted(error)));
   }
 
+  /** As `BackgroundDatabase.visit`. */
+  async visit(
+    sql: string,
+    values: readonly SqlValue[],
+    visitor: (rows: SqlRow[]) => void,
+  ): Promise<void> {
+    if (this.file.visit === undefined) return visitor(await this.read(sql, values));
+    await this.file.visit(sql, values, visitor).catch((error) =>
+      Promise.reject(this.#noted(error))
+    );
+  }
+
   /** Returns a cached prepared statement. */
   statement(sql: string): SqlStatement {
     return this.#statements.getOrInsertComputed(sql, () => this.file.database.prepare(sql));

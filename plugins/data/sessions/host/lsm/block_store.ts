@@ -1,5 +1,5 @@
 /** The table of blocks that all shards of a database share, with its caches. It checks nothing. */
-import type { SqlBatch, SqlValue } from "../../../../../core/contracts/store.ts";
+import type { SqlBatch, SqlRow, SqlValue } from "../../../../../core/contracts/store.ts";
 import type { SessionDatabase } from "../database.ts";
 import { Semaphore } from "../semaphore.ts";
 import { BlockCache } from "./block_cache.ts";
@@ -24,10 +24,11 @@ const sql = {
   ) AS id`,
 } as const;
 
-/** Lookups that share one background read. */
-interface Batch {
-  readonly ids: Set<number>;
-  readonly blocks: Promise<Map<number, Uint8Array>>;
+/** A read of one block that shares a background read with others. */
+interface Lookup {
+  readonly id: number;
+  visit(block: Uint8Array | undefined): void;
+  reject(error: unknown): void;
 }
 
 /** Reads blocks by their ids. */
@@ -39,8 +40,8 @@ export class BlockStore {
   readonly blocks: BlockCache;
   readonly merges: Semaphore = new Semaphore(maxMerges);
   #lastId: number | undefined;
-  #gathering: Batch | undefined;
-  #lastBatch: Promise<unknown> = Promise.resolve();
+  readonly #lookups: Lookup[] = [];
+  #isReading = false;
 
   constructor(database: SessionDatabase) {
     this.database = database;
@@ -61,34 +62,52 @@ export class BlockStore {
     return data instanceof Uint8Array ? data : undefined;
   }
 
-  /** Reads a block in the background, together with those that are asked for meanwhile. */
-  async fetch(id: number): Promise<Uint8Array | undefined> {
-    if (this.#gathering === undefined || this.#gathering.ids.size >= batchBlocks) {
-      const ids = new Set<number>();
-      const blocks = this.#lastBatch.then(() => {
-        if (this.#gathering?.ids === ids) this.#gathering = undefined;
-        return this.fetchAll([...ids]);
-      });
-      this.#lastBatch = blocks.catch(() => {});
-      this.#gathering = { ids, blocks };
-    }
-    this.#gathering.ids.add(id);
-    return (await this.#gathering.blocks).get(id);
+  /**
+   * Reads a block in the background, together with those that are asked for meanwhile.
+   * @param take returns what is wanted of the block, which is valid only during that call.
+   */
+  fetch<T>(id: number, take: (block: Uint8Array | undefined) => T): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#lookups.push({ id, visit: (block) => resolve(take(block)), reject });
+      if (this.#isReading) return;
+      this.#isReading = true;
+      queueMicrotask(() => this.#readLookups());
+    });
   }
 
   /** Reads blocks in the background. They are views of one buffer. */
   async fetchAll(ids: readonly number[]): Promise<Map<number, Uint8Array>> {
-    const [found] = await this.database.read(sql.many, [JSON.stringify(ids)]);
-    const blocks = new Map<number, Uint8Array>();
-    if (!(found.data instanceof Uint8Array)) return blocks;
-    const lengths = `${found.lengths}`.split(",").map(Number);
-    let start = 0;
-    for (const [at, id] of `${found.ids}`.split(",").entries()) {
-      blocks.set(Number(id), found.data.subarray(start, start + lengths[at]));
-      start += lengths[at];
-    }
-    return blocks;
+    return blocksOf(await this.database.read(sql.many, [JSON.stringify(ids)]));
   }
+
+  async #readLookups(): Promise<void> {
+    while (this.#lookups.length > 0) {
+      const batch = this.#lookups.splice(0, batchBlocks);
+      const ids = [...new Set(batch.map((it) => it.id))];
+      try {
+        await this.database.visit(sql.many, [JSON.stringify(ids)], (rows) => {
+          const blocks = blocksOf(rows);
+          for (const lookup of batch) lookup.visit(blocks.get(lookup.id));
+        });
+      } catch (error) {
+        for (const lookup of batch) lookup.reject(error);
+      }
+    }
+    this.#isReading = false;
+  }
+}
+
+/** Splits the result of `sql.many`. */
+function blocksOf([found]: readonly SqlRow[]): Map<number, Uint8Array> {
+  const blocks = new Map<number, Uint8Array>();
+  if (!(found.data instanceof Uint8Array)) return blocks;
+  const lengths = `${found.lengths}`.split(",").map(Number);
+  let start = 0;
+  for (const [at, id] of `${found.ids}`.split(",").entries()) {
+    blocks.set(Number(id), found.data.subarray(start, start + lengths[at]));
+    start += lengths[at];
+  }
+  return blocks;
 }
 
 /** Returns the statement that stores blocks, each as its id, type, shard and bytes. It takes their buffers. */

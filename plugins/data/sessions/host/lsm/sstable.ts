@@ -96,8 +96,10 @@ export class Sstable {
     const number = this.#blockOf(index, key);
     if (number === undefined) return undefined;
     const id = this.firstId + number;
-    const block = store.blocks.get(id) ?? await store.fetch(id);
-    return hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key) : "unknown";
+    const find = (block: Uint8Array | undefined) =>
+      hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key)?.copy() : "unknown";
+    const cached = store.blocks.get(id);
+    return cached === undefined ? await store.fetch(id, find) : find(cached);
   }
 
   /** Caches a share of its blocks from a key on, in the background. Returns true if more follow. */
@@ -138,8 +140,8 @@ export class Sstable {
       const number = this.#blockNear(index, key);
       const id = this.firstId + number;
       if (store.blocks.get(id) !== undefined) return undefined;
-      return store.fetch(id).then((block) => {
-        if (hasChecksum(block, checksumAt(index, number))) store.blocks.set(id, block);
+      return store.fetch(id, (block) => {
+        if (hasChecksum(block, checksumAt(index, number))) store.blocks.set(id, block.slice());
       });
     };
     const index = store.indexes.get(this.id);
@@ -176,8 +178,7 @@ export class Sstable {
   }
 
   async #fetchIndex(): Promise<Uint8Array | undefined> {
-    // A copy, since a view would keep the other blocks of its read in memory.
-    const index = (await this.#store.fetch(this.id))?.slice();
+    const index = await this.#store.fetch(this.id, (block) => block?.slice());
     if (!hasChecksum(index, this.summary.indexChecksum)) return undefined;
     this.#store.indexes.set(this.id, index);
     return index;
