@@ -2,7 +2,7 @@
  * Sessions that do not fit into memory: updates among many keys, beside few keys and PostgreSQL,
  * and with a slow disk.
  *
- *     deno run -A bench/session_keys.ts [--seconds 3] [--json]
+ *     deno run -A bench/session_keys.ts [--seconds 3] [--rounds 10] [--json]
  *
  * There are a third of a million sessions for each of `--seconds`. Calls create up to a million, and
  * a restore creates more. It needs Linux, a C compiler, and a TMPDIR on a real disk that nothing else
@@ -16,7 +16,9 @@ import { need } from "./lib/comparison.ts";
 import { cpuOf, threadCpuUs } from "./lib/cpu.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
+import { alternate } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { type Layout, newState } from "./programs/session_keys.ts";
 import { startPeer } from "./sessions.ts";
@@ -28,6 +30,10 @@ const program = new URL("./programs/session_keys.ts", import.meta.url);
 const small: Layout = { shards: 32, stateBytes: 200 };
 const fewKeys = 10_000;
 const mostKeysByCalls = 1_000_000;
+const fillStep = 100_000;
+/** After some idle seconds, V8 shrinks the heap and discards optimized code, so turns are short. */
+const maxTurnMs = 1500;
+const turnsPerRound = 4;
 
 function row(what: string, ours: number, baseline?: number, target = ""): Row {
   return { what, ours, ...baseline && { baseline, times: ours / baseline }, target };
@@ -41,9 +47,9 @@ function diskBytes(folder: string): number {
   return 512 * Number(fields[6]);
 }
 
-async function fill({ client }: Cluster, from: number, to: number, step: number): Promise<void> {
-  for (let filled = from; filled < to; filled += step) {
-    await client.ask("fill", Math.min(to, filled + step));
+async function fill({ client }: Cluster, keys: number): Promise<void> {
+  for (let filled = 0; filled < keys; filled += fillStep) {
+    await client.ask("fill", Math.min(keys, filled + fillStep));
   }
 }
 
@@ -53,16 +59,20 @@ async function restore({ client, folder }: Cluster, count: number): Promise<void
   await client.ask("restored", count);
 }
 
-/** The time is long enough to include the writes that are deferred. */
-async function updates({ client, voters, folder }: Cluster, ms: number) {
-  const run = (ms: number) => client.ask<Round[]>("loads", [{ what: "any", inFlight: 256, ms }]);
-  await run(ms / 2);
+async function update({ client }: Cluster, ms: number): Promise<Round> {
+  const [round] = await client.ask<Round[]>("loads", [{ what: "any", inFlight: 256, ms }]);
+  return round;
+}
+
+/** Returns what an update costs. The time is long enough to include the writes that are deferred. */
+async function costsOf(cluster: Cluster, ms: number) {
+  const { client, voters, folder } = cluster;
+  await update(cluster, ms / 2);
   const writtenBefore = diskBytes(folder);
   const sqliteBefore = threadCpuUs(voters, "worker-");
-  const { result: [{ calls, perSecond }], us } = await cpuOf([client, ...voters], () => run(ms));
+  const { result: { calls }, us } = await cpuOf([client, ...voters], () => update(cluster, ms));
   const [clientUs, ...hostUs] = us;
   return {
-    perSecond,
     diskBytes: (diskBytes(folder) - writtenBefore) / voters.length / calls,
     cpuUs: hostUs.reduce((a, b) => a + b) / voters.length / calls,
     sqliteUs: (threadCpuUs(voters, "worker-") - sqliteBefore) / voters.length / calls,
@@ -106,65 +116,96 @@ async function restartWithSlowReads(cluster: Cluster): Promise<void> {
   }
 }
 
-async function measureKeys(keys: number, ms: number) {
-  await using stack = new AsyncDisposableStack();
+async function startCluster(stack: AsyncDisposableStack, keys: number): Promise<Cluster> {
   const cluster = await startOurs(stack, program);
   await Promise.all(cluster.voters.map((it) => it.ask("host", small)));
   await cluster.client.ask("use", small);
   await cluster.client.ask("settled");
-  await fill(cluster, 0, fewKeys, fewKeys);
-  const few = await updates(cluster, ms);
-  const cachedReadUs = await readUs(cluster, ms / 6);
   if (keys > mostKeysByCalls) await restore(cluster, keys);
-  else await fill(cluster, fewKeys, keys, 100_000);
-  const many = await updates(cluster, ms);
-  const coldReadUs = await readUs(cluster, ms / 6);
-  const peak = await peakMiB(cluster);
-  const fast = await cachedP99(cluster, 16, ms / 3);
-  await restartWithSlowReads(cluster);
-  await cachedP99(cluster, 16, ms / 3); // Warms up the new processes.
-  const alone = await cachedP99(cluster, 0, ms / 3);
-  const slow = await cachedP99(cluster, 16, ms / 3);
-  const rows = [
-    row("updates/s, to 10,000 keys", many.perSecond, few.perSecond, "0.7"),
-    row("disk bytes for each, per host", many.diskBytes, few.diskBytes, "2,500 bytes"),
-    row("CPU µs for each, per host", many.cpuUs, few.cpuUs),
-    row("of those, in SQLite's reader and writer threads", many.sqliteUs, few.sqliteUs),
-    row("CPU µs for each, of the client", many.clientUs, few.clientUs),
+  else await fill(cluster, keys);
+  return cluster;
+}
+
+async function startPostgres(
+  stack: AsyncDisposableStack,
+  keys: number,
+  options: BenchOptions,
+): Promise<Program | undefined> {
+  const peer = await startPeer(stack, "postgres", options);
+  for (let filled = 0; filled < keys; filled += 1e6) {
+    await peer?.ask("grow", Math.min(keys, filled + 1e6));
+  }
+  return peer;
+}
+
+/** The turns count together, so that a rare checkpoint or merge does too. */
+async function compareRates(
+  many: Cluster,
+  few: Cluster,
+  postgres: Program | undefined,
+  { rounds, seconds }: BenchOptions,
+): Promise<Row[]> {
+  const ms = Math.min(maxTurnMs, seconds * 500);
+  const sides: Record<string, () => Promise<Round>> = {
+    many: () => update(many, ms),
+    few: () => update(few, ms),
+    ...postgres && { postgres: () => postgres.ask("load", { what: "update", inFlight: 256, ms }) },
+  };
+  const turns = rounds * turnsPerRound;
+  await alternate(Math.ceil(turns / 3), sides); // Warms up.
+  const results = await alternate(turns, sides);
+  const rateOf = (side: string): number =>
+    results[side]?.reduce((sum, it) => sum + it.perSecond, 0) / turns;
+  return [
+    row("updates/s, to 10,000 keys", rateOf("many"), rateOf("few"), "0.7"),
+    row("the same, to PostgreSQL with a standby", rateOf("many"), rateOf("postgres"), "2"),
+  ];
+}
+
+async function compareCosts(many: Cluster, few: Cluster, ms: number): Promise<Row[]> {
+  const cold = await costsOf(many, ms);
+  const coldReadUs = await readUs(many, ms / 6);
+  const cached = await costsOf(few, ms);
+  const cachedReadUs = await readUs(few, ms / 6);
+  return [
+    row("disk bytes for an update, per host", cold.diskBytes, cached.diskBytes, "2,500 bytes"),
+    row("CPU µs for each, per host", cold.cpuUs, cached.cpuUs),
+    row("of those, in SQLite's reader and writer threads", cold.sqliteUs, cached.sqliteUs),
+    row("CPU µs for each, of the client", cold.clientUs, cached.clientUs),
     row("CPU µs of all processes for a read-only call", coldReadUs, cachedReadUs),
-    row("peak MiB of a host", peak),
+    row("peak MiB of a host", await peakMiB(many)),
+  ];
+}
+
+async function measureSlowReads(cluster: Cluster, ms: number): Promise<Row[]> {
+  const fast = await cachedP99(cluster, 16, ms);
+  await restartWithSlowReads(cluster);
+  await cachedP99(cluster, 16, ms); // Warms up the new processes.
+  const alone = await cachedP99(cluster, 0, ms);
+  const slow = await cachedP99(cluster, 16, ms);
+  return [
     row("p99 ms of cached keys beside cold ones with 1 ms a read, to no delay", slow, fast, "2"),
     row("the same, to no cold ones", slow, alone, "2"),
   ];
-  return { perSecond: many.perSecond, rows };
-}
-
-async function measurePostgres(keys: number, ms: number, options: BenchOptions) {
-  await using stack = new AsyncDisposableStack();
-  const peer = await startPeer(stack, "postgres", options);
-  if (peer === undefined) return undefined;
-  for (let filled = 0; filled < keys; filled += 1e6) {
-    await peer.ask("grow", Math.min(keys, filled + 1e6));
-  }
-  await peer.ask("load", { what: "update", inFlight: 256, ms: ms / 2 });
-  return (await peer.ask<Round>("load", { what: "update", inFlight: 256, ms })).perSecond;
 }
 
 /** Measures sessions that do not fit into memory. */
 export async function benchSessionKeys(options: BenchOptions): Promise<Report> {
   const keys = Math.max(fewKeys, Math.round(options.seconds * 1e6 / 3));
   const ms = Math.min(30_000, options.seconds * 10_000);
-  const { perSecond, rows } = await measureKeys(keys, ms);
-  const postgres = await measurePostgres(keys, ms, options);
-  rows.push(
-    row("updates/s, to PostgreSQL with a synchronous standby", perSecond, postgres, "2"),
-  );
+  await using stack = new AsyncDisposableStack();
+  const many = await startCluster(stack, keys);
+  const few = await startCluster(stack, fewKeys);
+  const costs = await compareCosts(many, few, ms);
+  const peers = stack.use(new AsyncDisposableStack());
+  const rates = await compareRates(many, few, await startPostgres(peers, keys, options), options);
+  await peers.disposeAsync();
   return {
     bench: "session keys",
     what: `three hosts and a client on one machine and disk, ${keys} sessions of 200 bytes, ` +
-      `256 callers; one run of ${ms / 1000} s each, after half as long to warm up`,
+      `256 callers; rates in turns, and costs from one run of ${ms / 1000} s each`,
     columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
-    rows,
+    rows: [...rates, ...costs, ...await measureSlowReads(many, ms / 3)],
   };
 }
 

@@ -9,7 +9,7 @@
  * 256 callers change a random one of 10,000 states of 200 bytes, in rounds of half of `--seconds`.
  * Idle CPU time is the median of 7 periods of `--seconds`, after a rest of at least 15, since V8
  * collects the garbage of the start at some time in that rest or soon after. A third of `--runs` is
- * the number of hosts killed. A run takes about 3 minutes.
+ * the number of hosts killed. A run takes about 6 minutes.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
@@ -19,7 +19,7 @@ import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate, median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
-import type { Counts, Layout } from "./programs/session_types.ts";
+import type { Counts, Layout, Placements } from "./programs/session_types.ts";
 
 /** Each row: its figure, its title, and the target for the ratio of many types to one. */
 const rows = [
@@ -29,6 +29,7 @@ const rows = [
   ["startTerms", "- terms started", ""],
   ["perSecond", "updates/s", "at least 0.8"],
   ["entries", "- log entries for an update", ""],
+  ["minEntries", "- the same if all calls in flight shared their shards' entries", ""],
   ["shardMessages", "- appends and acks for an update", ""],
   ["batches", "- messages that carry them", ""],
   ["syncs", "- fsyncs of all hosts for an update", ""],
@@ -37,11 +38,14 @@ const rows = [
   ["failoverMs", "ms from kill -9 of a host until 1,000 keys answer", "at most 1.5"],
   ["touchMs", "- the same without a failure", ""],
   ["failoverRecords", "- placements written", ""],
+  ["floorMs", "- floor: ms for those calls beside only writing so many records", ""],
   ["failoverTransactions", "- Raft transactions for them", ""],
   ["failoverTerms", "- terms started", ""],
   ["failoverCpuMs", "- CPU ms of both other hosts", ""],
   ["idle", "idle CPU of a host, % of a core", "at most 1.5"],
 ] as const;
+
+const callers = 256;
 
 type Figures = Partial<Record<typeof rows[number][0], number>>;
 
@@ -109,8 +113,14 @@ async function start(stack: AsyncDisposableStack, layout: Layout): Promise<Subje
     startCpuMs: counts.cpuUs / 1000 / cluster.voters.length,
     startRecords: counts.records,
     startTerms: counts.terms,
+    minEntries: distinctShards(layout.types * layout.shards) / callers,
   };
   return { ...cluster, figures };
+}
+
+/** Returns the expected number of shards that the calls in flight go to. */
+function distinctShards(shards: number): number {
+  return shards * (1 - (1 - 1 / shards) ** callers);
 }
 
 /** Measures a cluster with one failover, and stops it. */
@@ -144,25 +154,36 @@ async function measureIdle({ voters, figures }: Subject, { seconds }: BenchOptio
   figures.idle = median(percents);
 }
 
+function update({ client }: Subject, seconds: number): Promise<Round> {
+  return client.ask<Round>("load", { what: "update", inFlight: callers, ms: seconds * 1000 });
+}
+
+/** Counts under steady load, since each pause has all shards send their commit positions. */
+async function countUpdates(subject: Subject, { seconds }: BenchOptions): Promise<void> {
+  const { voters, client, figures } = subject;
+  // This warms up, and creates the sessions.
+  await update(subject, 7 * seconds);
+  const hostsBefore = await countsOf(voters);
+  const clientBefore = await countsOf([client]);
+  const { calls } = await update(subject, 5 * seconds);
+  const hosts = await countsOf(voters, hostsBefore);
+  for (const key of ["entries", "shardMessages", "batches", "syncs", "cpuUs"] as const) {
+    figures[key] = hosts[key] / calls;
+  }
+  figures.clientCpuUs = (await countsOf([client], clientBefore)).cpuUs / calls;
+}
+
 /** The clusters take turns. The rounds count together, so that a rare checkpoint does too. */
 async function measureUpdates(subjects: readonly Subject[], options: BenchOptions): Promise<void> {
   progress("updates");
-  const run = ({ client }: Subject, seconds: number) =>
-    client.ask<Round>("load", { what: "update", inFlight: 256, ms: seconds * 1000 });
-  // This warms up, and creates the sessions.
-  for (const it of subjects) await run(it, 3 * options.seconds);
-  const hostsBefore = await Promise.all(subjects.map((it) => countsOf(it.voters)));
-  const clientsBefore = await Promise.all(subjects.map((it) => countsOf([it.client])));
-  const sides = subjects.map((it, at) => [`${at}`, () => run(it, options.seconds / 2)] as const);
-  const results = await alternate(options.rounds, Object.fromEntries(sides));
-  for (const [at, { voters, client, figures }] of subjects.entries()) {
-    const calls = results[at].reduce((sum, it) => sum + it.calls, 0);
-    const hosts = await countsOf(voters, hostsBefore[at]);
+  for (const it of subjects) await countUpdates(it, options);
+  const turns = subjects.map((it, at) => [`${at}`, () => update(it, options.seconds / 2)] as const);
+  const sides = Object.fromEntries(turns);
+  // V8 has discarded the optimized code of a cluster that has waited.
+  if (subjects.length > 1) await alternate(options.rounds, sides);
+  const results = await alternate(options.rounds, sides);
+  for (const [at, { figures }] of subjects.entries()) {
     figures.perSecond = results[at].reduce((sum, it) => sum + it.perSecond, 0) / options.rounds;
-    for (const key of ["entries", "shardMessages", "batches", "syncs", "cpuUs"] as const) {
-      figures[key] = hosts[key] / calls;
-    }
-    figures.clientCpuUs = (await countsOf([client], clientsBefore[at])).cpuUs / calls;
   }
 }
 
@@ -174,7 +195,7 @@ async function measureFailovers(subject: Subject, kills: number): Promise<void> 
     await client.ask("touch");
     return performance.now() - sinceMs;
   };
-  const runs: (Counts & { calmMs: number; failedMs: number })[] = [];
+  const runs: (Counts & { calmMs: number; failedMs: number; floorMs: number })[] = [];
   while (runs.length < kills) {
     progress(`failover ${runs.length + 1} of ${kills}`);
     const calmMs = await touch();
@@ -183,7 +204,10 @@ async function measureFailovers(subject: Subject, kills: number): Promise<void> 
     const before = await countsOf(others);
     Deno.kill(voters[place].pid, "SIGKILL");
     const failedMs = await touch();
-    runs.push({ calmMs, failedMs, ...await countsOf(others, before) });
+    const counts = await countsOf(others, before);
+    const placements = { table: `placements${runs.length}`, count: counts.records };
+    const floorMs = await timeFloor(others, client, placements);
+    runs.push({ calmMs, failedMs, floorMs, ...counts });
     if (runs.length === kills) break;
     voters[place] = await subject.start(place);
     await client.ask("settled");
@@ -191,10 +215,30 @@ async function measureFailovers(subject: Subject, kills: number): Promise<void> 
   const medianOf = (key: keyof typeof runs[number]) => median(runs.map((it) => it[key]));
   figures.failoverMs = medianOf("failedMs");
   figures.touchMs = medianOf("calmMs");
+  figures.floorMs = medianOf("floorMs");
   figures.failoverRecords = medianOf("records");
   figures.failoverTransactions = medianOf("transactions");
   figures.failoverTerms = medianOf("terms");
   figures.failoverCpuMs = medianOf("cpuUs") / 1000;
+}
+
+/**
+ * Returns the time of a failover in which the shards would have nothing to do: the client's calls
+ * are answered, and the hosts write records that they and the client watch.
+ */
+async function timeFloor(
+  hosts: readonly Program[],
+  client: Program,
+  { table, count }: Placements,
+): Promise<number> {
+  const share = Math.floor(count / hosts.length);
+  const nodes = [client, ...hosts];
+  await Promise.all(nodes.map((it) => it.ask("watch", { table, count: share * hosts.length })));
+  const sinceMs = performance.now();
+  const writes = hosts.map((it) => it.ask("write", { table, count: share }));
+  await Promise.all([...writes, client.ask("touch")]);
+  await Promise.all(nodes.map((it) => it.ask("watched")));
+  return performance.now() - sinceMs;
 }
 
 if (import.meta.main) await runBenches([benchSessionTypes]);

@@ -22,8 +22,6 @@ type Row = Report["rows"][number];
 interface Side {
   readonly name: string;
   readonly client: Program;
-  /** The client's command that makes it. Default `rate`. */
-  readonly command?: string;
   /** Our processes, by role. A peer has none. */
   readonly counted: Readonly<Record<string, readonly Program[]>>;
 }
@@ -31,6 +29,8 @@ interface Side {
 /** One round of one side. */
 interface Sample {
   readonly rate: number;
+  /** The rate in the first period of its warm-up, if that was measured. */
+  readonly coldRate?: number;
   /** The CPU time of the whole machine for one job or run. */
   readonly machineUs: number;
   readonly busyPercent: number;
@@ -49,6 +49,11 @@ const hostCounts: readonly (readonly [keyof WorkCounts, string])[] = [
 ];
 /** A queue deletes a job that exceeds its retention this long after it has finished, in ms. */
 const deletionMs = 5000;
+/**
+ * The warm-up before each round of runs, in periods of `--seconds`. V8 discards optimized code during
+ * the other side's turn, and two saturated cores take up to half a minute to compile it again.
+ */
+const warmUpPeriods = 3;
 /** The length of the runs that give the cost of a step. Their steps fill one bundle. */
 const longRunSteps = 10;
 
@@ -93,36 +98,31 @@ async function runs(options: BenchOptions): Promise<Row[]> {
   const program = new URL("./programs/workflows.ts", import.meta.url);
   const { client, voters } = await startOurs(stack, program);
   const ours = { name: "ours", client, counted: { client: [client], hosts: voters } };
-  const twoCalls = { name: "`start` and `result`", client, counted: {}, command: "twoCallRate" };
-  const sides: Side[] = [ours, twoCalls];
+  const sides: Side[] = [ours];
   const peer = await startPeer(stack, "restate", options, { servers: 1 });
   if (peer !== undefined) sides.push({ name: "Restate on one node", client: peer, counted: {} });
-  progress("warming up");
-  await takeTurns(
-    1,
-    sides,
-    (side) => side.client.ask(side.command ?? "rate", 2000 * options.seconds),
-  );
   const samples = await takeTurns(Math.ceil(options.rounds / 2), sides, async (side) => {
-    // V8 discards optimized code while a process is idle, as it is during the other side's turn.
-    await side.client.ask(side.command ?? "rate", 1000 * options.seconds);
-    return await measure("run", side, options);
+    const { rate: coldRate } = await measure("cold run", side, options);
+    await side.client.ask("rate", (warmUpPeriods - 1) * 1000 * options.seconds);
+    return { ...await measure("run", side, options), coldRate };
   });
   return [...rowsOf("run", samples), ...await partsOfRun(ours, options)];
 }
 
-/** Measures the parts of a run alone. */
+/** Measures a run's other form, and its parts alone. */
 async function partsOfRun(ours: Side, options: BenchOptions): Promise<Row[]> {
   const machineUsOf = async (unit: string, command: string): Promise<number> => {
     await ours.client.ask(command, 1000 * options.seconds);
     return (await measure(unit, ours, options, command)).machineUs;
   };
+  const twoCallsUs = await machineUsOf("run of two calls", "twoCallRate");
   const callUs = await machineUsOf("call", "readRate");
   await ours.client.ask("steps", 0);
   const emptyUs = await machineUsOf("empty run", "rate");
   await ours.client.ask("steps", longRunSteps);
   const stepUs = (await machineUsOf("long run", "rate") - emptyUs) / longRunSteps;
   return [
+    { what: "a run with `start` and `result`: CPU µs of the machine", ours: twoCallsUs },
     { what: "alone, a call that changes nothing: CPU µs of the machine", ours: callUs },
     { what: "alone, a run without steps: CPU µs of the machine", ours: emptyUs },
     { what: "alone, a step with its commit: CPU µs of the machine", ours: stepUs },
@@ -141,7 +141,7 @@ async function measure(
   unit: string,
   side: Side,
   { seconds }: BenchOptions,
-  command = side.command ?? "rate",
+  command = "rate",
 ): Promise<Sample> {
   const countsBefore = await countsOf(side);
   const before = machineTimes();
@@ -196,6 +196,7 @@ function rowsOf(unit: string, { ours, ...peers }: Record<string, Sample[]>): Row
     compare(`${unit}s/s, to ${name}`, theirs, (it) => it.rate),
     compare(`  CPU µs of the machine for a ${unit}`, theirs, (it) => it.machineUs),
     compare("  % of the cores in use", theirs, (it) => it.busyPercent),
+    ...ours[0].coldRate ? [compare(`  ${unit}s/s after a rest`, theirs, (it) => it.coldRate!)] : [],
   ]);
   const counts = Object.keys(ours[0].counts).map((title) => ({
     what: `for a ${unit}: ${title}`,

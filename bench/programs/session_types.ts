@@ -4,7 +4,8 @@ import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { codeOf, defineSession, type Node } from "../../mod.ts";
 import { Channel } from "../../plugins/data/replication_log/channel.ts";
-import { RecordBatch } from "../../plugins/data/replication_log/record_batch.ts";
+import { maxBatchRecords, RecordBatch } from "../../plugins/data/replication_log/record_batch.ts";
+import { encodeRecord } from "../../plugins/data/replication_log/records.ts";
 import { Shard } from "../../plugins/data/replication_log/shard.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
@@ -38,6 +39,12 @@ export interface Counts {
   terms: number;
 }
 
+/** So many records in a table of their own. */
+export interface Placements {
+  readonly table: string;
+  readonly count: number;
+}
+
 const keys = 10_000;
 /** Enough keys to reach about half of the shards of 50 types. */
 const probedKeys = 1000;
@@ -51,6 +58,16 @@ const definitions = Array.from({ length: types }, (_, at) =>
     state: z.object({ balance: z.int(), notes: z.string() }),
     methods: { add: { input: z.int(), output: z.int() } },
   }));
+
+const placement = encodeRecord({
+  version: 3,
+  epoch: 2,
+  lineage: 2 ** 50,
+  members: voters.slice(1).map(({ id }) => ({ node: id, copy: 2 ** 50 })),
+  peak: 3,
+  shards,
+  durability: "disk",
+});
 
 const counted: Omit<Counts, "cpuUs"> = {
   syncs: 0,
@@ -88,7 +105,39 @@ function startHost(node: Node): Commands {
       add: (amount, { state }) => state.balance += amount,
     });
   }
-  return { counts };
+  return { counts, ...placementCommands(node) };
+}
+
+/** Writes and watches records like those of shards, without anything else that a failover does. */
+function placementCommands(node: Node): Commands {
+  const engine = node.get(coordination);
+  let watching: Promise<void> | undefined;
+  return {
+    /** Returns once the table is watched. */
+    async watch(argument) {
+      const { table, count } = argument as Placements;
+      const changes = engine.watch(table, AbortSignal.timeout(60_000))[Symbol.asyncIterator]();
+      await changes.next();
+      watching = (async () => {
+        for (let seen = 0; seen < count;) seen += (await changes.next()).value.entries.length;
+        await changes.return?.();
+      })();
+    },
+    watched: () => watching,
+    async write(argument) {
+      const { table, count } = argument as Placements;
+      const writes = Array.from({ length: count }, (_, at) => ({ table, key: `${node.id}/${at}` }));
+      const commits: Promise<unknown>[] = [];
+      while (writes.length > 0) {
+        const batch = writes.splice(0, maxBatchRecords);
+        commits.push(engine.commit({
+          if: batch.map((it) => ({ ...it, revision: 0 })),
+          then: batch.map((it) => ({ ...it, value: placement })),
+        }));
+      }
+      await Promise.all(commits);
+    },
+  };
 }
 
 /** Resolves once all types answer. */
@@ -110,6 +159,7 @@ async function startClient(node: Node): Promise<Commands> {
   return {
     readyAtMs: () => readyAtMs,
     counts,
+    ...placementCommands(node),
     touch,
     load: (options) => load({ update }, options as LoadOptions),
     settled: () => settled(node, types),
