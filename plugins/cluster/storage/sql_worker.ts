@@ -6,7 +6,7 @@ import { remedyFor } from "../../shared/storage/sqlite_errors.ts";
 
 /**
  * The worker's program. It is a string so that it also loads from a bundle or a compiled binary.
- * Each message is one {@linkcode Task}, and gets one {@linkcode Answer}. The first has the setup too.
+ * The first message sets it up. Each further one is a {@linkcode Task}, and gets an {@linkcode Answer}.
  *
  * `rebuild` does the work of VACUUM, which Deno allows only with all permissions: it fills a scratch
  * file, and copies that over the database in one transaction. Implicit row ids may change.
@@ -87,8 +87,8 @@ async function rebuild(path, scratch) {
   }
 }
 self.onmessage = async ({ data }) => {
+  if (setup === undefined) return void (setup = data);
   const { close, query, values, isLent, sql, scratch, batches, blobs } = data;
-  setup ??= { path: data.path, role: data.role, shared: data.shared };
   const { path, role, shared } = setup;
   try {
     if (close) database?.close();
@@ -180,12 +180,7 @@ export class SqlWorker implements AsyncDisposable {
 
   /** Runs a task, and returns the rows of a query. @throws `unavailable`. */
   send(task: Task): Promise<SqlRow[]> {
-    const isFirst = this.#worker === undefined;
-    const worker = this.#worker ??= new Worker(programUrl(), { type: "module" });
-    if (isFirst && this.#role === "reader") {
-      this.#shared = new Uint8Array(new SharedArrayBuffer(sharedBytes));
-    }
-    const setup = isFirst && { path: this.#path, role: this.#role, shared: this.#shared };
+    const worker = this.#worker ??= this.#start();
     return new Promise((resolve, reject) => {
       const fail = (cause: NonNullable<Answer["error"]>): void => {
         const verb = this.#role === "writer" ? "written" : "read";
@@ -203,7 +198,7 @@ export class SqlWorker implements AsyncDisposable {
         fail({ message: event.message, errcode: undefined });
       };
       const buffers = "batches" in task ? buffersOf(task) : [];
-      worker.postMessage({ ...setup, ...task }, buffers);
+      worker.postMessage(task, buffers);
     });
   }
 
@@ -214,6 +209,13 @@ export class SqlWorker implements AsyncDisposable {
       await this.send({ close: true }).catch(() => {});
     }
     this.#worker?.terminate();
+  }
+
+  #start(): Worker {
+    const worker = new Worker(programUrl(), { type: "module" });
+    if (this.#role === "reader") this.#shared = new Uint8Array(new SharedArrayBuffer(sharedBytes));
+    worker.postMessage({ path: this.#path, role: this.#role, shared: this.#shared });
+    return worker;
   }
 
   #rowsOf({ rows = [], places = [] }: Answer): SqlRow[] {

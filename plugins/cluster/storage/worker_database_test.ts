@@ -51,3 +51,11 @@ Deno.test("a failed query or visitor fails only its own visit", async () => {
   await file.visit(select, [1, 1], ([row]) => seen = row.data.slice());
   assert.deepEqual(seen, filled(100, 1));
 });
+
+Deno.test("a first write that cannot be sent to the thread fails no later one", async () => {
+  await using folder = await tempFolder();
+  await using file = open(folder);
+  await assert.rejects(file.write([{ ...insert, values: [1, () => {}] }]));
+  await file.write([{ ...insert, values: [1, "text"] }]);
+  assert.equal((await file.read(select, [1, 1]))[0].data, "text");
+});

@@ -24,7 +24,10 @@ import type { SharedJournal } from "./journal/shared_journal.ts";
 import { Shard, type ShardOwner } from "./shard.ts";
 import { Snapshots } from "./snapshots.ts";
 
-/** The ticks that a shard gets after it was last active. They outlast a primary's wait for a resend. */
+/**
+ * The ticks that a shard gets after it was last active. They must outlast a primary's waits for a
+ * resend and for spreading its commit position.
+ */
 const awakeTicks = 10;
 
 /** Where a node keeps its durable logs. */

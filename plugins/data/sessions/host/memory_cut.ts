@@ -47,7 +47,7 @@ export class MemoryCut {
   /** Keeps a row that is about to change. */
   save(key: string): void {
     if (this.#savedBytes > maxSavedBytes || this.#saved.has(key)) return;
-    const value = this.#term.copy.get(key);
+    const value = this.#term.copy.get(key)?.slice();
     this.set(key, value);
     this.#savedBytes += overheadBytes + key.length + (value?.length ?? 0);
     if (this.#savedBytes > maxSavedBytes) this.#saved.clear();

@@ -161,7 +161,10 @@ export class ShardCopy implements Disposable {
     return sessions.size;
   }
 
-  /** Returns a row. Its value is undefined if it does not exist. */
+  /**
+   * Returns the value of a row, if it exists. That is a new view each time: compare it by its bytes,
+   * and copy it to keep it for long.
+   */
   get(key: string): Uint8Array | undefined {
     const known = this.#inMemory(key);
     if (known !== undefined || this.#storedIsStale) return known?.value;

@@ -171,7 +171,8 @@ export class Subscriptions {
       );
     }
     for (let sequence = position + 1; sequence <= (range?.[2] ?? 0); sequence++) {
-      subscriber.push(publishedNumber(range, sequence), copy.get(eventRow(key, sequence))!);
+      const event = copy.get(eventRow(key, sequence))!;
+      subscriber.push(publishedNumber(range, sequence), event.slice());
     }
     this.#subscribers.getOrInsert(key, new Set()).add(subscriber);
     return publishedNumber(range, position);

@@ -2,6 +2,7 @@
  * Stores the sessions that an index has marked as this host's code sees them: migrated, and with
  * their defaults. Calls do that only for the sessions that they change.
  */
+import { sameBytes } from "@mycnet/protocols/bytes";
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type SessionRecord } from "@mycnet/protocols/sessions";
 import { textOf } from "@mycnet/protocols/text";
@@ -124,7 +125,7 @@ export class Migrator {
       return "failed";
     }
     // A handler that is running would store its own view of the session afterwards.
-    const isBusy = term.locks.isHeld(key) || term.read(recordRow(key)) !== stored;
+    const isBusy = term.locks.isHeld(key) || !isSameValue(term.read(recordRow(key)), stored);
     if (isBusy || !this.#indexes.isWritable || term.pendingBytes > maxPendingBytes) return "busy";
     const rows = [writeOf(mark, undefined)];
     if (current !== undefined && current !== record) rows.push(type.write(key, current));
@@ -148,4 +149,8 @@ export class Migrator {
     checkLimit("the session's state", state.length, sessionLimits.stateBytes, "bytes");
     return { ...record, state };
   }
+}
+
+function isSameValue(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
+  return a === undefined || b === undefined ? a === b : sameBytes(a, b);
 }
