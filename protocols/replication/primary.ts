@@ -22,11 +22,8 @@ const catchUpAppendBytes = 256 * 1024;
 const resendTicks = 4;
 /** The same for a learner, whose appends are large and whose link may be slow. */
 const laggingResendTicks = 16;
-/**
- * Ticks without a commit after which the commit position is sent in a message of its own. Among
- * thousands of shards, even a busy host gives each an entry only every few ticks.
- */
-const spreadTicks = 6;
+/** Ticks without a commit after which the commit position is sent in a message of its own. */
+const spreadTicks = 2;
 
 /** What the primary knows about another node's copy. */
 export interface FollowerProgress {
@@ -120,8 +117,7 @@ export class ShardLeader {
 
   /** True while a learner may hold commits back. */
   get isPaced(): boolean {
-    for (const it of this.#followers.values()) if (it.pace.isActive) return true;
-    return false;
+    return this.#followers.values().some((it) => it.pace.isActive);
   }
 
   /** The node of a learner that holds commits back now. */

@@ -138,10 +138,10 @@ scenario("a busy shard sends its commit position only with entries", once, async
   using appends = spy(ShardCopy, "handleAppend");
   for (let at = 0; at < 10; at++) {
     await world.append("log");
-    await sim.run(1200);
+    await sim.run(400);
   }
   assert.equal(appends.calls.length, 2 * 10);
-  await sim.run(1500);
+  await sim.run(1000);
   assert.equal(appends.calls.length, 2 * 11);
 });
 
