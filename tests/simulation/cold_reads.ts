@@ -1,26 +1,31 @@
 // Watches how hosts read their stored rows.
+import { SessionDatabase } from "../../plugins/data/sessions/host/database.ts";
 import { BlockStore } from "../../plugins/data/sessions/host/lsm/block_store.ts";
 import type { Simulation } from "../../simulation.ts";
 
 /** Counts the reads of blocks until disposed. Those in the background take `delayMs`. */
 export function watchReads(sim: Simulation, delayMs: number) {
-  const { read, fetchAll } = BlockStore.prototype;
+  const { read } = BlockStore.prototype;
+  const { read: readInBackground } = SessionDatabase.prototype;
   const reads = {
     blocking: 0,
     background: 0,
     backgroundBytes: 0,
-    [Symbol.dispose]: () => void Object.assign(BlockStore.prototype, { read, fetchAll }),
+    [Symbol.dispose]() {
+      BlockStore.prototype.read = read;
+      SessionDatabase.prototype.read = readInBackground;
+    },
   };
   BlockStore.prototype.read = function (id) {
     reads.blocking++;
     return read.call(this, id);
   };
-  BlockStore.prototype.fetchAll = async function (ids) {
+  SessionDatabase.prototype.read = async function (sql, values) {
     reads.background++;
     await sim.run(delayMs);
-    const blocks = await fetchAll.call(this, ids);
-    for (const block of blocks.values()) reads.backgroundBytes += block.length;
-    return blocks;
+    const rows = await readInBackground.call(this, sql, values);
+    reads.backgroundBytes += (rows[0].data as Uint8Array | null)?.length ?? 0;
+    return rows;
   };
   return reads;
 }
