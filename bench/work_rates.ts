@@ -115,7 +115,7 @@ async function partsOfRun(ours: Side, options: BenchOptions): Promise<Row[]> {
     await ours.client.ask(command, 1000 * options.seconds);
     return (await measure(unit, ours, options, command)).machineUs;
   };
-  const twoCallsUs = await machineUsOf("run of two calls", "twoCallRate");
+  const twoCallsUs = await machineUsOf("two-call run", "twoCallRate");
   const callUs = await machineUsOf("call", "readRate");
   await ours.client.ask("steps", 0);
   const emptyUs = await machineUsOf("empty run", "rate");
