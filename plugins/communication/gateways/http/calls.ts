@@ -116,7 +116,7 @@ export interface Caller {
  * Bodies with a declared length up to this are read in one piece, at a third of a stream's cost.
  */
 const shortBytes = 16 * 1024;
-/** How long a call waits for a service that this gateway has never heard of, in ms. */
+/** How long a call waits for a service or method that this gateway has never heard of, in ms. */
 const unknownWaitMs = 1000;
 /** How long a call waits for a service that is expected back, as a node's client does, in ms. */
 const restartWaitMs = 5000;
@@ -320,9 +320,10 @@ export class HttpCalls implements AsyncDisposable {
       await this.#services.appears(service, { timeoutMs: Math.min(longestMs, limitMs), signal });
       found = find();
     }
-    if (found === undefined && isServed() && this.#isExpected(caller, service, name)) {
-      // During a deploy, the servers that remain may have a version without the method.
-      const timeoutMs = Math.ceil(Math.min(restartWaitMs, limitMs) - (this.#host.now() - sinceMs));
+    if (found === undefined && isServed()) {
+      // During a deploy, the servers known here may have a version without the method.
+      const longestMs = this.#isExpected(caller, service, name) ? restartWaitMs : unknownWaitMs;
+      const timeoutMs = Math.ceil(Math.min(longestMs, limitMs) - (this.#host.now() - sinceMs));
       await this.#services.appears(service, { method: name, timeoutMs, signal });
       found = find();
     }

@@ -40,7 +40,7 @@ export class Catalog {
   /** By `service/method`, since `#cachedAtMs`. */
   readonly #cache = new Map<string, PublishedMethod>();
   #cachedAtMs = -Infinity;
-  /** When each `service` and `service/method` was last found, oldest first. */
+  /** When each `service` and `service/method` was last seen, oldest first. */
   readonly #seen = new Map<string, number>();
 
   constructor(services: Services) {
@@ -59,6 +59,7 @@ export class Catalog {
     const listing = this.#services.list().find((it) => it.service.name === service);
     if (listing === undefined) return undefined;
     this.#see(service, nowMs);
+    for (const method of listing.service.methods) this.#see(`${service}/${method.name}`, nowMs);
     const live = new Set(listing.nodes);
     const served = this.#services.records().filter((it) => live.has(it.node))
       .flatMap((it) => it.services.filter(({ name }) => name === service));
@@ -83,7 +84,7 @@ export class Catalog {
     return found;
   }
 
-  /** True if `service` or `service/method` was found within the last ten minutes. */
+  /** True if `service` or `service/method` was seen within the last ten minutes. */
   wasServed(subject: string, nowMs: number): boolean {
     return nowMs - (this.#seen.get(subject) ?? -Infinity) < restartMs;
   }

@@ -79,7 +79,7 @@ async function openAfterCall(fixture: GatewayFixture) {
   return { app, current, older };
 }
 
-Deno.test("a method that was served a moment ago is waited for, and a misspelt one is not", async () => {
+Deno.test("a method that was served a moment ago is waited for longer than a misspelt one", async () => {
   await using fixture = new GatewayFixture();
   const { app, current, older } = await openAfterCall(fixture);
 
@@ -93,7 +93,29 @@ Deno.test("a method that was served a moment ago is waited for, and a misspelt o
   assert.deepEqual(fixture.waits, [{ service: "greeter", method: "hello", timeoutMs: 5000 }]);
 
   await refused(await ask(app, "/services/greeter/helo", post({})), 404, "not_found");
-  assert.equal(fixture.waits.length, 1);
+  assert.deepEqual(fixture.waits[1], { service: "greeter", method: "helo", timeoutMs: 1000 });
+});
+
+Deno.test("a method that a deploy has just added is given a moment to be announced", async () => {
+  await using fixture = new GatewayFixture();
+  const app = await fixture.open();
+  const current = fixture.node.services.list!();
+  const older = current.map((it) => ({ ...it, service: { ...it.service, methods: [] } }));
+  fixture.answers.hello = () => "Hello";
+  fixture.node.services.list = () => older;
+  fixture.arrival = () => {
+    fixture.node.services.list = () => current;
+    return Promise.resolve(true);
+  };
+  assert.equal(await (await ask(app, "/services/greeter/hello", post({}))).json(), "Hello");
+});
+
+Deno.test("a method is expected back even if this gateway has only called others", async () => {
+  await using fixture = new GatewayFixture();
+  const { app, older } = await openAfterCall(fixture);
+  fixture.node.services.list = () => older;
+  await refused(await ask(app, "/services/greeter/tail", post({})), 503, "unavailable");
+  assert.deepEqual(fixture.waits, [{ service: "greeter", method: "tail", timeoutMs: 5000 }]);
 });
 
 Deno.test("a call still waits for its method if a server without it returns first", async () => {
