@@ -154,6 +154,8 @@ export interface HostedLog extends AsyncDisposable {
   primary(shard: number): ShardPrimary | undefined;
   /** Returns why this node cannot host yet or a shard cannot answer, or else undefined. */
   notReady?(): string | undefined;
+  /** Returns the fault or mistake that keeps this node from hosting, if there is one. */
+  hostingProblem?(): string | undefined;
 }
 
 /** The locations of a log's primaries, kept up to date by a watch on the coordination store. */

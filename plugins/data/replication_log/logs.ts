@@ -287,6 +287,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     return {
       primary: (shard) => log.primary(shard),
       notReady: () => log.notReady(),
+      hostingProblem: () => log.problem,
       [Symbol.asyncDispose]: () => {
         isDisposed = true;
         return log[Symbol.asyncDispose]();

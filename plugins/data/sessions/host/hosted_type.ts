@@ -194,7 +194,12 @@ export class HostedType implements AsyncDisposable {
   primaryAt(shard: number): Primary {
     const primary = this.#shards[shard]?.primary;
     if (primary?.term.isOpen) return primary;
-    throw notOwner(`that node is not the primary of shard ${shard}`, false);
+    throw this.#notPrimary(`that node is not the primary of shard ${shard}`);
+  }
+
+  #notPrimary(message: string): CallError {
+    const problem = this.#hosted.hostingProblem?.();
+    return notOwner(problem === undefined ? message : `${message}, because ${problem}`, false);
   }
 
   /** Returns why this node or a shard cannot answer yet, or else undefined. */
@@ -367,7 +372,7 @@ export class HostedType implements AsyncDisposable {
   #primaryOf(key: string): Primary {
     const primary = this.#findPrimary(key);
     if (primary !== undefined) return primary;
-    throw notOwner(`this node is not the primary of ${this.#type.name}/${key}`, false);
+    throw this.#notPrimary(`this node is not the primary of ${this.#type.name}/${key}`);
   }
 
   #findPrimary(key: string): Primary | undefined {
