@@ -6,7 +6,7 @@ import { joinProtocol } from "@mycnet/protocols/joining";
 import type { Connection } from "../../../core/contracts/transport.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
-import { attempt } from "../../shared/network/dialling.ts";
+import { type Attempt, attempt } from "../../shared/network/dialling.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import { PeerTrust } from "./authenticate.ts";
 import { overTcp, TlsConnection } from "./connection.ts";
@@ -42,31 +42,42 @@ export function dialTls<C>(options: DialOptions<C>): Promise<C> {
     attempt.signal.addEventListener("abort", () => raw.destroy(), { once: true });
     stopping.addEventListener("abort", stop, { once: true });
     raw.once("close", () => stopping.removeEventListener("abort", stop));
-    raw.once("connect", () => attempt.connected());
     raw.on("error", (error) => attempt.fail(error));
-    const socket = connectTls({
-      socket: raw,
-      secureContext: options.secure,
-      minVersion: options.minVersion,
-      ALPNProtocols: [options.protocol],
-      // Verified by authenticate(), which checks the SPIFFE id and reports the reason.
-      rejectUnauthorized: false,
-      checkServerIdentity: () => undefined,
-    });
-    socket.on("error", ({ message }) => {
-      const hint = message.includes("InvalidContentType")
-        ? " (that port does not speak TLS; it may be a gossip or admin port)"
-        : "";
-      attempt.fail(new Error(`TLS: ${message}${hint}`));
-    });
-    socket.once("close", () => attempt.fail(new Error("the peer closed the connection")));
-    socket.once("secureConnect", () => {
-      if (attempt.signal.aborted) return void socket.destroy();
-      if (socket.alpnProtocol !== options.protocol) {
-        return attempt.fail(new Error("the server at that address is not a mycnet node"));
+    // Setting TLS up takes milliseconds, and a node that is down is dialled again and again.
+    raw.once("connect", () => {
+      attempt.connected();
+      try {
+        startHandshake(raw, options, attempt);
+      } catch (error) {
+        attempt.fail(error);
       }
-      attempt.succeed(options.wrap(socket, raw));
     });
+  });
+}
+
+function startHandshake<C>(raw: Socket, options: DialOptions<C>, attempt: Attempt<C>): void {
+  const socket = connectTls({
+    socket: raw,
+    secureContext: options.secure,
+    minVersion: options.minVersion,
+    ALPNProtocols: [options.protocol],
+    // Verified by authenticate(), which checks the SPIFFE id and reports the reason.
+    rejectUnauthorized: false,
+    checkServerIdentity: () => undefined,
+  });
+  socket.on("error", ({ message }) => {
+    const hint = message.includes("InvalidContentType")
+      ? " (that port does not speak TLS; it may be a gossip or admin port)"
+      : "";
+    attempt.fail(new Error(`TLS: ${message}${hint}`));
+  });
+  socket.once("close", () => attempt.fail(new Error("the peer closed the connection")));
+  socket.once("secureConnect", () => {
+    if (attempt.signal.aborted) return void socket.destroy();
+    if (socket.alpnProtocol !== options.protocol) {
+      return attempt.fail(new Error("the server at that address is not a mycnet node"));
+    }
+    attempt.succeed(options.wrap(socket, raw));
   });
 }
 
