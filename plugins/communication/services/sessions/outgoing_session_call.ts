@@ -205,8 +205,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     return !this.streaming && this.plan.target.session!.runsUserCode;
   }
 
+  /** Undefined while they are too few to matter, as for most calls during a failover. */
   get #losses(): Losses | undefined {
-    return this.#interruptions && this.deps.sessions.losses.lossesOf(this.#interruptions);
+    const interruptions = this.#interruptions;
+    if (interruptions === undefined || interruptions.size < lossLimits.suspect) return undefined;
+    return this.deps.sessions.losses.lossesOf(interruptions);
   }
 
   /** Notes that an attempt has ended without an answer, perhaps because its process has. */
