@@ -37,6 +37,7 @@ import { JointStop } from "./joint_stop.ts";
 import { SharedJournal } from "./journal/shared_journal.ts";
 import { acceptLoss, listLogs, type OperationDependencies } from "./operations.ts";
 import { Reachability } from "./reachability.ts";
+import { RecordWriter } from "./record_writer.ts";
 import { LogRecords } from "./records.ts";
 import type { LogStorage } from "./replicator.ts";
 import { unplaced } from "./status.ts";
@@ -88,6 +89,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #owned = new DisposableStack();
   readonly #records = new Map<string, LogRecords>();
   readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
+  readonly #writer: RecordWriter;
   readonly #channel: Channel;
   readonly #flusher: Flusher;
   readonly #budgets: EntryBudgets;
@@ -106,6 +108,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   constructor(dependencies: LogsDependencies) {
     this.#dependencies = dependencies;
     const { host, policy, peers, config, store } = dependencies;
+    this.#writer = new RecordWriter(host, dependencies.coordination, this.#stopped.signal);
     const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
     const flusher = this.#flusher = new Flusher(host, () => {
       this.#storage?.shared.commit();
@@ -206,7 +209,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     if (this.#records.size >= maxFollowed) {
       throw new MycnetError("overloaded", `this node already follows ${maxFollowed} logs`);
     }
-    const records = new LogRecords(this.#dependencies.host, this.#dependencies.coordination, name);
+    const { host, coordination } = this.#dependencies;
+    const records = new LogRecords(host, coordination, name, this.#writer);
     this.#records.set(name, records);
     withoutCallContext(() => {
       records.watch(this.#stopped.signal);

@@ -16,6 +16,7 @@ import { formatRecord } from "../../shared/node/cluster_format.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import type { LogHost } from "./hosted_log.ts";
+import { RecordWriter } from "./record_writer.ts";
 import { LogRecords } from "./records.ts";
 import { copiesOf, shardProblem } from "./status.ts";
 
@@ -59,8 +60,9 @@ export async function readRecords(
     coordination.read(recoveryMark.table, { key: recoveryMark.key, signal }),
     coordination.read(formatRecord.table, { signal }),
   ]);
+  const writer = new RecordWriter(host, coordination, signal);
   return [...Map.groupBy(view.entries, ({ key }) => key.split("/")[0])].map(([name, entries]) => {
-    const records = new LogRecords(host, coordination, name);
+    const records = new LogRecords(host, coordination, name, writer);
     records.apply({ kind: "view", revision: view.revision, entries });
     records.setRecovery(marks.entries[0]?.revision ?? 0);
     records.setFormat(formats.entries[0]);

@@ -33,10 +33,12 @@ import { ShardVerifier } from "./verifier.ts";
 
 /** How much longer each further backup waits before it takes over, in ms. */
 const takeoverStaggerMs = 500;
-/** The same while the log's records are changing: the first backup's write may be in a queue. */
+/** The same while any log's records are changing: the first backup's write may be in a queue. */
 const busyStaggerMs = 3000;
 /** How long a shard's first backup waits for the others, so that one write adds all, in ms. */
 const gatherMs = 2000;
+/** An idle shard keeps a failed backup for between one and two times this, in ms. */
+const idleDropMs = 2000;
 /** How long work in progress may delay a planned move, in ms. */
 const quiesceMs = 2000;
 /** How long a shard may lack copies before appends fail instead of waiting, in ms. */
@@ -74,6 +76,8 @@ export class ShardPlacer {
   /** The view of the last step, without the record's preference. */
   #view: PlacementView | undefined;
   #requestedMs = -Infinity;
+  /** Since when this primary has kept a failed backup, because the shard is idle. */
+  #keptSinceMs: number | undefined;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
   /** The copy and term at the last step. */
@@ -178,7 +182,8 @@ export class ShardPlacer {
     const stored = records.get(shard.number);
     if (isTick || this.#failedOn?.record !== stored) this.#failedOn = undefined;
     this.health.review(view, shardProblem(records, shard.number), nowMs);
-    this.isShort = this.canHandOver = false;
+    if (!shard.plansOnWork) this.#keptSinceMs = undefined;
+    this.isShort = this.canHandOver = shard.plansOnWork = false;
     this.dependence = undefined;
     const isSettled = recordProblem(records, shard.number) === undefined &&
       stored!.version === shard.record?.version;
@@ -356,13 +361,14 @@ export class ShardPlacer {
       return copy === it.copy && !needsSnapshot ? it : { ...it, lost: true };
     });
     const members = nextShardMembers(view, record, own, backups, leader.caughtUp);
-    const isSame = members.length === record.members.length &&
-      members.every(({ copy }) => record.members.some((it) => it.copy === copy));
+    const isSame = hasSameCopies(members, record.members);
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
     const isGathering = !isSame && record.peak === 1 && !leader.hasProposal &&
       members.length <= [...leader.followers].length;
     if (isGathering && waited("backups") < gatherMs) return undefined;
+    const isUrgent = leader.hasProposal || record.unverified || this.canHandOver;
+    if (!isSame && !isUrgent && this.#keepsFailedBackup(view, record, members)) return undefined;
     if (!isSame || leader.hasProposal || record.unverified) {
       return () => {
         leader.propose(members);
@@ -378,6 +384,29 @@ export class ShardPlacer {
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
     if (this.moveWait.isPostponed(this.#isRequested)) return undefined;
     return () => this.#handOver(record, successor);
+  }
+
+  /**
+   * An idle shard drops a failed backup later, or at its next entry or read. So the shards that have
+   * work or need a new primary do not queue behind it, and a host that returns in time stays a member.
+   */
+  #keepsFailedBackup(
+    view: PlacementView,
+    record: ShardRecord,
+    next: readonly ShardMember[],
+  ): boolean {
+    const { shard } = this;
+    if (!shard.primary?.isIdle || this.#isRequested || view.stateOf(view.self) !== "up") {
+      return false;
+    }
+    const present = record.members.filter((it) => view.stateOf(it.node) !== "away");
+    if (!hasSameCopies(present, next)) return false;
+    const nowMs = this.#context.host.now();
+    this.#keptSinceMs ??= nowMs;
+    // The idle shards of a log do not all write at once.
+    const keepMs = idleDropMs * (1 + shard.number / record.shards);
+    shard.plansOnWork = nowMs - this.#keptSinceMs < keepMs;
+    return shard.plansOnWork;
   }
 
   /** True while work waits for a newer host. */
@@ -431,6 +460,10 @@ function hasFirstBackups(view: PlacementView, { epoch, peak }: ShardRecord): boo
   if (epoch > 1) return true;
   const expected = wantedHosts(view).filter((node) => isRunning(view.stateOf(node)));
   return peak >= Math.min(view.minCopies, expected.length);
+}
+
+function hasSameCopies(a: readonly ShardMember[], b: readonly ShardMember[]): boolean {
+  return a.length === b.length && a.every(({ copy }) => b.some((it) => it.copy === copy));
 }
 
 /** Returns a record's members with one of them as the primary. */

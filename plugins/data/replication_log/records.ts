@@ -20,7 +20,8 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
-import { maxBatchRecords, RecordBatch } from "./record_batch.ts";
+import { maxBatchRecords } from "./record_batch.ts";
+import type { RecordWriter } from "./record_writer.ts";
 import { describeShard } from "./status.ts";
 
 const table = shardsTable;
@@ -99,17 +100,13 @@ export class LogRecords implements LogRoutes {
   readonly name: string;
   readonly #host: Host;
   readonly #engine: Coordination;
+  readonly #writer: RecordWriter;
   readonly #shards = new Map<number, { record: ShardRecord | undefined; revision: number }>();
   readonly #listeners = new Set<() => void>();
   #hosts: readonly ShardHost[] = [];
   #count: number | undefined;
   #drop = neverDropped;
   #dropRevision = 0;
-  #batch: RecordBatch | undefined;
-  #lastBatch: Promise<void> | undefined;
-  #batchesInFlight = 0;
-  /** When a shard's record last changed. */
-  #changedMs = -Infinity;
   #isChangeDue = false;
   #isWatched = false;
   #isLoaded = false;
@@ -118,8 +115,14 @@ export class LogRecords implements LogRoutes {
   #epochFloor: number | undefined = 0;
   #format: { readonly value: number; readonly revision: number } | undefined;
 
-  constructor(host: Host, engine: Coordination, name: string) {
+  constructor(
+    host: Host,
+    engine: Coordination,
+    name: string,
+    writer: RecordWriter,
+  ) {
     this.#host = host;
+    this.#writer = writer;
     this.#engine = engine;
     this.name = name;
   }
@@ -158,9 +161,9 @@ export class LogRecords implements LogRoutes {
     return this.#drop;
   }
 
-  /** For how long no shard's record has changed, in ms. It is 0 while this node writes one. */
+  /** See {@linkcode RecordWriter.quietMs}. */
   get quietMs(): number {
-    return this.#batchesInFlight > 0 ? 0 : this.#host.now() - this.#changedMs;
+    return this.#writer.quietMs;
   }
 
   /** True if any shard has a record that is known to be its latest. */
@@ -284,10 +287,12 @@ export class LogRecords implements LogRoutes {
     const key = `${this.name}/${shard}`;
     const { recovery, drop } = this;
     if (drop.phase !== undefined || signal.aborted) return false;
-    const { held, revision } = await this.#batchFor(key, signal).add({
+    const { held, revision } = await this.#writer.write({
       key,
       revision: this.#shards.get(shard)?.revision ?? 0,
       value: encodeRecord(record),
+      fences: this.#fences,
+      signal,
     });
     if (!held || recovery !== this.recovery || drop.generation !== this.#drop.generation) {
       return false;
@@ -343,20 +348,6 @@ export class LogRecords implements LogRoutes {
     ];
   }
 
-  #batchFor(key: string, signal: AbortSignal): RecordBatch {
-    const fences = this.#fences;
-    if (this.#batch?.accepts(key, fences, signal)) return this.#batch;
-    const batch = this.#batch = new RecordBatch(this.#engine, fences, signal);
-    this.#batchesInFlight++;
-    // It also gathers while the last one is in flight.
-    this.#lastBatch = Promise.all([this.#lastBatch, this.#host.barrier()]).then(async () => {
-      if (this.#batch === batch) this.#batch = undefined;
-      await batch.commit();
-      this.#batchesInFlight--;
-    });
-    return batch;
-  }
-
   async #writeDrop(
     drop: DropRecord,
     fences: TableComparison[],
@@ -382,7 +373,7 @@ export class LogRecords implements LogRoutes {
   #set(shard: number, record: ShardRecord | undefined, revision: number): void {
     this.#shards.set(shard, { record, revision });
     this.#count = record?.shards ?? this.#count;
-    this.#changedMs = this.#host.now();
+    this.#writer.noteChange();
   }
 
   #changed(): void {

@@ -60,6 +60,8 @@ export class Shard {
   seenEpoch = 0;
   /** False while a new shard waits for its first backups. */
   mayLead = false;
+  /** True if the primary's next entry or read needs a placement step. */
+  plansOnWork = false;
   /** Why the primary refuses appends, if it does. */
   refusal: MycnetError | undefined;
   /** The sequence number of the snapshot that each learner is loading. */
@@ -204,10 +206,17 @@ export class Shard {
       previous,
       epochOffset: record.epochOffset,
       refusal: () => this.refusal ?? this.#owner.refusal(),
-      changed: () => this.#owner.flushLater(this),
+      changed: () => this.#handleWork(),
       requestNewerHost: () => this.#owner.requestNewerHost(this),
     });
     this.#owner.flushLater(this);
+  }
+
+  #handleWork(): void {
+    this.#owner.flushLater(this);
+    if (!this.plansOnWork) return;
+    this.plansOnWork = false;
+    this.#owner.planLater(this);
   }
 
   /** Ends the term, if there is one. */

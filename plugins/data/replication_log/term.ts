@@ -63,6 +63,13 @@ export class Term implements ShardPrimary {
     this.signal = this.#ended.signal;
   }
 
+  /** True if nothing waits for the backups. */
+  get isIdle(): boolean {
+    const { copy } = this.#dependencies;
+    const isAwaited = this.#open !== undefined || this.#batches.length > 0;
+    return !isAwaited && this.#encode === undefined && copy.commit === copy.log.last;
+  }
+
   append(entry: Uint8Array): number {
     this.#checkOpen();
     if (!(entry instanceof Uint8Array) || entry.length === 0) {

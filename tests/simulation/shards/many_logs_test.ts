@@ -5,7 +5,7 @@ import { rankHosts, ShardCopy } from "@mycnet/protocols/replication";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { policy } from "../../../core/contracts/identity.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { isBackground } from "../../../plugins/cluster/peers/links/background.ts";
 import { batchType, Channel } from "../../../plugins/data/replication_log/channel.ts";
 import { ShardPlacer } from "../../../plugins/data/replication_log/placer.ts";
@@ -15,6 +15,7 @@ import { Shard } from "../../../plugins/data/replication_log/shard.ts";
 import { Snapshots } from "../../../plugins/data/replication_log/snapshots.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { Journal } from "../../../plugins/shared/journal/journal.ts";
+import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
@@ -66,17 +67,68 @@ scenario("the policy applies to each log of a batch", once, async (sim) => {
   await Promise.all(refused);
 });
 
-scenario("a failover changes many placements in each transaction", once, async (sim) => {
-  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["wide"], shards: 150 });
-  using commits = spy(GroupClient, "commit");
-  world.nodes.x.crash();
+scenario(
+  "a failover changes the placements of many logs in each transaction",
+  once,
+  async (sim) => {
+    const names = Array.from({ length: 70 }, (_, at) => `log${at}`);
+    const world = await ManyLogs.start(sim, { hosts: "xyz", logs: names, shards: 3 });
+    using commits = spy(GroupClient, "commit");
+    world.nodes.x.crash();
+    await sim.run(6000);
+    const placements = commits.calls.map(([it]) => it).filter((it) =>
+      it.then[0].table === shardsTable
+    );
+    assert.equal(placements.flatMap((it) => it.then).length, 210);
+    assert.ok(placements.length <= 12, `${placements.length} transactions`);
+    assert.ok(placements.every((it) => it.if.length <= 128), "etcd would refuse a transaction");
+  },
+);
+
+/** Starts a log, and returns the shards of which "x" is a backup. */
+async function startBackups(sim: Simulation) {
+  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["log"], shards: 12 });
+  const routes = world.nodes.v.value.get(replicationLog).routes("log");
   await sim.run(5000);
-  const placements = commits.calls.map(([it]) => it).filter((it) =>
-    it.then[0].table === shardsTable
-  );
-  assert.equal(placements.flatMap((it) => it.then).length, 150);
-  assert.ok(placements.length <= 6, `${placements.length} transactions`);
-  assert.ok(placements.every((it) => it.if.length <= 128), "etcd would refuse a transaction");
+  const shards = Array.from({ length: 12 }, (_, at) => at).filter((it) => routes.owner(it) !== "x");
+  const keepingX = () => shards.filter((it) => routes.get(it).members.length === 3);
+  return { world, routes, shards, keepingX };
+}
+
+scenario(
+  "shards with work drop a failed backup at once, and idle ones later",
+  once,
+  async (sim) => {
+    const { world, shards, keepingX } = await startBackups(sim);
+    const [written, read, ...idle] = shards;
+    world.nodes.x.crash();
+    await sim.run(500);
+    assert.deepEqual(keepingX(), shards);
+    const work = Promise.all([
+      world.append("log", written),
+      world.primaryOf("log", read).primary.committed(),
+    ]);
+    assert.ok(
+      await Promise.race([work, sim.run(100).then(() => undefined)]),
+      "the work has waited",
+    );
+    assert.deepEqual(keepingX(), idle);
+    await sim.run(5000);
+    assert.deepEqual(keepingX(), []);
+  },
+);
+
+scenario("idle shards keep a backup that restarts at once", once, async (sim) => {
+  const { world, routes, shards } = await startBackups(sim);
+  const versions = () => shards.map((it) => routes.get(it).version);
+  const before = versions();
+  world.nodes.x.crash();
+  await sim.run(500);
+  await world.nodes.x.start();
+  await sim.run(10_000);
+  assert.deepEqual(versions(), before);
+  await Promise.all(shards.map((it) => world.append("log", it)));
+  await world.assertIntact();
 });
 
 scenario("a new shard takes two writes, and one message for each copy", once, async (sim) => {
@@ -126,7 +178,7 @@ scenario("a slow store does not make both backups take over", once, async (sim) 
 scenario("shards that wait for a host get few steps", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["wide"], shards: 30 });
   world.nodes.x.crash();
-  await sim.run(4000);
+  await sim.run(6000);
   using steps = spy(ShardPlacer, "step");
   await sim.run(6000); // 20 ticks
   assert.ok(steps.calls.length <= 2 * 30 * 5, `${steps.calls.length} steps`);
@@ -145,16 +197,29 @@ scenario("a busy shard sends its commit position only with entries", once, async
   assert.equal(appends.calls.length, 2 * 11);
 });
 
-scenario("a write that loses a race fails no other of its batch", once, async (sim) => {
+scenario("a write that is refused fails no other of its batch", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "x", logs: [] });
   const engine = world.nodes.v.value.get(coordination);
+  const { signal } = new AbortController();
+  const rules = world.nodes.v.value.get(policy);
+  const refusal = rules.refusal.bind(rules);
+  rules.refusal = (peer, act, name) => name === "denied" ? "no" : refusal(peer, act, name);
   const fences = [{ table: "mycnet.format", key: "none", revision: 0 }];
-  const batch = new RecordBatch(engine, fences, new AbortController().signal);
-  const results = [0, 7, 0].map((revision, at) =>
-    batch.add({ key: `log/${at}`, revision, value: Uint8Array.of(at) })
-  );
-  await batch.commit();
-  assert.deepEqual((await Promise.all(results)).map((it) => it.held), [true, false, true]);
+  const refusedWrites = [
+    [{ revision: 7 }, false],
+    [{ fences: [...fences, { table: shardsTable, key: "other/drop", revision: 7 }] }, false],
+    [{ key: "denied/0" }, "permission_denied"],
+    [{ signal: AbortSignal.abort(new MycnetError("closed", "dropped")) }, "closed"],
+  ] as const;
+  for (const [round, [refused, outcome]] of refusedWrites.entries()) {
+    const batch = new RecordBatch(engine, signal);
+    const results = [{}, refused, {}].map((it, at) => {
+      const write = { key: `log${round}/${at}`, revision: 0, value: Uint8Array.of(at) };
+      return batch.add({ ...write, fences, signal, ...it }).then((it) => it.held, codeOf);
+    });
+    await batch.commit();
+    assert.deepEqual(await Promise.all(results), [true, outcome, true]);
+  }
 });
 
 scenario(
@@ -214,12 +279,15 @@ scenario("idle logs sleep, and wake for a failure or a new setting", once, async
     assert.ok(sends.calls.every(([, , , body]) => body.length < 20), "a ping lists all logs");
     assert.deepEqual([steps.calls.length, flushes.calls.length], [0, 0]);
   }
-  const copies = async () => {
+  const shards = async () => {
     const status = await world.nodes.v.value.get(replicationLog).status();
-    return new Set(status.flatMap((it) => it.shards).map((it) => it.copies.length));
+    return status.flatMap((it) => it.shards);
   };
-  world.nodes.x.pause(5000);
+  const copies = async () => new Set((await shards()).map((it) => it.copies.length));
+  world.nodes.x.pause(10_000);
   await sim.run(2200);
+  assert.ok((await shards()).every((it) => it.copies[0].node !== "x"));
+  await sim.run(5000);
   assert.deepEqual(await copies(), new Set([2]));
   await sim.run(20_000);
   assert.deepEqual(await copies(), new Set([3]));
