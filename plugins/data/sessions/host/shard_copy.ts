@@ -22,6 +22,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { bulkBlockOf } from "./bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
+import { HotRows } from "./hot_rows.ts";
 import { Memtable, rowsOf } from "./memtable.ts";
 import { PackedRows } from "./packed_rows.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
@@ -33,6 +34,8 @@ const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
 const hungFlushMs = 30_000;
 const deferredBytes = 128 * 1024;
+/** The part of the host's budget that one shard's hot rows may keep. */
+const hotShare = 1 / 128;
 /** The row that holds the last entry whose changes a loaded snapshot may have included. */
 const snapshotEndRow = "s";
 /** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
@@ -62,7 +65,7 @@ export class ShardCopy implements Disposable {
   readonly #budget: RowBudget;
   readonly #changed: (() => void) | undefined;
   readonly #buffers: readonly RowBuffer[] = [
-    { size: () => this.#cache.bytes, release: () => this.#emptyCache() },
+    { size: () => this.#cache.bytes, release: () => this.#shrinkCache() },
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
     // Rows that cannot be written yet are bounded by the backlog limits instead.
     { size: () => this.#mayFlush ? this.#dirty.bytes : 0, release: () => this.flushSoon() },
@@ -75,6 +78,7 @@ export class ShardCopy implements Disposable {
   #flushing: Memtable | undefined;
   /** Rows that were recently read from the database, and have not changed since. */
   #cache = new PackedRows();
+  readonly #hot: HotRows;
   /** The stored rows do not count, and the next flush deletes them. */
   #storedIsStale: boolean;
   #storedSequence = 0;
@@ -104,6 +108,7 @@ export class ShardCopy implements Disposable {
     this.#host = host;
     this.#budget = budget;
     this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, deferredBytes));
+    this.#hot = new HotRows(budget.bytes * hotShare);
     // Rows without a sequence number are the remains of an interrupted snapshot.
     this.#storedIsStale = !checkpoint?.sequence;
     if (checkpoint !== undefined) {
@@ -180,7 +185,8 @@ export class ShardCopy implements Disposable {
   prefetch(key: string): Promise<void> | undefined {
     const running = this.#prefetches.size > 0 ? this.#prefetches.get(key) : undefined;
     if (running !== undefined) return running;
-    if (this.#isInMemory(key) || this.#storedIsStale) return undefined;
+    if (this.#isInMemory(key)) return void this.#hot.add(key);
+    if (this.#storedIsStale) return undefined;
     const flushNumber = this.#flushNumber;
     const finish = (row: Row | undefined): void => {
       this.#prefetches.delete(key);
@@ -446,6 +452,21 @@ export class ShardCopy implements Disposable {
     this.#cache = new PackedRows();
   }
 
+  #shrinkCache(): void {
+    const kept = this.#hot.take((key) => this.#cache.get(key));
+    this.#emptyCache();
+    for (const row of kept) this.#addToCache(row);
+  }
+
+  /** Caches the hot rows of a flushed memtable, except those that have changed since. */
+  #keepHotRows(memtable: Memtable): void {
+    const find = (key: string) => this.#dirty.has(key) ? undefined : memtable.get(key);
+    const before = this.#cache.bytes;
+    for (const row of this.#hot.take(find)) this.#cache.set(row);
+    this.#hot.clear();
+    this.#budget.grew(this.#cache.bytes - before);
+  }
+
   #inOrder(work: () => Promise<void>): Promise<void> {
     this.#flushes++;
     const done = this.#lastFlush.then(work).finally(() => this.#flushes--);
@@ -482,5 +503,6 @@ export class ShardCopy implements Disposable {
       this.#flushing = undefined;
       this.#changed?.();
     }
+    this.#keepHotRows(memtable);
   }
 }

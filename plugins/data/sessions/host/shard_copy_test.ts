@@ -427,3 +427,34 @@ for (const layout of ["table", "tree"]) {
     assert.deepEqual((await open(database)).get("0"), encode("secret".repeat(50)));
   });
 }
+
+Deno.test("a row that is in use stays in memory through a flush and a full cache", async () => {
+  await using database = openInMemory();
+  await database.addTrees();
+  const copy = await open(database, 0, 64_000);
+  const keys = Array.from({ length: 400 }, (_, at) => `${at}`);
+  for (const key of keys) {
+    put(copy, key, new Uint8Array(200));
+    await copy.flushed;
+  }
+  put(copy, "hot", encode(1));
+  put(copy, "idle", encode(1));
+  await copy.prefetch("hot");
+  await copy.checkpoint(0);
+  assert.equal(copy.prefetch("hot"), undefined);
+  assert.ok(copy.prefetch("idle"));
+  for (const key of keys) {
+    await copy.prefetch(key);
+    assert.equal(copy.prefetch("hot"), undefined);
+  }
+  assert.ok(copy.prefetch(keys[0]), "the cache was never full");
+
+  // A write during the flush is newer than the flushed row.
+  put(copy, "hot", encode(2));
+  const flushing = copy.checkpoint(0);
+  await Promise.resolve();
+  put(copy, "hot", encode(3));
+  await flushing;
+  await copy.checkpoint(0);
+  assert.deepEqual(copy.get("hot"), encode(3));
+});
