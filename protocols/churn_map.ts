@@ -3,16 +3,20 @@
  *
  * V8 replaces a `Map`'s table as deleted entries pile up, and the old table points to the new one.
  * Once one table has been promoted to the old generation, it keeps all later ones and their entries
- * alive until a full collection. Periodically starting a new `Map` cuts that chain.
+ * alive until a full collection. Periodically starting a new `Map` cuts that chain. An
+ * empty one has no `Map` at all, so the many that are used now and then promote nothing.
  * @module
  */
 
 /** The fewest deletions between two renewals. */
 const minDeletions = 64;
 
+/** Stands for every empty map, and is never changed. */
+const empty = new Map<never, never>();
+
 /** The part of `Map` that hot paths need. Iteration is in insertion order. */
 export class ChurnMap<K, V> {
-  #map = new Map<K, V>();
+  #map: Map<K, V> = empty;
   #deletions = 0;
 
   /** The number of entries. */
@@ -32,8 +36,8 @@ export class ChurnMap<K, V> {
 
   /** Adds or replaces an entry. */
   set(key: K, value: V): void {
-    if (this.#deletions >= minDeletions + 2 * this.#map.size) {
-      this.#map = this.#map.size === 0 ? new Map() : new Map(this.#map);
+    if (this.#map === empty || this.#deletions >= minDeletions + 2 * this.#map.size) {
+      this.#map = this.#map === empty ? new Map() : new Map(this.#map);
       this.#deletions = 0;
     }
     this.#map.set(key, value);
@@ -41,8 +45,9 @@ export class ChurnMap<K, V> {
 
   /** Removes an entry. This is safe during an iteration, unlike `set`. */
   delete(key: K): void {
-    this.#map.delete(key);
+    if (!this.#map.delete(key)) return;
     this.#deletions++;
+    if (this.#map.size === 0) this.#map = empty;
   }
 
   /** Returns the keys. */

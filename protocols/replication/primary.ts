@@ -117,12 +117,14 @@ export class ShardLeader {
 
   /** True while a learner may hold commits back. */
   get isPaced(): boolean {
-    return this.#followers.values().some((it) => it.pace.isActive);
+    for (const it of this.#followers.values()) if (it.pace.isActive) return true;
+    return false;
   }
 
   /** The node of a learner that holds commits back now. */
   get pacedBy(): string | undefined {
-    return this.#followers.values().find((it) => it.pace.isHolding)?.node;
+    for (const it of this.#followers.values()) if (it.pace.isHolding) return it.node;
+    return undefined;
   }
 
   /** Returns the progress of a follower. */

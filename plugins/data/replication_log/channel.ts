@@ -23,8 +23,8 @@ export class Channel {
   readonly #signal: AbortSignal;
   readonly #log: RateLimitedLogger;
   readonly #dialling = new Set<string>();
-  /** The messages for each node's next host batch. */
-  readonly #queued = new Map<string, { readonly logs: LogMessages[]; bytes: number }>();
+  /** The messages for each node's next host batch. A cleared map would keep them alive: see `ChurnMap`. */
+  #queued = new Map<string, { readonly logs: LogMessages[]; bytes: number }>();
 
   constructor(host: Host, peers: Peers, signal: AbortSignal) {
     this.#peers = peers;
@@ -93,8 +93,10 @@ export class Channel {
 
   /** Sends the queued messages. */
   flush(): void {
-    for (const [node, { logs }] of this.#queued) this.#sendLogs(node, logs);
-    this.#queued.clear();
+    if (this.#queued.size === 0) return;
+    const queued = this.#queued;
+    this.#queued = new Map();
+    for (const [node, { logs }] of queued) this.#sendLogs(node, logs);
   }
 
   #sendLogs(node: string, logs: readonly LogMessages[]): void {

@@ -17,7 +17,7 @@ export interface Flushable {
 export class Flusher {
   readonly #host: Host;
   readonly #send: () => void;
-  readonly #waiting = new Set<Flushable>();
+  #waiting = new Set<Flushable>();
   #due = new Set<Flushable>();
 
   /** @param send writes and sends what the logs have collected. */
@@ -40,7 +40,7 @@ export class Flusher {
   /** Call this when the disk has finished a write. */
   handleWritten(): void {
     for (const log of this.#waiting) this.flushSoon(log);
-    this.#waiting.clear();
+    this.#waiting = new Set();
   }
 
   readonly #flush = (): void => {
