@@ -101,6 +101,8 @@ export class LogHost implements HostedLog, PlacementContext {
   #ranked: { readonly inputs: readonly unknown[]; readonly byShard: ShardHost[][] } | undefined;
   #isOpen = false;
   #openProblem: string | undefined;
+  /** True if the records had another definition when they last changed. Each batch asks. */
+  #isMismatched = false;
   #intent: OwnState = "up";
   #isPlanDue = false;
   /** The record of each shard at its last step. A shard without an entry needs a step. */
@@ -149,6 +151,7 @@ export class LogHost implements HostedLog, PlacementContext {
     });
     this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));
     this.#following = records.onChange(() => {
+      this.#isMismatched = this.#mismatch !== undefined;
       this.#reviewDrop();
       this.#schedulePlan();
     });
@@ -234,7 +237,7 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** Handles a batch from another host. */
   receive(node: string, messages: readonly ShardMessage[]): void {
-    if (!this.#isOpen || this.#mismatch !== undefined) return;
+    if (!this.#isOpen || this.#isMismatched) return;
     for (const message of messages) {
       const placer = this.placers[message.shard];
       if (!placer?.isInformed) continue;
@@ -457,6 +460,7 @@ export class LogHost implements HostedLog, PlacementContext {
     if (this.signal.aborted) return;
     this.#openProblem = undefined;
     if (this.#mismatch !== undefined) return void this.#logMismatch();
+    this.#isMismatched = false;
     this.#isOpen = true;
     this.planLater();
   }
