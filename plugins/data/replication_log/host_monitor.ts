@@ -43,6 +43,8 @@ interface Tracked {
   release?: number;
   versions?: ReadonlyMap<string, number>;
   isDown: boolean;
+  /** True if silence was the first sign that it is down. */
+  isSilent: boolean;
   /** Its last ping, if no other status has followed, and the revision of the policy at that time. */
   lastPing?: { readonly checksum: number; readonly policy: number } | undefined;
   /** When each log was first found not to work there. */
@@ -106,6 +108,12 @@ export class HostMonitor implements Disposable {
     return nowMs - sinceMs < this.#dependencies.config.replaceAfter ? "away" : "gone";
   }
 
+  /** True if a host has left, has closed its links and takes no new one, or does not list the log. */
+  hasEnded(node: string, log: string): boolean {
+    const it = this.#tracked.get(node);
+    return it?.isDown ? !it.isSilent : it?.logs?.has(log) === false;
+  }
+
   /** Returns the release that a host named in its last status. */
   releaseOf(node: string): number | undefined {
     return this.#tracked.get(node)?.release;
@@ -148,7 +156,7 @@ export class HostMonitor implements Disposable {
         ping ??= this.#status.periodicPing();
         // Release 4 knows no checksums.
         this.#send(node, (it.release ?? 0) >= sharedFormat ? ping : this.#status.encode(true));
-        if (nowMs - it.heardMs > config.failureTimeout) this.#setDown(node);
+        if (nowMs - it.heardMs > config.failureTimeout) this.#setDown(node, true);
       } else if (nowMs - it.heardMs > config.failureTimeout) this.#tracked.delete(node);
     }
   }
@@ -163,14 +171,16 @@ export class HostMonitor implements Disposable {
       heardMs: nowMs,
       logs: undefined,
       isDown: false,
+      isSilent: false,
       downSince: new Map(),
     }));
   }
 
-  #setDown(node: string): void {
+  #setDown(node: string, isSilent = false): void {
     const it = this.#tracked.get(node);
     if (it === undefined || it.isDown) return;
     it.isDown = true;
+    it.isSilent = isSilent;
     this.#dependencies.changed();
   }
 

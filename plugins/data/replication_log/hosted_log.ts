@@ -71,6 +71,8 @@ export interface LogHostDependencies {
   readonly monitor: HostMonitor;
   /** Returns the number of logs that this node hosts. */
   readonly hostedLogs: () => number;
+  /** Returns the number of their shards. */
+  readonly hostedShards: () => number;
   /** Returns the generation to open, given the latest of which this node has a journal. */
   readonly chooseGeneration: (stored: number) => number;
   /** Called once the log is closed. It closes by itself if the records name another generation. */
@@ -210,6 +212,10 @@ export class LogHost implements HostedLog, PlacementContext {
     return channel.possibleHosts().some(isMissing) ? waitMs : 0;
   }
 
+  get hostedShards(): number {
+    return this.#dependencies.hostedShards();
+  }
+
   readonly primary = (shard: number): ShardPrimary | undefined => {
     const term = this.replicator.shards[shard]?.primary;
     return term?.isEnding ? undefined : term;
@@ -229,6 +235,10 @@ export class LogHost implements HostedLog, PlacementContext {
     const { self, monitor } = this.#dependencies;
     const { name, version } = this.definition;
     return node === self.node ? version : monitor.versionOf(node, name);
+  }
+
+  hasEnded(node: string): boolean {
+    return this.#dependencies.monitor.hasEnded(node, this.definition.name);
   }
 
   releaseOf(node: string): number | undefined {

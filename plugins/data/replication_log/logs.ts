@@ -97,6 +97,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #monitor: HostMonitor;
   readonly #reachability: Reachability;
   readonly #sweeper: Sweeper;
+  #hostedShards = 0;
   #isClosing = false;
   /** The settings that placement depends on, as of the last tick. */
   #settings = "";
@@ -274,6 +275,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         budgets: this.#budgets,
         monitor: this.#monitor,
         hostedLogs: () => this.hosted.size,
+        hostedShards: () => this.#hostedShards,
         chooseGeneration,
         closed: () => {
           this.#closed(name);
@@ -281,6 +283,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         },
       });
       this.hosted.set(name, log);
+      this.#hostedShards += log.placers.length;
       if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
       this.#ticks ??= repeatEvery(host, () => this.#tickMs, () => this.#tick());
     };
@@ -325,6 +328,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   #closed(name: string): void {
+    this.#hostedShards -= this.hosted.get(name)!.placers.length;
     this.hosted.delete(name);
     this.#sweeper.restart();
     if (this.hosted.size > 0) return;

@@ -25,6 +25,10 @@ export interface PlacementContext {
   readonly moveByMs: number | undefined;
   /** How long a new log should wait for further hosts to register, in ms. */
   readonly awaitHostsMs: number;
+  /** The shards of all logs that this node hosts. */
+  readonly hostedShards: number;
+  /** See `HostMonitor.hasEnded`. */
+  hasEnded(node: string): boolean;
   /** Returns the `version` with which a running host hosts the log. */
   versionOf(node: string): number;
   /** Returns the release of another host, if it is known. */

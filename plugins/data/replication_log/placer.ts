@@ -22,6 +22,7 @@ import {
 } from "@mycnet/protocols/replication";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
+import { DropWait } from "./drop_wait.ts";
 import { MoveWait } from "./move_wait.ts";
 import type { PlacementContext } from "./placement_context.ts";
 import { keepsPreference, newerHost, withPreference } from "./preference.ts";
@@ -37,8 +38,6 @@ const takeoverStaggerMs = 500;
 const busyStaggerMs = 3000;
 /** How long a shard's first backup waits for the others, so that one write adds all, in ms. */
 const gatherMs = 2000;
-/** An idle shard keeps a failed backup for between one and two times this, in ms. */
-const idleDropMs = 2000;
 /** How long work in progress may delay a planned move, in ms. */
 const quiesceMs = 2000;
 /** How long a shard may lack copies before appends fail instead of waiting, in ms. */
@@ -68,6 +67,7 @@ export class ShardPlacer {
   /** Set while the shard needs this node's copy: whether other hosts could replace it. */
   dependence: "replaceable" | "irreplaceable" | undefined;
   readonly #context: PlacementContext;
+  readonly #dropWait: DropWait;
   #previous: { node: string; planned: boolean } | undefined;
   /** The condition that this node is waiting on, and since when. */
   #waiting: { readonly what: string; readonly sinceMs: number } | undefined;
@@ -76,8 +76,6 @@ export class ShardPlacer {
   /** The view of the last step, without the record's preference. */
   #view: PlacementView | undefined;
   #requestedMs = -Infinity;
-  /** Since when this primary has kept a failed backup, because the shard is idle. */
-  #keptSinceMs: number | undefined;
   /** The record on which a change has failed since the last tick. */
   #failedOn: { readonly record: ShardRecord | undefined } | undefined;
   /** The copy and term at the last step. */
@@ -95,6 +93,7 @@ export class ShardPlacer {
     this.recovery = new ShardRecovery(context, shard);
     this.verifier = new ShardVerifier(context, shard);
     this.health = new ShardHealth(shard, context.host.now());
+    this.#dropWait = new DropWait(context, shard);
     this.moveWait = new MoveWait(context, shard);
   }
 
@@ -182,8 +181,8 @@ export class ShardPlacer {
     const stored = records.get(shard.number);
     if (isTick || this.#failedOn?.record !== stored) this.#failedOn = undefined;
     this.health.review(view, shardProblem(records, shard.number), nowMs);
-    if (!shard.plansOnWork) this.#keptSinceMs = undefined;
-    this.isShort = this.canHandOver = shard.plansOnWork = false;
+    this.#dropWait.beginStep();
+    this.isShort = this.canHandOver = false;
     this.dependence = undefined;
     const isSettled = recordProblem(records, shard.number) === undefined &&
       stored!.version === shard.record?.version;
@@ -361,14 +360,16 @@ export class ShardPlacer {
       return copy === it.copy && !needsSnapshot ? it : { ...it, lost: true };
     });
     const members = nextShardMembers(view, record, own, backups, leader.caughtUp);
-    const isSame = hasSameCopies(members, record.members);
+    const isSame = members.length === record.members.length &&
+      members.every(({ copy }) => record.members.some((it) => it.copy === copy));
     const successor = successorOf(view, record);
     this.canHandOver = successor !== undefined;
     const isGathering = !isSame && record.peak === 1 && !leader.hasProposal &&
       members.length <= [...leader.followers].length;
     if (isGathering && waited("backups") < gatherMs) return undefined;
-    const isUrgent = leader.hasProposal || record.unverified || this.canHandOver;
-    if (!isSame && !isUrgent && this.#keepsFailedBackup(view, record, members)) return undefined;
+    const isUrgent = leader.hasProposal || record.unverified || this.canHandOver ||
+      this.#isRequested || view.stateOf(view.self) !== "up";
+    if (!isSame && !isUrgent && this.#dropWait.isPostponed(members)) return undefined;
     if (!isSame || leader.hasProposal || record.unverified) {
       return () => {
         leader.propose(members);
@@ -384,29 +385,6 @@ export class ShardPlacer {
     if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
     if (this.moveWait.isPostponed(this.#isRequested)) return undefined;
     return () => this.#handOver(record, successor);
-  }
-
-  /**
-   * An idle shard drops a failed backup later, or at its next entry or read. So the shards that have
-   * work or need a new primary do not queue behind it, and a host that returns in time stays a member.
-   */
-  #keepsFailedBackup(
-    view: PlacementView,
-    record: ShardRecord,
-    next: readonly ShardMember[],
-  ): boolean {
-    const { shard } = this;
-    if (!shard.primary?.isIdle || this.#isRequested || view.stateOf(view.self) !== "up") {
-      return false;
-    }
-    const present = record.members.filter((it) => view.stateOf(it.node) !== "away");
-    if (!hasSameCopies(present, next)) return false;
-    const nowMs = this.#context.host.now();
-    this.#keptSinceMs ??= nowMs;
-    // The idle shards of a log do not all write at once.
-    const keepMs = idleDropMs * (1 + shard.number / record.shards);
-    shard.plansOnWork = nowMs - this.#keptSinceMs < keepMs;
-    return shard.plansOnWork;
   }
 
   /** True while work waits for a newer host. */
@@ -460,10 +438,6 @@ function hasFirstBackups(view: PlacementView, { epoch, peak }: ShardRecord): boo
   if (epoch > 1) return true;
   const expected = wantedHosts(view).filter((node) => isRunning(view.stateOf(node)));
   return peak >= Math.min(view.minCopies, expected.length);
-}
-
-function hasSameCopies(a: readonly ShardMember[], b: readonly ShardMember[]): boolean {
-  return a.length === b.length && a.every(({ copy }) => b.some((it) => it.copy === copy));
 }
 
 /** Returns a record's members with one of them as the primary. */

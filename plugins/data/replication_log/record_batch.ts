@@ -26,7 +26,7 @@ export interface RecordWrite {
 
 interface Queued {
   readonly write: RecordWrite;
-  resolve(result: Promise<CommitResult> | CommitResult): void;
+  resolve(result: CommitResult): void;
   reject(error: unknown): void;
 }
 
@@ -74,7 +74,8 @@ export class RecordBatch {
     try {
       const result = queued.length > 1 ? await this.#commitAll(queued) : undefined;
       // The store does not say which write it has refused, and that must not fail the others.
-      for (const it of queued) it.resolve(result?.held ? result : this.#commitOne(it.write));
+      if (result?.held) queued.forEach((it) => it.resolve(result));
+      else await Promise.all(queued.map((it) => this.#commitOne(it)));
     } catch (error) {
       for (const it of queued) it.reject(error);
     }
@@ -93,8 +94,8 @@ export class RecordBatch {
     }
   }
 
-  #commitOne(write: RecordWrite): Promise<CommitResult> {
-    return this.#commit([write], write.fences, write.signal);
+  #commitOne({ write, resolve, reject }: Queued): Promise<void> {
+    return this.#commit([write], write.fences, write.signal).then(resolve, reject);
   }
 
   async #commit(

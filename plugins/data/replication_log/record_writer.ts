@@ -3,8 +3,10 @@ import type { CommitResult, Coordination } from "../../../core/contracts/coordin
 import type { Host } from "../../../core/kernel/host.ts";
 import { RecordBatch, type RecordWrite } from "./record_batch.ts";
 
-/** The most batches in flight. One that still has room waits until no other is. */
+/** The most batches in flight. */
 const maxInFlight = 8;
+/** A batch with room gathers writes while so many are in flight. One that hangs must not stop it. */
+const gatherInFlight = 2;
 
 /** The writer of a node's shard records. Each shard has at most one write waiting. */
 export class RecordWriter {
@@ -54,7 +56,7 @@ export class RecordWriter {
 
   get #maySend(): boolean {
     const { length } = this.#waiting;
-    return length > 1 ? this.#inFlight < maxInFlight : length === 1 && this.#inFlight === 0;
+    return length > 0 && this.#inFlight < (length > 1 ? maxInFlight : gatherInFlight);
   }
 
   async #send(batch: RecordBatch): Promise<void> {

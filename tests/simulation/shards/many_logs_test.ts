@@ -15,7 +15,6 @@ import { Shard } from "../../../plugins/data/replication_log/shard.ts";
 import { Snapshots } from "../../../plugins/data/replication_log/snapshots.ts";
 import { GroupClient } from "../../../plugins/cluster/coordination/raft/client.ts";
 import { Journal } from "../../../plugins/shared/journal/journal.ts";
-import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { options } from "./disk_faults.ts";
 import { ManyLogs } from "./many_logs.ts";
@@ -85,52 +84,6 @@ scenario(
   },
 );
 
-/** Starts a log, and returns the shards of which "x" is a backup. */
-async function startBackups(sim: Simulation) {
-  const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["log"], shards: 12 });
-  const routes = world.nodes.v.value.get(replicationLog).routes("log");
-  await sim.run(5000);
-  const shards = Array.from({ length: 12 }, (_, at) => at).filter((it) => routes.owner(it) !== "x");
-  const keepingX = () => shards.filter((it) => routes.get(it).members.length === 3);
-  return { world, routes, shards, keepingX };
-}
-
-scenario(
-  "shards with work drop a failed backup at once, and idle ones later",
-  once,
-  async (sim) => {
-    const { world, shards, keepingX } = await startBackups(sim);
-    const [written, read, ...idle] = shards;
-    world.nodes.x.crash();
-    await sim.run(500);
-    assert.deepEqual(keepingX(), shards);
-    const work = Promise.all([
-      world.append("log", written),
-      world.primaryOf("log", read).primary.committed(),
-    ]);
-    assert.ok(
-      await Promise.race([work, sim.run(100).then(() => undefined)]),
-      "the work has waited",
-    );
-    assert.deepEqual(keepingX(), idle);
-    await sim.run(5000);
-    assert.deepEqual(keepingX(), []);
-  },
-);
-
-scenario("idle shards keep a backup that restarts at once", once, async (sim) => {
-  const { world, routes, shards } = await startBackups(sim);
-  const versions = () => shards.map((it) => routes.get(it).version);
-  const before = versions();
-  world.nodes.x.crash();
-  await sim.run(500);
-  await world.nodes.x.start();
-  await sim.run(10_000);
-  assert.deepEqual(versions(), before);
-  await Promise.all(shards.map((it) => world.append("log", it)));
-  await world.assertIntact();
-});
-
 scenario("a new shard takes two writes, and one message for each copy", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "xyz", logs: [], shards: 60 });
   using writes = spy(RecordBatch, "add");
@@ -178,7 +131,7 @@ scenario("a slow store does not make both backups take over", once, async (sim) 
 scenario("shards that wait for a host get few steps", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "xyz", logs: ["wide"], shards: 30 });
   world.nodes.x.crash();
-  await sim.run(6000);
+  await sim.run(4000);
   using steps = spy(ShardPlacer, "step");
   await sim.run(6000); // 20 ticks
   assert.ok(steps.calls.length <= 2 * 30 * 5, `${steps.calls.length} steps`);
@@ -279,15 +232,12 @@ scenario("idle logs sleep, and wake for a failure or a new setting", once, async
     assert.ok(sends.calls.every(([, , , body]) => body.length < 20), "a ping lists all logs");
     assert.deepEqual([steps.calls.length, flushes.calls.length], [0, 0]);
   }
-  const shards = async () => {
+  const copies = async () => {
     const status = await world.nodes.v.value.get(replicationLog).status();
-    return status.flatMap((it) => it.shards);
+    return new Set(status.flatMap((it) => it.shards).map((it) => it.copies.length));
   };
-  const copies = async () => new Set((await shards()).map((it) => it.copies.length));
-  world.nodes.x.pause(10_000);
+  world.nodes.x.pause(5000);
   await sim.run(2200);
-  assert.ok((await shards()).every((it) => it.copies[0].node !== "x"));
-  await sim.run(5000);
   assert.deepEqual(await copies(), new Set([2]));
   await sim.run(20_000);
   assert.deepEqual(await copies(), new Set([3]));
