@@ -8,6 +8,7 @@
  * - `--all` adds the slow set and the examples in the documentation.
  * - `--install` first installs the programs that those need. See install.sh.
  * - `--skip-quick` leaves out the quick set.
+ * - `--skip=<path>` leaves out the test files whose path starts so.
  * - Other arguments select test files by the start of their path.
  * - `MYCNET_PROPERTY_SEED` is the seed of property tests, or `random`. Default 1.
  * - `DENO_JOBS` sets how many cores to use.
@@ -77,6 +78,7 @@ const { values: options, positionals: prefixes } = parseArgs({
   options: {
     "all": { type: "boolean" },
     "install": { type: "boolean" },
+    "skip": { type: "string", multiple: true, default: [] },
     "skip-quick": { type: "boolean" },
   },
 });
@@ -85,7 +87,8 @@ const env = environmentWithTools();
 const tree = readTree();
 const { quick, slow } = testSets(tree);
 const files = [...options.all ? slow : [], ...options["skip-quick"] ? [] : quick]
-  .filter((path) => prefixes.length === 0 || prefixes.some((it) => path.startsWith(it)));
+  .filter((path) => prefixes.length === 0 || prefixes.some((it) => path.startsWith(it)))
+  .filter((path) => !options.skip.some((it) => path.startsWith(it)));
 if (files.length === 0) {
   console.error("No test file matches. `deno task test:all <path>` selects from all test files.");
   Deno.exit(2);

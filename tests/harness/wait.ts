@@ -41,16 +41,16 @@ export async function waitFor<T>(
   timeout.catch(() => {});
   let timedOut = false;
   const timer = setTimeout(() => (timedOut = true, reject()), timeoutMs);
-  let last = "The first attempt did not return.";
+  let last = () => "The first attempt did not return.";
   try {
     for (let attempt = 0; !timedOut; attempt++) {
       try {
         const value = await Promise.race([read(), timeout]);
         if (accept(value)) return value!;
-        last = `Last value: ${Deno.inspect(value, { depth: 6 })}`;
+        last = () => `Last value: ${Deno.inspect(value, { depth: 6 })}`;
       } catch (error) {
         if (timedOut) break;
-        last = `Last error: ${error instanceof Error ? error.stack : Deno.inspect(error)}`;
+        last = () => `Last error: ${error instanceof Error ? error.stack : Deno.inspect(error)}`;
       }
       await sleep(intervalMs ?? Math.min(5 * 2 ** attempt, 200));
     }
@@ -58,7 +58,7 @@ export async function waitFor<T>(
     clearTimeout(timer);
   }
   throw new Error(
-    `Timed out after ${timeoutMs / 1000} s waiting for ${what}.\n${last}${logTails()}`,
+    `Timed out after ${timeoutMs / 1000} s waiting for ${what}.\n${last()}${logTails()}`,
   );
 }
 

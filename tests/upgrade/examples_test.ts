@@ -9,7 +9,14 @@ import {
   type TempFolder,
   tempFolder,
 } from "../harness/processes.ts";
-import { hasWork, previousRelease, type Release, releases, unpackInto } from "./releases.ts";
+import {
+  hasWork,
+  objectIdOf,
+  previousRelease,
+  type Release,
+  releases,
+  unpackInto,
+} from "./releases.ts";
 
 /** Runs an example, given as a path below examples/, and asserts what it does. */
 type Scenario = (project: Project, path: string) => Promise<void>;
@@ -193,6 +200,12 @@ function sourcesIn(folder: string): string[] {
   ).filter((it) => it.endsWith(".ts"));
 }
 
+/** True if an example's file or folder is the same in the release before, which has its test. */
+function isUnchanged(release: Release, example: string): boolean {
+  const path = `examples/${example.split("/")[0]}`;
+  return release > 1 && objectIdOf(release, path) === objectIdOf(release - 1, path);
+}
+
 clusterTest("the examples of all releases type-check, and each has a scenario", async () => {
   // In one project, so that the runtime is checked once.
   await using folder = await unpackProject(previousRelease);
@@ -210,6 +223,7 @@ clusterTest("the examples of all releases type-check, and each has a scenario", 
 
 for (const release of releases) {
   for (const [path, scenario] of Object.entries(scenarios[release] ?? {})) {
+    if (isUnchanged(release, path)) continue;
     clusterTest(
       `examples/${path} of release ${release} runs against the current code`,
       async () => {

@@ -35,6 +35,13 @@ function commitOf(release: Release): string {
   return commit;
 }
 
+/** Returns git's id of a file or folder of a release, or undefined if the release lacks it. */
+export function objectIdOf(release: Release, path: string): string | undefined {
+  const args = ["rev-parse", "--verify", "--quiet", `${commitOf(release)}:${path}`];
+  const { success, stdout } = new Deno.Command("git", { args, cwd: rootPath }).outputSync();
+  return success ? new TextDecoder().decode(stdout).trim() : undefined;
+}
+
 /** Unpacks some files and folders of a release, or all of them, into a folder. */
 export async function unpackInto(
   folder: string,

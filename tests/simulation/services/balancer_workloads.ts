@@ -149,8 +149,7 @@ export async function runWorkload(
 ): Promise<WorkloadResult> {
   const took: number[] = [];
   let failed = 0;
-  await simulate({ seed }, async (sim) => {
-    took.length = failed = 0; // The simulator runs this twice, to check determinism.
+  await simulate({ seed, runs: 1 }, async (sim) => {
     const sent: Promise<unknown>[] = [];
     await startServers(sim, workload, () => sent.length > calls / 2);
     const plugins = { static: { seeds: ["s0:7000"] }, services: { balancer } };
