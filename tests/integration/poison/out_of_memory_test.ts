@@ -75,7 +75,9 @@ Deno.test("work that runs out of memory is set aside and retried, and other work
     const neighbours = ["job", "timer", "step"].map((it) => [kinds[it], `${it}-beside-${name}`]);
     await Promise.all(neighbours.map(([kind, id]) => waitFor(id, () => kind.add(id), () => true)));
     await waitFor(id, () => add(id), () => true);
-    await waitFor("health to name it", () => mycnet("status"), (it) => it.includes(`"${id}"`));
+    // Each command takes a second of CPU time from the node's restarts.
+    const isNamed = (status) => status.includes(`"${id}"`);
+    await waitFor("health to name it", () => mycnet("status"), isNamed, { intervalMs: 3000 });
     for (const [kind, id] of neighbours) await waitFor(id, () => kind.isDone(id));
     const crashes = Deno.readTextFileSync(`${cluster.folder}/crashes.log`).split("\n");
     const count = crashes.filter((it) => it === id).length;
