@@ -5,7 +5,10 @@ import { RecordBatch, type RecordWrite } from "./record_batch.ts";
 
 /** The most batches in flight. */
 const maxInFlight = 8;
-/** A batch with room gathers writes while so many are in flight. One that hangs must not stop it. */
+/**
+ * A batch that is not full gathers writes while so many are in flight. With 1, a single slow
+ * transaction would hold up every log.
+ */
 const gatherInFlight = 2;
 
 /** The writer of a node's shard records. Each shard has at most one write waiting. */

@@ -1,6 +1,7 @@
 /** Remembers the rows of a shard that are in use, so that they stay in memory when the others leave. */
 import type { Row } from "@mycnet/protocols/sessions";
 
+/** Further rows leave memory like idle ones. */
 const maxKeys = 512;
 
 /** The keys that were asked for while their rows were in memory. */
