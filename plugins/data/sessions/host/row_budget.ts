@@ -2,8 +2,10 @@
  * The memory that all shards of a host share for unwritten and cached rows.
  *
  * A busy shard may use what idle ones leave. When the budget is exceeded, the largest buffers are
- * released first, since one large write costs less than several small ones.
+ * released first, since one large write costs less than several small ones. The cache has a limit of
+ * its own.
  */
+import { RowCache } from "./row_cache.ts";
 
 /** Rows in memory that can be given up. */
 export interface RowBuffer {
@@ -14,6 +16,9 @@ export interface RowBuffer {
 
 /** The budget of a host without a memory limit, in bytes. */
 export const defaultBudgetBytes: number = 24 * 1024 * 1024;
+const defaultCacheBytes = 32 * 1024 * 1024;
+/** The part of a memory limit that the buffers get, and the cache too. */
+const limitShare = 1 / 32;
 /** The buffers are measured whenever they have grown by this part of the budget. */
 const slack = 1 / 64;
 /** Measuring thousands of buffers is costly, so each allows so many bytes, up to `maxSlack`. */
@@ -23,12 +28,20 @@ const maxSlack = 1 / 8;
 /** Keeps the total size of row buffers near a limit. */
 export class RowBudget {
   readonly bytes: number;
+  readonly cache: RowCache;
   readonly #buffers = new Set<RowBuffer>();
   #grownBytes = 0;
   #isReleasing = false;
 
-  constructor(bytes: number = defaultBudgetBytes) {
+  constructor(bytes: number = defaultBudgetBytes, cacheBytes: number = defaultCacheBytes) {
     this.bytes = bytes;
+    this.cache = new RowCache(cacheBytes);
+  }
+
+  /** Returns the budget of a node with this memory limit. */
+  static within(memoryLimitBytes: number = Infinity): RowBudget {
+    const bytes = Math.floor(memoryLimitBytes * limitShare);
+    return new RowBudget(Math.min(defaultBudgetBytes, bytes), Math.min(defaultCacheBytes, bytes));
   }
 
   /** Counts a buffer until it is deleted. */
@@ -59,9 +72,4 @@ export class RowBudget {
       this.#isReleasing = false;
     }
   }
-}
-
-/** Returns the budget of a node with this memory limit. */
-export function rowBudgetBytes(memoryLimitBytes: number = Infinity): number {
-  return Math.min(defaultBudgetBytes, Math.floor(memoryLimitBytes / 32));
 }

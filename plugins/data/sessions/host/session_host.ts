@@ -21,7 +21,7 @@ import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
 import { transactionHandlers } from "./engine_runner.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
-import { RowBudget, rowBudgetBytes } from "./row_budget.ts";
+import { RowBudget } from "./row_budget.ts";
 import { MemoryFile } from "./memory_file.ts";
 import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
@@ -61,7 +61,7 @@ export class SessionHost implements AsyncDisposable {
 
   constructor(node: SessionHostDependencies) {
     this.#node = node;
-    this.#budget = new RowBudget(rowBudgetBytes(node.memoryLimitBytes));
+    this.#budget = RowBudget.within(node.memoryLimitBytes);
     this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
     this.#memoryShrinker = new Shrinker(node.host, () => this.#shrinkMemory());
   }

@@ -7,7 +7,6 @@
  * skips a difference whose base it lacks, because its row is already newer. The snapshot says up to
  * which entry that can be so; beyond that, a missing base means that the copy has diverged.
  */
-import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { decode } from "@mycnet/protocols/codec";
 import {
   type Change,
@@ -21,10 +20,9 @@ import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { bulkBlockOf } from "./bulk_entry.ts";
+import { CachedRows } from "./cached_rows.ts";
 import { decodeWithDifferences, hasDifferences } from "./differences.ts";
-import { HotRows } from "./hot_rows.ts";
 import { Memtable, rowsOf } from "./memtable.ts";
-import { PackedRows } from "./packed_rows.ts";
 import type { RowBudget, RowBuffer } from "./row_budget.ts";
 import { type LiveRow, overlay, type RowRange } from "./row_order.ts";
 import { chunkKinds, Snapshot } from "./snapshot.ts";
@@ -34,8 +32,6 @@ const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
 const hungFlushMs = 30_000;
 const deferredBytes = 128 * 1024;
-/** The part of the host's budget that one shard's hot rows may keep. */
-const hotShare = 1 / 128;
 /** The row that holds the last entry whose changes a loaded snapshot may have included. */
 const snapshotEndRow = "s";
 /** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
@@ -65,7 +61,6 @@ export class ShardCopy implements Disposable {
   readonly #budget: RowBudget;
   readonly #changed: (() => void) | undefined;
   readonly #buffers: readonly RowBuffer[] = [
-    { size: () => this.#cache.bytes, release: () => this.#shrinkCache() },
     { size: () => this.#deferred.bytes, release: () => this.catchUp() },
     // Rows that cannot be written yet are bounded by the backlog limits instead.
     { size: () => this.#mayFlush ? this.#dirty.bytes : 0, release: () => this.flushSoon() },
@@ -76,17 +71,13 @@ export class ShardCopy implements Disposable {
   /** The size of all rows that were applied since the last flush. */
   #replayBytes = 0;
   #flushing: Memtable | undefined;
-  /** Rows that were recently read from the database, and have not changed since. */
-  #cache = new PackedRows();
-  readonly #hot: HotRows;
+  readonly #cached: CachedRows;
+  /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
+  #isInUse = false;
   /** The stored rows do not count, and the next flush deletes them. */
   #storedIsStale: boolean;
   #storedSequence = 0;
-  /** The background reads in flight, by key. */
-  readonly #prefetches = new ChurnMap<string, Promise<void>>();
   readonly #snapshots = new Set<Snapshot>();
-  /** Counts the flushes that have started. */
-  #flushNumber = 0;
   #flushes = 0;
   #flushStartedMs = 0;
   #lastFlush: Promise<unknown> = Promise.resolve();
@@ -108,7 +99,7 @@ export class ShardCopy implements Disposable {
     this.#host = host;
     this.#budget = budget;
     this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, deferredBytes));
-    this.#hot = new HotRows(budget.bytes * hotShare);
+    this.#cached = new CachedRows(budget.cache, stored);
     // Rows without a sequence number are the remains of an interrupted snapshot.
     this.#storedIsStale = !checkpoint?.sequence;
     if (checkpoint !== undefined) {
@@ -155,15 +146,14 @@ export class ShardCopy implements Disposable {
   /** Counts the sessions that are in memory, besides those in the blocks of a restore. */
   countSessions(): number {
     this.catchUp();
-    const sessions = new Set<string>();
-    const flushing = this.#flushing?.parts().rows ?? [];
-    for (const rows of [this.#cache.values(), flushing, this.#dirty.parts().rows]) {
-      for (const { key, value } of rows) {
-        if (value === undefined) sessions.delete(key);
-        else if (sessionOfRow(key) !== undefined) sessions.add(key);
-      }
+    const flushing = this.#flushing?.parts().rows.filter((it) => !this.#dirty.has(it.key)) ?? [];
+    let { sessions } = this.#cached;
+    for (const { key, value } of [...flushing, ...this.#dirty.parts().rows]) {
+      if (sessionOfRow(key) === undefined) continue;
+      if (value !== undefined) sessions++;
+      if (this.#cached.hasValue(key)) sessions--;
     }
-    return sessions.size;
+    return sessions;
   }
 
   /**
@@ -171,11 +161,8 @@ export class ShardCopy implements Disposable {
    * and copy it to keep it for long.
    */
   get(key: string): Uint8Array | undefined {
-    const known = this.#inMemory(key);
-    if (known !== undefined || this.#storedIsStale) return known?.value;
-    const row = { key, value: this.#stored.get(key), due: 0 };
-    this.#addToCache(row);
-    return row.value;
+    const known = this.#unwritten(key);
+    return known !== undefined || this.#storedIsStale ? known?.value : this.#cached.get(key);
   }
 
   /**
@@ -183,20 +170,9 @@ export class ShardCopy implements Disposable {
    * Returns no promise if there is nothing to wait for. It never rejects: `get` reports the errors.
    */
   prefetch(key: string): Promise<void> | undefined {
-    const running = this.#prefetches.size > 0 ? this.#prefetches.get(key) : undefined;
-    if (running !== undefined) return running;
-    if (this.#isInMemory(key)) return void this.#hot.add(key);
-    if (this.#storedIsStale) return undefined;
-    const flushNumber = this.#flushNumber;
-    const finish = (row: Row | undefined): void => {
-      this.#prefetches.delete(key);
-      // A flush may have stored a newer version meanwhile.
-      const isCurrent = flushNumber === this.#flushNumber && !this.#isInMemory(key);
-      if (row !== undefined && isCurrent) this.#addToCache(row);
-    };
-    const started = this.#stored.fetch(key)?.then(finish, () => finish(undefined));
-    if (started !== undefined) this.#prefetches.set(key, started);
-    return started;
+    this.#isInUse = true;
+    if (this.#dirty.has(key) || this.#flushing?.has(key) || this.#storedIsStale) return undefined;
+    return this.#cached.prefetch(key);
   }
 
   /** Like `prefetch`, for a `scan` of about so many rows after a key. */
@@ -212,8 +188,8 @@ export class ShardCopy implements Disposable {
 
   /** Like `get`, but does not cache the row. */
   peek(key: string): Uint8Array | undefined {
-    const known = this.#inMemory(key);
-    return known !== undefined || this.#storedIsStale ? known?.value : this.#stored.get(key);
+    const known = this.#unwritten(key);
+    return known !== undefined || this.#storedIsStale ? known?.value : this.#cached.peek(key);
   }
 
   /**
@@ -269,7 +245,6 @@ export class ShardCopy implements Disposable {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
     this.#dirty.addBlock(block);
-    this.#emptyCache();
     this.#replayBytes += block.length;
     this.applied = sequence;
     this.#changed?.();
@@ -360,7 +335,7 @@ export class ShardCopy implements Disposable {
       this.#deferred.take();
       this.#dirty = new Memtable();
       this.applied = 0;
-      this.#emptyCache();
+      this.#cached.clear();
       this.receipts = new ReceiptTable();
       this.#storedIsStale = true;
       return this.#flush();
@@ -425,46 +400,16 @@ export class ShardCopy implements Disposable {
     return { keys, next };
   }
 
-  #inMemory(key: string): Row | undefined {
-    return this.#dirty.get(key) ?? this.#flushing?.get(key) ?? this.#cache.get(key);
-  }
-
-  #isInMemory(key: string): boolean {
-    return this.#dirty.has(key) || this.#flushing?.has(key) || this.#cache.has(key);
-  }
-
-  #addToCache(row: Row): void {
-    const before = this.#cache.bytes;
-    this.#cache.set(row);
-    this.#budget.grew(this.#cache.bytes - before);
+  #unwritten(key: string): Row | undefined {
+    return this.#dirty.get(key) ?? this.#flushing?.get(key);
   }
 
   #put(row: Row): void {
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
     this.#dirty.set(row);
-    this.#cache.delete(row.key);
     const grown = this.#dirty.bytes - before;
     if (grown > 0) this.#budget.grew(grown);
-  }
-
-  #emptyCache(): void {
-    this.#cache = new PackedRows();
-  }
-
-  #shrinkCache(): void {
-    const kept = this.#hot.take((key) => this.#cache.get(key));
-    this.#emptyCache();
-    for (const row of kept) this.#addToCache(row);
-  }
-
-  /** Caches the hot rows of a flushed memtable, except those that have changed since. */
-  #keepHotRows(memtable: Memtable): void {
-    const find = (key: string) => this.#dirty.has(key) ? undefined : memtable.get(key);
-    const before = this.#cache.bytes;
-    for (const row of this.#hot.take(find)) this.#cache.set(row);
-    this.#hot.clear();
-    this.#budget.grew(this.#cache.bytes - before);
   }
 
   #inOrder(work: () => Promise<void>): Promise<void> {
@@ -480,7 +425,6 @@ export class ShardCopy implements Disposable {
     const sequence = this.applied;
     const isEmpty = memtable.bytes === 0;
     if (isEmpty && sequence === this.#storedSequence) return;
-    this.#flushNumber++;
     this.#flushStartedMs = this.#host.now();
     this.#flushing = memtable;
     this.#dirty = new Memtable();
@@ -490,6 +434,9 @@ export class ShardCopy implements Disposable {
       if (!this.#stored.takesBlocks(this.#storedIsStale)) memtable.decodeBlocks();
       const { rows, blocks } = memtable.parts();
       await this.#stored.write(rows, checkpoint, this.#storedIsStale, blocks);
+      if (blocks.length > 0) this.#cached.clear();
+      else this.#cached.update(rows, this.#isInUse);
+      this.#isInUse = false;
       this.#storedIsStale = false;
       this.#storedSequence = sequence || (isEmpty ? 0 : -1);
       this.problem = undefined;
@@ -503,6 +450,5 @@ export class ShardCopy implements Disposable {
       this.#flushing = undefined;
       this.#changed?.();
     }
-    this.#keepHotRows(memtable);
   }
 }

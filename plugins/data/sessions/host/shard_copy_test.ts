@@ -27,7 +27,7 @@ const host = {
 
 async function open(database: SessionDatabase, shard = 0, budget = 2000): Promise<ShardCopy> {
   const stored = new StoredShard(database, "type", shard);
-  return new ShardCopy(stored, await stored.open(), host, new RowBudget(budget));
+  return new ShardCopy(stored, await stored.open(), host, new RowBudget(budget, budget));
 }
 
 function put(copy: ShardCopy, key: string, value: Uint8Array | undefined, due = 0): void {
@@ -299,7 +299,7 @@ Deno.test("changes wait for a slow database, and are not refused", async () => {
 
 Deno.test("copies share one budget, and a busy one uses what idle ones leave", async () => {
   await using database = openInMemory();
-  const budget = new RowBudget(100_000);
+  const budget = new RowBudget(100_000, 10_000);
   const copies = Array.from({ length: 20 }, (_, at) => {
     const stored = new StoredShard(database, `type-${at % 4}`, at);
     return new ShardCopy(stored, undefined, { now: () => 0 }, budget);
@@ -438,11 +438,9 @@ Deno.test("a row that is in use stays in memory through a flush and a full cache
     await copy.flushed;
   }
   put(copy, "hot", encode(1));
-  put(copy, "idle", encode(1));
   await copy.prefetch("hot");
   await copy.checkpoint(0);
   assert.equal(copy.prefetch("hot"), undefined);
-  assert.ok(copy.prefetch("idle"));
   for (const key of keys) {
     await copy.prefetch(key);
     assert.equal(copy.prefetch("hot"), undefined);
