@@ -155,15 +155,14 @@ export interface BackgroundDatabase extends AsyncDisposable {
    */
   read?(sql: string, values: readonly SqlValue[]): Promise<SqlRow[]>;
   /**
-   * Like `read`, but passes the rows to `visitor`. Their byte arrays are valid only until it
-   * returns, so frequent queries need not allocate them.
+   * Like `read`, for a query that takes a key and selects a blob as `data`. It runs the query for
+   * each key, and costs less than a `read` for all.
    */
-  visit?(
-    sql: string,
-    values: readonly SqlValue[],
-    visitor: (rows: SqlRow[]) => void,
-  ): Promise<void>;
+  lookUp?(sql: string, keys: readonly number[], visitor: BlobVisitor): Promise<void>;
 }
+
+/** Gets the blob of a key, if it has one. The bytes are valid only during the call. */
+export type BlobVisitor = (key: number, blob: Uint8Array | undefined) => void;
 
 /**
  * Encrypts data at rest with the operator's state key. Sealed data is the ciphertext, which is as

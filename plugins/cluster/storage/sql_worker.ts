@@ -3,6 +3,7 @@ import { joinBytes } from "@mycnet/protocols/bytes";
 import type { SqlBatch, SqlRow, SqlValue } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { remedyFor } from "../../shared/storage/sqlite_errors.ts";
+import { LookupMailbox, mailboxProgram } from "./lookup_mailbox.ts";
 
 /**
  * The worker's program. It is a string so that it also loads from a bundle or a compiled binary.
@@ -16,6 +17,7 @@ import * as sqlite from "node:sqlite";
 const { DatabaseSync } = sqlite;
 let database;
 let setup;
+let lookup;
 const statements = new Map();
 function open(path, role) {
   const opened = new DatabaseSync(path);
@@ -29,25 +31,11 @@ function prepared(sql) {
   if (!statements.has(sql)) statements.set(sql, database.prepare(sql));
   return statements.get(sql);
 }
-function answerQuery(query, values, shared) {
+function answerQuery(query, values, isLookup) {
   const rows = prepared(query).all(...values);
-  if (shared) return self.postMessage({ rows, places: moveBlobs(rows, shared) });
+  if (isLookup) lookup = prepared(query);
   const blobs = rows.flatMap(Object.values).filter((it) => it instanceof Uint8Array);
   self.postMessage({ rows }, blobs.map((it) => it.buffer));
-}
-function moveBlobs(rows, shared) {
-  const places = [];
-  let start = 0;
-  for (const [row, columns] of rows.entries()) {
-    for (const [column, value] of Object.entries(columns)) {
-      if (!(value instanceof Uint8Array) || start + value.length > shared.length) continue;
-      shared.set(value, start);
-      columns[column] = null;
-      places.push({ row, column, start, end: start + value.length });
-      start += value.length;
-    }
-  }
-  return places;
 }
 function unpack(batches, blobs) {
   let offset = 0;
@@ -86,16 +74,20 @@ async function rebuild(path, scratch) {
     copy.close();
   }
 }
+${mailboxProgram}
 self.onmessage = async ({ data }) => {
-  if (setup === undefined) return void (setup = data);
-  const { close, query, values, isLent, sql, scratch, batches, blobs } = data;
-  const { path, role, shared } = setup;
+  if (setup === undefined) setup = data;
+  else await answer(data);
+  if (setup.mailbox && !data.close) serveLookups(setup.mailbox, database, lookup);
+};
+async function answer({ close, query, values, isLookup, sql, scratch, batches, blobs }) {
+  const { path, role } = setup;
   try {
     if (close) database?.close();
     else {
       database ??= open(path, role);
-      if (query) return answerQuery(query, values, isLent && shared);
       if (database.isTransaction) database.exec("ROLLBACK");
+      if (query) return answerQuery(query, values, isLookup);
       if (sql) database.prepare(sql).all(); // With exec, incremental_vacuum frees only one page.
       else if (scratch) await rebuild(path, scratch);
       else {
@@ -109,7 +101,7 @@ self.onmessage = async ({ data }) => {
   } catch (error) {
     self.postMessage({ error: { message: String(error?.message ?? error), errcode: error?.errcode } });
   }
-};
+}
 `;
 
 interface PackedBatch extends SqlBatch {
@@ -128,20 +120,9 @@ type Role = "writer" | "reader";
 interface Query {
   readonly query: string;
   readonly values: readonly SqlValue[];
-  /** Has the byte arrays of its rows returned in memory that the next such query overwrites. */
-  readonly isLent?: boolean;
+  /** Makes it the query of the lookups that come through the mailbox. */
+  readonly isLookup?: boolean;
 }
-
-/** The position of a row's byte array in the shared memory. */
-interface BlobPlace {
-  readonly row: number;
-  readonly column: string;
-  readonly start: number;
-  readonly end: number;
-}
-
-/** The size of the memory that a reader shares. Byte arrays that do not fit are copied. */
-const sharedBytes = 512 * 1024;
 
 /** A transaction, a query, a statement, a rebuild through a scratch file, or the connection's end. */
 type Task =
@@ -153,8 +134,7 @@ type Task =
 
 /** The result of a task. */
 interface Answer {
-  readonly rows?: Record<string, SqlRow[string]>[];
-  readonly places?: readonly BlobPlace[];
+  readonly rows?: SqlRow[];
   readonly error?: { readonly message: string; readonly errcode: number | undefined };
 }
 
@@ -163,7 +143,10 @@ export class SqlWorker implements AsyncDisposable {
   readonly #path: string;
   readonly #role: Role;
   #worker: Worker | undefined;
-  #shared: Uint8Array | undefined;
+  /** Only a reader has one. */
+  #mailbox: LookupMailbox | undefined;
+  /** The query that the thread runs for the mailbox. */
+  #lookupQuery: string | undefined;
   #idle: Promise<unknown> = Promise.resolve();
 
   constructor(path: string, role: Role) {
@@ -171,7 +154,7 @@ export class SqlWorker implements AsyncDisposable {
     this.#role = role;
   }
 
-  /** Runs `work` after all earlier work. Only such work may call `send`. */
+  /** Runs `work` after all earlier work. Only such work may call `send` and `lookUp`. */
   inOrder<T>(work: () => Promise<T>): Promise<T> {
     const done = this.#idle.then(work);
     this.#idle = done.catch(() => {});
@@ -190,16 +173,32 @@ export class SqlWorker implements AsyncDisposable {
         );
       };
       worker.onmessage = ({ data }: MessageEvent<Answer>) =>
-        data.error === undefined ? resolve(this.#rowsOf(data)) : fail(data.error);
+        data.error === undefined ? resolve(data.rows ?? []) : fail(data.error);
       worker.onerror = (event) => {
         event.preventDefault();
         worker.terminate();
         this.#worker = undefined;
+        this.#lookupQuery = undefined;
+        this.#mailbox?.abandon();
         fail({ message: event.message, errcode: undefined });
       };
       const buffers = "batches" in task ? buffersOf(task) : [];
       worker.postMessage(task, buffers);
+      this.#mailbox?.announceMessage();
     });
+  }
+
+  /**
+   * Runs a query for at least the first key, and returns the blobs in the column `data`. They are
+   * valid until the next call. @throws `unavailable`.
+   */
+  async lookUp(query: string, keys: readonly number[]): Promise<(Uint8Array | undefined)[]> {
+    const found = query === this.#lookupQuery ? await this.#mailbox!.lookUp(keys) : [];
+    if (found.length > 0) return found;
+    // Only a message can carry a new query, an error or a blob of any size.
+    const [row] = await this.send({ query, values: [keys[0]], isLookup: true });
+    this.#lookupQuery = query;
+    return [row?.data instanceof Uint8Array ? row.data : undefined];
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -213,16 +212,9 @@ export class SqlWorker implements AsyncDisposable {
 
   #start(): Worker {
     const worker = new Worker(programUrl(), { type: "module" });
-    if (this.#role === "reader") this.#shared = new Uint8Array(new SharedArrayBuffer(sharedBytes));
-    worker.postMessage({ path: this.#path, role: this.#role, shared: this.#shared });
+    if (this.#role === "reader") this.#mailbox = new LookupMailbox();
+    worker.postMessage({ path: this.#path, role: this.#role, mailbox: this.#mailbox?.shared });
     return worker;
-  }
-
-  #rowsOf({ rows = [], places = [] }: Answer): SqlRow[] {
-    for (const { row, column, start, end } of places) {
-      rows[row][column] = this.#shared!.subarray(start, end);
-    }
-    return rows;
   }
 }
 

@@ -1,6 +1,7 @@
 /** A SQLite database with a thread for its writes, and one for the reads that may wait. */
 import type {
   BackgroundDatabase,
+  BlobVisitor,
   OpenedDatabase,
   SqlBatch,
   SqlDatabase,
@@ -62,12 +63,14 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     return this.#withReader(() => this.#reader.send({ query, values }));
   }
 
-  visit(
-    query: string,
-    values: readonly SqlValue[],
-    visitor: (rows: SqlRow[]) => void,
-  ): Promise<void> {
-    return this.#withReader(() => this.#reader.send({ query, values, isLent: true }).then(visitor));
+  lookUp(query: string, keys: readonly number[], visitor: BlobVisitor): Promise<void> {
+    return this.#withReader(async () => {
+      for (let done = 0; done < keys.length;) {
+        const blobs = await this.#reader.lookUp(query, keys.slice(done));
+        blobs.forEach((blob, at) => visitor(keys[done + at], blob));
+        done += blobs.length;
+      }
+    });
   }
 
   get bytes(): number {

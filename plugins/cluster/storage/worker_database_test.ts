@@ -7,6 +7,13 @@ import { WorkerDatabase } from "./worker_database.ts";
 const filled = (length, byte) => new Uint8Array(length).fill(byte);
 const insert = { sql: "INSERT INTO t VALUES (?, ?)", width: 2 };
 const select = "SELECT data FROM t WHERE id BETWEEN ? AND ? ORDER BY id";
+const selectOne = "SELECT data FROM t WHERE id = ?";
+
+async function lookUp(file, keys, query = selectOne) {
+  const seen = [];
+  await file.lookUp(query, keys, (key, blob) => seen.push([key, blob?.slice()]));
+  return seen;
+}
 
 function open(folder) {
   const path = join(folder.path, "test.db");
@@ -28,28 +35,40 @@ Deno.test("the writes that share a transaction keep their own values", async () 
   assert.deepEqual(values, [filled(3, 1), 7, filled(100, 3), filled(10, 4), "text", null]);
 });
 
-Deno.test("each visitor sees its own rows, whatever their size, and reads keep theirs", async () => {
+Deno.test("each lookup sees its own blobs, whatever their size and number", async () => {
   await using folder = await tempFolder();
   await using file = open(folder);
   const blobs = [10, 4000, 400_000, 400_000, 2_000_000, 20].map(filled);
-  await file.write([{ ...insert, values: blobs.flatMap((it, at) => [at, it]) }]);
-  const [kept] = await file.read(select, [1, 1]);
-  const seen = [];
-  const copy = (rows) => void seen.push(rows.map((it) => it.data.slice()));
-  await Promise.all(blobs.map((_, first) => file.visit(select, [first, blobs.length], copy)));
-  assert.deepEqual(seen, blobs.map((_, first) => blobs.slice(first)));
-  assert.deepEqual(kept.data, blobs[1]);
+  await file.write([{ ...insert, values: [...blobs.flatMap((it, at) => [at, it]), 6, "text"] }]);
+  const lists = [[0, 1, 2, 3, 4, 5, 6, 7], [4], [6, 5], [], Array(150).fill(1)];
+  const reads = lists.map((keys) => [lookUp(file, keys), file.read(select, [1, 1])]);
+  for (const [at, [seen, rows]] of reads.entries()) {
+    assert.deepEqual(await seen, lists[at].map((key) => [key, blobs[key]]));
+    assert.deepEqual((await rows)[0].data, blobs[1]);
+  }
 });
 
-Deno.test("a failed query or visitor fails only its own visit", async () => {
+Deno.test("a lookup sees the latest write, and keeps no transaction open", async () => {
+  await using folder = await tempFolder();
+  await using file = open(folder);
+  for (let key = 0; key < 200; key++) {
+    await file.write([{ ...insert, values: [key, filled(100, key)] }]);
+    assert.deepEqual(await lookUp(file, [key]), [[key, filled(100, key)]]);
+  }
+  assert.equal(file.database.prepare("PRAGMA wal_checkpoint(TRUNCATE)").get().busy, 0);
+});
+
+Deno.test("a failed query or visitor fails only its own lookup", async () => {
   await using folder = await tempFolder();
   await using file = open(folder);
   await file.write([{ ...insert, values: [1, filled(100, 1)] }]);
-  await assert.rejects(file.visit("SELECT * FROM missing", [], () => {}), { code: "unavailable" });
-  await assert.rejects(file.visit(select, [1, 1], () => assert.fail("broken")), /broken/);
-  let seen;
-  await file.visit(select, [1, 1], ([row]) => seen = row.data.slice());
-  assert.deepEqual(seen, filled(100, 1));
+  await assert.rejects(lookUp(file, [1], "SELECT * FROM missing"), { code: "unavailable" });
+  await assert.rejects(file.lookUp(selectOne, [1], () => assert.fail("broken")), /broken/);
+  assert.deepEqual(await lookUp(file, [1]), [[1, filled(100, 1)]]);
+  file.database.exec("ALTER TABLE t RENAME TO u");
+  await assert.rejects(lookUp(file, [1]), /no such table/);
+  file.database.exec("ALTER TABLE u RENAME TO t");
+  assert.deepEqual(await lookUp(file, [1]), [[1, filled(100, 1)]]);
 });
 
 Deno.test("a first write that cannot be sent to the thread fails no later one", async () => {

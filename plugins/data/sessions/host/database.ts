@@ -3,6 +3,7 @@ import { DatabaseSync } from "node:sqlite";
 import { textOf } from "@mycnet/protocols/text";
 import type {
   BackgroundDatabase,
+  BlobVisitor,
   Databases,
   OpenedDatabase,
   Sealer,
@@ -191,16 +192,16 @@ export class SessionDatabase implements AsyncDisposable {
     return await this.file.read(sql, values).catch((error) => Promise.reject(this.#noted(error)));
   }
 
-  /** As `BackgroundDatabase.visit`. */
-  async visit(
-    sql: string,
-    values: readonly SqlValue[],
-    visitor: (rows: SqlRow[]) => void,
-  ): Promise<void> {
-    if (this.file.visit === undefined) return visitor(await this.read(sql, values));
-    await this.file.visit(sql, values, visitor).catch((error) =>
-      Promise.reject(this.#noted(error))
-    );
+  /** As `BackgroundDatabase.lookUp`. */
+  async lookUp(sql: string, keys: readonly number[], visitor: BlobVisitor): Promise<void> {
+    if (this.file.lookUp !== undefined) {
+      const visited = this.file.lookUp(sql, keys, visitor);
+      return await visited.catch((error) => Promise.reject(this.#noted(error)));
+    }
+    await Promise.all(keys.map(async (key) => {
+      const [row] = await this.read(sql, [key]);
+      visitor(key, row?.data instanceof Uint8Array ? row.data : undefined);
+    }));
   }
 
   /** Returns a cached prepared statement. */

@@ -83,11 +83,10 @@ export class BlockStore {
   async #readLookups(): Promise<void> {
     while (this.#lookups.length > 0) {
       const batch = this.#lookups.splice(0, batchBlocks);
-      const ids = [...new Set(batch.map((it) => it.id))];
+      const byId = Map.groupBy(batch, (it) => it.id);
       try {
-        await this.database.visit(sql.many, [JSON.stringify(ids)], (rows) => {
-          const blocks = blocksOf(rows);
-          for (const lookup of batch) lookup.visit(blocks.get(lookup.id));
+        await this.database.lookUp(sql.one, [...byId.keys()], (id, block) => {
+          for (const lookup of byId.get(id)!) lookup.visit(block);
         });
       } catch (error) {
         for (const lookup of batch) lookup.reject(error);
