@@ -163,6 +163,8 @@ class FileStore implements Store, AsyncDisposable {
   #problem: MycnetError | undefined;
   readonly #turns = new SerialQueue(4096, "operations are already queued for the disk");
   readonly #reserved = new Map<string, OpenFile>();
+  /** A listing that waits at the end of the queue. Further callers share it. */
+  #listing: Promise<string[]> | undefined;
   #closed = false;
 
   constructor(id: string, dir: string) {
@@ -276,17 +278,16 @@ class FileStore implements Store, AsyncDisposable {
   }
 
   list(): Promise<readonly string[]> {
-    return this.#queue(async () => {
-      const names: string[] = [];
-      try {
-        for await (const { name, isFile } of Deno.readDir(this.#dir)) {
-          if (isFile && storeLimits.name.test(name)) names.push(name);
-        }
-      } catch (error) {
-        return ignoreNotFound(error) ?? [];
-      }
-      return names.sort();
-    });
+    if (this.#listing === undefined) {
+      const forget = () => this.#listing = undefined;
+      this.#listing = this.#queue(() => {
+        forget();
+        return listFiles(this.#dir);
+      });
+      this.#listing.catch(forget);
+    }
+    // A caller may sort or change its list.
+    return this.#listing.then((names) => [...names]);
   }
 
   /** Rejects new operations and waits for those in flight. */
@@ -334,11 +335,24 @@ class FileStore implements Store, AsyncDisposable {
   }
 
   #queue<T>(action: () => Promise<T>): Promise<T> {
+    this.#listing = undefined;
     if (this.#closed) {
       return Promise.reject(new MycnetError("closed", "the store plugin has stopped"));
     }
     return this.#turns.take(action);
   }
+}
+
+async function listFiles(dir: string): Promise<string[]> {
+  const names: string[] = [];
+  try {
+    for await (const { name, isFile } of Deno.readDir(dir)) {
+      if (isFile && storeLimits.name.test(name)) names.push(name);
+    }
+  } catch (error) {
+    return ignoreNotFound(error) ?? [];
+  }
+  return names.sort();
 }
 
 async function readPart(path: string, { offset, length }: FilePart): Promise<Uint8Array> {

@@ -524,6 +524,7 @@ export class LogHost implements HostedLog, PlacementContext {
         const record = records.get(shard);
         if (this.#stepped.get(shard) === record && this.#stepped.has(shard)) return;
         this.#stepped.set(shard, record);
+        if (isEmpty && this.placers[shard].awaitsFirstShard) return;
         const view = { self, ranked, copies, minCopies, minDatacenters, stateOf };
         this.placers[shard].refresh(view satisfies PlacementView);
         if (works || this.#isNeededToRead(shard)) this.placers[shard].step(view, nowMs, isTick);

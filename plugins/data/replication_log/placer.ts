@@ -102,6 +102,14 @@ export class ShardPlacer {
     return !this.#isFirstRefresh;
   }
 
+  /** True if another step would only find again that shard 0 must be created first. */
+  get awaitsFirstShard(): boolean {
+    const { number, record } = this.shard;
+    const { records } = this.#context;
+    const isUnknown = record === undefined && records.get(number) === undefined;
+    return isUnknown && number > 0 && this.#view !== undefined && records.get(0) === undefined;
+  }
+
   /** True if another step would do nothing, provided that the record and the view are the same. */
   get isAtRest(): boolean {
     const { copy, leader } = this.shard;

@@ -17,6 +17,8 @@ import type {
 } from "../../../core/contracts/coordination.ts";
 import { logLimits, type LogRoutes, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import type { SchemaResult } from "../../../core/kernel/schema.ts";
+import { parseValue } from "../../../core/kit/parsing.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
@@ -74,7 +76,9 @@ export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {
 
 function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array | undefined): T | undefined {
   try {
-    return bytes && schema.parse(decode(bytes));
+    // These schemas are synchronous.
+    const parsed = bytes && parseValue(schema, decode(bytes)) as SchemaResult<T>;
+    return parsed?.issues === undefined ? parsed?.value : undefined;
   } catch {
     return undefined;
   }

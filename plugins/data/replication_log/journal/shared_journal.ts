@@ -102,6 +102,11 @@ export class SharedJournal implements AsyncDisposable {
   readonly #closed = new Map<string, ClosedLog>();
   /** The logs whose parked file may return after a crash, since its removal has failed. */
   readonly #unparking = new Set<string>();
+  /**
+   * The store's files at the first use, and the parked files since. Each look at the disk takes a
+   * turn of the event loop, so the logs would otherwise open one after another.
+   */
+  #knownFiles: Set<string> | undefined;
   /** Lets logs that open together share one reading of the journal. */
   #cache = new Map<string, ReadLog>();
   #cachedMs = 0;
@@ -140,7 +145,9 @@ export class SharedJournal implements AsyncDisposable {
   read(name: string): Promise<StoredLog | undefined> {
     return this.#turns.take(async () => {
       await this.#openExisting();
-      const parked = await readParked(this.#host, this.#store, name);
+      const parked = this.#mayBeParked(name)
+        ? await readParked(this.#host, this.#store, name)
+        : undefined;
       if (parked !== undefined) this.#closed.delete(name);
       return parked ?? (this.#closed.has(name) ? await this.#readClosed(name) : undefined);
     });
@@ -172,7 +179,7 @@ export class SharedJournal implements AsyncDisposable {
       const fits = isContinued && summaryBytes(member) < segments.freeBytes;
       if (!fits) await segments.checkRoom();
       const closed = this.#closed.get(name);
-      const mayBeParked = this.#unparking.has(name) || await isParked(this.#store, name);
+      const mayBeParked = this.#unparking.has(name) || await this.#isParked(name);
       const isWhole = closed !== undefined && isContinued && !mayBeParked;
       if (closed !== undefined && !isWhole) await this.#park(name);
       signal.throwIfAborted();
@@ -193,7 +200,7 @@ export class SharedJournal implements AsyncDisposable {
 
   /** Removes the parked file of a member, if it has one. */
   async unpark(name: string): Promise<void> {
-    if (!await isParked(this.#store, name)) return;
+    if (!await this.#isParked(name)) return;
     this.#unparking.add(name);
     await this.#store.remove(parkedFile(name));
     this.#unparking.delete(name);
@@ -298,6 +305,7 @@ export class SharedJournal implements AsyncDisposable {
     await this.#turns.take(async () => {
       await (this.journal === journal ? closing : this.journal?.[Symbol.asyncDispose]());
       this.journal = undefined;
+      this.#knownFiles = undefined;
       this.#closed.clear();
       this.#cache.clear();
     });
@@ -334,7 +342,21 @@ export class SharedJournal implements AsyncDisposable {
   async #openExisting(): Promise<void> {
     if (this.journal !== undefined) return;
     const pattern = segmentPattern(sharedName);
-    if ((await this.#store.list()).some((it) => pattern.test(it))) await this.#open();
+    this.#knownFiles ??= new Set(await this.#store.list());
+    if (this.#knownFiles.values().some((it) => pattern.test(it))) await this.#open();
+  }
+
+  #mayBeParked(name: string): boolean {
+    return this.#knownFiles?.has(parkedFile(name)) ?? true;
+  }
+
+  async #isParked(name: string): Promise<boolean> {
+    return this.#mayBeParked(name) && await isParked(this.#store, name);
+  }
+
+  #writeParked(name: string, read: () => StoredLog | Promise<StoredLog>): Promise<void> {
+    this.#knownFiles?.add(parkedFile(name));
+    return park(this.#host, this.#store, name, read);
   }
 
   async #open(): Promise<ShardJournal> {
@@ -371,7 +393,7 @@ export class SharedJournal implements AsyncDisposable {
 
   async #salvage(logs: ReadonlyMap<string, ReadLog>, damage: unknown): Promise<void> {
     for (const [name, { writes }] of logs) {
-      await park(this.#host, this.#store, name, () => ({ writes, damage }));
+      await this.#writeParked(name, () => ({ writes, damage }));
     }
     const kept = await keepDamagedJournal(this.#store, sharedName);
     const line = "The journal of this node's shards is damaged, and their copies are rebuilt.";
@@ -415,7 +437,7 @@ export class SharedJournal implements AsyncDisposable {
 
   async #park(name: string): Promise<void> {
     this.#closed.get(name)!.canResume = false;
-    await park(this.#host, this.#store, name, () => this.#readClosed(name));
+    await this.#writeParked(name, () => this.#readClosed(name));
     this.#closed.delete(name);
     this.#cache.delete(name);
   }

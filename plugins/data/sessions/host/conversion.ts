@@ -92,8 +92,8 @@ export class Conversion implements AsyncDisposable {
     const database = this.#database;
     await encryptAll(database, host.log); // It needs the file to itself.
     await database.addTrees();
-    const shards = ShardRows.allOf(database);
-    await Promise.all(shards.map((it) => it.idle));
+    await Promise.all(ShardRows.openedOf(database).map((it) => it.idle));
+    const shards = ShardRows.storedOf(database);
     const left = shards.filter((it) => it.needsConversion);
     // A new cluster's shards may have a checkpoint before its format is known. That is no news.
     const hasData = left.some((it) => it.table.hasRows());

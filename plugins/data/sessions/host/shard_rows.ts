@@ -65,8 +65,12 @@ export class ShardRows {
 
   /** Returns all shards that are stored or have been opened. */
   static allOf(database: SessionDatabase): ShardRows[] {
-    for (const { type, shard } of tablesOf(database)) ShardRows.of(database, type, shard);
-    return ShardRows.openedOf(database);
+    return [...new Set([...ShardRows.openedOf(database), ...ShardRows.storedOf(database)])];
+  }
+
+  /** Returns the shards that have stored something. */
+  static storedOf(database: SessionDatabase): ShardRows[] {
+    return tablesOf(database).map(({ type, shard }) => ShardRows.of(database, type, shard));
   }
 
   /** Returns the shards that have been opened, without a read. */
