@@ -49,7 +49,7 @@ import { type CallCounts, ParkingLot, type PinnedNode } from "./attempts.ts";
 import { Caller, makeClient, type NamedOptions, noBalancer, type StreamOptions } from "./client.ts";
 import { type AppearanceOptions, appears, CallsByName } from "./calls_by_name.ts";
 import { ServiceCheck } from "./check.ts";
-import { describeService } from "../../../core/kit/define_service.ts";
+import { describeService, isSessionType } from "../../../core/kit/define_service.ts";
 import { Directory } from "./directory.ts";
 import { DirectoryGossip } from "./directory_gossip.ts";
 import { RelatedCalls } from "./failover.ts";
@@ -138,6 +138,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #leaving = new Set<Promise<void>>();
   #stopping: Promise<void> | undefined;
   #loggedClash: string | undefined;
+  #isPublishDue = false;
 
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
@@ -234,13 +235,16 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#descriptions.set(name, describe(definition, Boolean(options.authorize)));
     this.#drainMs.set(name, options.drainTimeoutMs);
     const { check } = options;
+    // A session type answers only once its shards are open, so many can share one new record.
+    const isLater = check !== undefined || isSessionType(definition);
     try {
       // A service with a check is published once that has passed, and must fit the record then.
-      if (check !== undefined || this.#checks.values().some((it) => !it.ready)) {
+      if (isLater || this.#checks.values().some((it) => !it.ready)) {
         const services = [...this.#descriptions.values()];
         this.#directory.assertFits({ services }, this.#ruleFields(services));
       }
-      if (check === undefined) this.#publish();
+      if (!isLater) this.#publish();
+      else if (check === undefined) this.#publishSoon();
     } catch (error) {
       this.#descriptions.delete(name);
       void this.#server.drain(name, 0);
@@ -323,6 +327,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   list(): ReturnType<Services["list"]> {
+    this.#publishIfDue();
     return this.#directory.services((id) => this.#gone(id));
   }
 
@@ -331,6 +336,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly figures: Services["figures"] = this.statistics;
 
   records(): readonly ServiceRecord[] {
+    this.#publishIfDue();
     return this.#directory.records();
   }
 
@@ -570,10 +576,15 @@ export class ServiceNode implements Services, AsyncDisposable {
   }
 
   #publish(): void {
+    this.#isPublishDue = false;
     const services = [...this.#descriptions.values()]
       .filter(({ name }) => this.#checks.get(name)?.ready !== false)
       .filter(({ name }) => !this.#memory.drains || name === servedWhileDrained);
     this.#directory.publish({ services, troubles: this.#problems }, this.#ruleFields(services));
+  }
+
+  #publishIfDue(): void {
+    if (this.#isPublishDue && this.#stopping === undefined) this.#publish();
   }
 
   /** Returns the fields of this node's record that its callers' routing rules use. */
@@ -591,8 +602,12 @@ export class ServiceNode implements Services, AsyncDisposable {
   #clusterRulesChanged(service: string): void {
     this.#routing.directoryChanged();
     if (!this.#descriptions.has(service)) return;
-    // After the table of spores has finished its change.
-    Promise.resolve().then(() => this.#stopping ?? this.#publish()).catch((error) =>
+    this.#publishSoon(); // After the table of spores has finished its change.
+  }
+
+  #publishSoon(): void {
+    this.#isPublishDue = true;
+    Promise.resolve().then(() => this.#publishIfDue()).catch((error) =>
       this.#deps.host.log.warn("Failed to update this node's directory record.", {
         error: textOf(error),
       })

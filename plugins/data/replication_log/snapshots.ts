@@ -139,6 +139,8 @@ export class Snapshots {
     try {
       const sequence = await this.#transfer(shard, it, copy, signal);
       leader.handleInstalled(node, copy, sequence);
+      // Otherwise the follower's next acknowledgement asks for a step.
+      if (step !== emptyStep) this.#owner.planLater(shard);
     } catch (error) {
       if (!signal.aborted) {
         const fields = { log: name, shard: shard.number, node, ...errorFields(error) };
@@ -146,11 +148,11 @@ export class Snapshots {
         await host.sleep(retryMs, signal).catch(() => {});
       }
       leader.resend(node);
+      this.#owner.planLater(shard);
     } finally {
       this.#outgoing.delete(copy);
       if (shard.leader === leader) shard.snapshots.delete(node);
       this.#owner.flushLater(shard);
-      this.#owner.planLater(shard);
       for (const next of this.#waiting.values().take(maxTransfers)) {
         this.#waiting.delete(next);
         this.#owner.planLater(next);

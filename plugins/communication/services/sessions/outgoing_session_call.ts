@@ -184,7 +184,11 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (losses !== undefined && losses.nodes.length >= lossLimits.setAside) {
       return this.#giveUpOnceConfirmed(losses);
     }
-    if (owner === undefined) return this.#wait("the shard has no owner");
+    if (owner === undefined) {
+      // A change of the routes reviews the call.
+      this.#problem = "the shard has no owner";
+      return;
+    }
     const { sessions } = this.deps;
     const { service, streaming } = this.plan.target;
     const link = sessions.link(owner, streaming);
