@@ -64,11 +64,17 @@ async function update({ client }: Cluster, ms: number): Promise<Round> {
   return round;
 }
 
+async function sumOf(programs: readonly Program[], command: string): Promise<number> {
+  const values = await Promise.all(programs.map((it) => it.ask<number>(command)));
+  return values.reduce((a, b) => a + b);
+}
+
 /** Returns what an update costs. The time is long enough to include the writes that are deferred. */
 async function costsOf(cluster: Cluster, ms: number) {
   const { client, voters, folder } = cluster;
   await update(cluster, ms / 2);
   const writtenBefore = diskBytes(folder);
+  const readsBefore = await sumOf(voters, "blockReads");
   const sqliteBefore = threadCpuUs(voters, "worker-");
   const { result: { calls }, us } = await cpuOf([client, ...voters], () => update(cluster, ms));
   const [clientUs, ...hostUs] = us;
@@ -77,6 +83,8 @@ async function costsOf(cluster: Cluster, ms: number) {
     cpuUs: hostUs.reduce((a, b) => a + b) / voters.length / calls,
     sqliteUs: (threadCpuUs(voters, "worker-") - sqliteBefore) / voters.length / calls,
     clientUs: clientUs / calls,
+    blockReads: (await sumOf(voters, "blockReads") - readsBefore) / calls,
+    inMemory: await sumOf(voters, "inMemory") / voters.length,
   };
 }
 
@@ -169,6 +177,8 @@ async function compareCosts(many: Cluster, few: Cluster, ms: number): Promise<Ro
   const cachedReadUs = await readUs(few, ms / 6);
   return [
     row("disk bytes for an update, per host", cold.diskBytes, cached.diskBytes, "2,500 bytes"),
+    row("blocks read for each", cold.blockReads),
+    row("sessions in a host's write buffers and cache", cold.inMemory, cached.inMemory),
     row("CPU µs for each, per host", cold.cpuUs, cached.cpuUs),
     row("of those, in SQLite's reader and writer threads", cold.sqliteUs, cached.sqliteUs),
     row("CPU µs for each, of the client", cold.clientUs, cached.clientUs),

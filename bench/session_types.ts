@@ -4,12 +4,12 @@
  *     deno run -A bench/session_types.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
  *
  * 50 types have 50 times the shards, so two more clusters tell the cost of shards from that of types:
- * one type with 1,024 shards, which is the limit, and 50 types with one shard each.
+ * two types with 800 shards each, and 50 types with one shard each.
  *
  * 256 callers change a random one of 10,000 states of 200 bytes, in rounds of half of `--seconds`.
  * Idle CPU time is the median of 7 periods of `--seconds`, after a rest of at least 15, since V8
- * collects the garbage of the start at some time in that rest or soon after. A third of `--runs` is
- * the number of hosts killed. A run takes about 6 minutes.
+ * collects the garbage of the start at some time in that rest or soon after. Half of `--runs` is
+ * the number of starts, and of hosts killed. A run takes about 9 minutes.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";
@@ -37,8 +37,10 @@ const rows = [
   ["clientCpuUs", "- CPU µs of the client for an update", ""],
   ["failoverMs", "ms from kill -9 of a host until 1,000 keys answer", "at most 1.5"],
   ["touchMs", "- the same without a failure", ""],
+  ["failoverShards", "- shards that those keys are in, each of which needs a new placement", ""],
   ["failoverRecords", "- placements written", ""],
   ["floorMs", "- floor: ms for those calls beside only writing so many records", ""],
+  ["minFailoverMs", "- floor: ms of one type's failover, with that time for its own", ""],
   ["failoverTransactions", "- Raft transactions for them", ""],
   ["failoverTerms", "- terms started", ""],
   ["failoverCpuMs", "- CPU ms of both other hosts", ""],
@@ -46,6 +48,9 @@ const rows = [
 ] as const;
 
 const callers = 256;
+const probedKeys = 1000;
+const oneType: Layout = { types: 1, shards: 32 };
+const manyTypes: Layout = { types: 50, shards: 32 };
 
 type Figures = Partial<Record<typeof rows[number][0], number>>;
 
@@ -56,19 +61,27 @@ interface Subject extends Awaited<ReturnType<typeof startOurs>> {
 
 /** Measures what further session types cost. */
 export async function benchSessionTypes(options: BenchOptions): Promise<Report> {
+  const repeats = Math.ceil(options.runs / 2);
+  const [oneReadyMs, manyReadyMs] = await timeStarts([oneType, manyTypes], repeats - 1);
   await using stack = new AsyncDisposableStack();
+  const one = await start(stack, oneType);
+  const many = await start(stack, manyTypes);
+  one.figures.readyMs = median([...oneReadyMs, one.figures.readyMs!]);
+  many.figures.readyMs = median([...manyReadyMs, many.figures.readyMs!]);
   const none = await start(stack, { types: 0, shards: 32 });
-  const one = await start(stack, { types: 1, shards: 32 });
-  const many = await start(stack, { types: 50, shards: 32 });
-  // These three rest while the other two are measured.
+  const wide = await start(stack, { types: 2, shards: 800 });
+  // These rest while another is measured.
   const restedAtMs = performance.now() + 15_000 * options.seconds;
-  const wide = await measureAlone({ types: 1, shards: 1024 }, options);
   const narrow = await measureAlone({ types: 50, shards: 1 }, options);
   await delay(Math.max(0, restedAtMs - performance.now()));
   progress("idle CPU time");
   await Promise.all([none, one, many].map((it) => measureIdle(it, options)));
-  await measureUpdates([one, many], options);
-  for (const it of [one, many]) await measureFailovers(it, Math.ceil(options.runs / 3));
+  await measureUpdates([one, many, wide], options);
+  for (const it of [one, many]) await measureFailovers(it, repeats);
+  await measureFailovers(wide, 1);
+  // One type's failover has the rest: noticing the failure, and the round trips of a new term.
+  const restMs = one.figures.failoverMs! - one.figures.floorMs!;
+  for (const { figures } of [one, many, wide]) figures.minFailoverMs = restMs + figures.floorMs!;
 
   const compare = (ours: number, baseline: number) => ({ ours, baseline, times: ours / baseline });
   return {
@@ -81,13 +94,13 @@ export async function benchSessionTypes(options: BenchOptions): Promise<Report> 
       { key: "baseline", title: "1 × 32" },
       { key: "times", title: "times" },
       { key: "target", title: "target" },
-      { key: "wide", title: "1 × 1,024" },
+      { key: "wide", title: "2 × 800" },
       { key: "narrow", title: "50 × 1" },
     ],
     rows: [
       ...rows.map(([key, what, target]) => {
         const comparison = compare(many.figures[key]!, one.figures[key]!);
-        return { what, ...comparison, target, wide: wide[key], narrow: narrow[key] };
+        return { what, ...comparison, target, wide: wide.figures[key], narrow: narrow[key] };
       }),
       {
         what: "the same, beside a host without types",
@@ -113,14 +126,28 @@ async function start(stack: AsyncDisposableStack, layout: Layout): Promise<Subje
     startCpuMs: counts.cpuUs / 1000 / cluster.voters.length,
     startRecords: counts.records,
     startTerms: counts.terms,
-    minEntries: distinctShards(layout.types * layout.shards) / callers,
+    minEntries: distinctShards(layout, callers) / callers,
+    failoverShards: distinctShards(layout, probedKeys),
   };
   return { ...cluster, figures };
 }
 
-/** Returns the expected number of shards that the calls in flight go to. */
-function distinctShards(shards: number): number {
-  return shards * (1 - (1 - 1 / shards) ** callers);
+/** Starts and stops each layout in turn, and returns the times until it was ready, in ms. */
+async function timeStarts(layouts: readonly Layout[], times: number): Promise<number[][]> {
+  const readyMs = layouts.map((): number[] => []);
+  for (let done = 0; done < times; done++) {
+    for (const [at, layout] of layouts.entries()) {
+      await using stack = new AsyncDisposableStack();
+      readyMs[at].push((await start(stack, layout)).figures.readyMs!);
+    }
+  }
+  return readyMs;
+}
+
+/** Returns the expected number of shards that so many random keys are in. */
+function distinctShards({ types, shards }: Layout, keys: number): number {
+  const all = types * shards;
+  return all * (1 - (1 - 1 / all) ** keys);
 }
 
 /** Measures a cluster with one failover, and stops it. */

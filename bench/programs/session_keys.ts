@@ -3,9 +3,12 @@ import { z } from "zod";
 import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import { defineSession, type Node } from "../../mod.ts";
+import { BlockStore } from "../../plugins/data/sessions/host/lsm/block_store.ts";
+import { SessionHost } from "../../plugins/data/sessions/host/session_host.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { peakMemory } from "../lib/memory.ts";
+import { onCall } from "../lib/on_call.ts";
 import { type Commands, serveCommands } from "../lib/program.ts";
 import { settled, startNode } from "./sessions.ts";
 
@@ -38,7 +41,13 @@ export function newState({ stateBytes }: Layout): { balance: number; notes: stri
 }
 
 function hostCommands(node: Node): Commands {
+  let blockReads = 0;
+  let sessions: SessionHost | undefined;
+  onCall(BlockStore.prototype, "fetch", () => blockReads++);
+  onCall(SessionHost.prototype, "host", (it) => sessions = it);
   return {
+    blockReads: () => blockReads,
+    inMemory: () => sessions!.statistics().reduce((sum, it) => sum + it.sessionsInMemory, 0),
     host(argument) {
       const layout = argument as Layout;
       node.host(typeOf(layout), {

@@ -10,6 +10,7 @@ import { Shard } from "../../plugins/data/replication_log/shard.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
+import { onCall } from "../lib/on_call.ts";
 import { type Commands, programArgument, serveCommands } from "../lib/program.ts";
 import type { GroupNode } from "./coordination.ts";
 import { settled, startNode } from "./sessions.ts";
@@ -79,15 +80,6 @@ const counted: Omit<Counts, "cpuUs"> = {
   terms: 0,
 };
 const counts = (): Counts => ({ ...counted, cpuUs: cpuUs() });
-
-/** Runs `count` at each call of a method. */
-function onCall<T>(prototype: T, method: keyof T, count: () => void): void {
-  const original = prototype[method] as (...args: unknown[]) => unknown;
-  prototype[method] = function (this: T, ...args: unknown[]) {
-    count();
-    return original.apply(this, args);
-  } as T[keyof T];
-}
 
 function startHost(node: Node): Commands {
   onCall(Deno.FsFile.prototype, "syncData", () => counted.syncs++);
