@@ -49,9 +49,13 @@ export function checksumAt(index: Uint8Array, block: number): number {
   return uint32At(index, 4 + block * entryBytes);
 }
 
+/** Returns the position of the Bloom filter. */
+export function filterStartOf(index: Uint8Array): number {
+  return keyStartOf(index, uint32At(index, 0));
+}
+
 /** False if the SSTable has no key with this hash. */
-export function mayContain(index: Uint8Array, hash: number): boolean {
-  const filterStart = keyStartOf(index, uint32At(index, 0));
+export function mayContain(index: Uint8Array, filterStart: number, hash: number): boolean {
   const bits = (index.length - filterStart) * 8;
   for (let probe = 0; probe < filterProbes; probe++) {
     const bit = bitOf(hash, probe, bits);

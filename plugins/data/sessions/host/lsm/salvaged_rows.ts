@@ -13,7 +13,7 @@ import { groupRows } from "../row_order.ts";
 import type { ShardRows } from "../shard_rows.ts";
 import type { ShardName } from "../shard_table.ts";
 import { RowCursor } from "./block.ts";
-import { mayContain } from "./block_index.ts";
+import { filterStartOf, mayContain } from "./block_index.ts";
 import type { BlockStore } from "./block_store.ts";
 import { Manifest } from "./manifest.ts";
 import { Sstable } from "./sstable.ts";
@@ -127,7 +127,7 @@ function replacedKeys(sstable: Sstable | undefined, target: ShardRows): string[]
   // Giving up all keys in between would lose megabytes of intact rows for a few outdated ones.
   if (index === undefined) return [first, last];
   const between = target.scan([first, last], Infinity).map((it) => it.key).filter((it) =>
-    mayContain(index, hashText(it))
+    mayContain(index, filterStartOf(index), hashText(it))
   );
   return [first, ...between, last];
 }

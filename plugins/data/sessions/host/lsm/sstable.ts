@@ -8,7 +8,7 @@
 import { crc32 } from "node:zlib";
 import { sortable } from "../row_order.ts";
 import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
-import { blockFor, checksumAt, mayContain } from "./block_index.ts";
+import { blockFor, checksumAt, filterStartOf, mayContain } from "./block_index.ts";
 import type { BlockStore } from "./block_store.ts";
 
 /** What is known of an SSTable without reading its blocks. */
@@ -50,6 +50,8 @@ export class Sstable {
   readonly #store: BlockStore;
   readonly #owner: string;
   #pinned: ReadonlyMap<number, Uint8Array> | undefined;
+  /** Kept here, since finding it would double the cache misses of a look at the filter. */
+  #filterStart: number | undefined;
 
   /** @param owner names its shard in errors. */
   constructor(store: BlockStore, owner: string, id: number, summary: SstableSummary) {
@@ -76,7 +78,7 @@ export class Sstable {
   /** False if it has no key with this hash, as far as can be told without a read. */
   mayHave(hash: number): boolean {
     const index = this.#store.indexes.get(this.id);
-    return index === undefined || mayContain(index, hash);
+    return index === undefined || this.#passesFilter(index, hash);
   }
 
   /** Returns a cursor at a key's row or tombstone, if it has one. */
@@ -190,8 +192,13 @@ export class Sstable {
     return Math.min(blockFor(index, rowBlocks, key), rowBlocks - 1);
   }
 
+  #passesFilter(index: Uint8Array, hash: number): boolean {
+    this.#filterStart ??= filterStartOf(index);
+    return mayContain(index, this.#filterStart, hash);
+  }
+
   #blockOf(index: Uint8Array, key: SearchKey): number | undefined {
-    if (!mayContain(index, key.hash)) return undefined;
+    if (!this.#passesFilter(index, key.hash)) return undefined;
     const number = blockFor(index, this.summary.rowBlocks, key.bytes);
     return number < this.summary.rowBlocks ? number : undefined;
   }

@@ -80,10 +80,10 @@ export class LsmTree {
   fetch(key: string): Promise<StoredRow | "unknown" | undefined> | undefined {
     const wanted = searchKey(key);
     const { sstables } = this.partitions[this.partitionAt(key)];
-    const candidates = sstables.filter((it) => it.mayHave(wanted.hash));
-    if (candidates.length === 0) return undefined;
+    const first = sstables.findIndex((it) => it.mayHave(wanted.hash));
+    if (first < 0) return undefined;
     return (async () => {
-      for (const sstable of candidates) {
+      for (const sstable of sstables.slice(first)) {
         const found = await sstable.fetch(wanted);
         if (found !== undefined) {
           return found === "unknown" ? found : found.view(key);
