@@ -8,6 +8,7 @@
  * A host batch has another version byte. Each log's name and batch follow, both with their lengths.
  */
 import { ByteReader, ByteWriter } from "../raft/bytes.ts";
+import { decodeUtf8 } from "../utf8.ts";
 import type { EntryRun } from "./entries.ts";
 import { readEntries, writeEntries } from "./entry_codec.ts";
 
@@ -205,9 +206,7 @@ export function splitHostBatch(bytes: Uint8Array): [log: string, batch: Uint8Arr
   if (reader.byte("version") !== hostBatchVersion) throw new TypeError("version: unknown");
   const batches: [string, Uint8Array][] = [];
   while (reader.left > 0) {
-    let log = "";
-    const length = reader.byte("log", maxNameLength);
-    while (log.length < length) log += String.fromCharCode(reader.byte("log", 0x7f));
+    const log = decodeUtf8(reader.bytes(reader.byte("log", maxNameLength), "log"));
     batches.push([log, reader.bytes(reader.length("batch"), "batch")]);
   }
   return batches;

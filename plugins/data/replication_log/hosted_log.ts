@@ -247,16 +247,18 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** Handles a batch from another host. */
   receive(node: string, messages: readonly ShardMessage[]): void {
-    if (!this.#isOpen || this.#isMismatched) return;
+    // The first plan informs all shards.
+    if (!this.#isOpen || this.#isMismatched || !this.placers[0].isInformed) return;
     for (const message of messages) {
-      const placer = this.placers[message.shard];
-      if (!placer?.isInformed) continue;
-      if (message.kind === "report") placer.recovery.handleReport(node, message);
-      else if (message.kind === "inquiry") {
-        this.replicator.send(node, placer.shard.report(this.records.recovery));
+      const shard = this.replicator.shards[message.shard];
+      if (shard === undefined) continue;
+      if (message.kind === "report") {
+        this.placers[message.shard].recovery.handleReport(node, message);
+      } else if (message.kind === "inquiry") {
+        this.replicator.send(node, shard.report(this.records.recovery));
       } else if (message.kind === "reject" && answersShardProbe(message)) {
-        placer.verifier.handleAnswer(message);
-      } else this.replicator.receive(node, placer.shard, message);
+        this.placers[message.shard].verifier.handleAnswer(message);
+      } else this.replicator.receive(node, shard, message);
     }
   }
 

@@ -13,6 +13,7 @@ import type { ShardState } from "../../../core/contracts/replication_log.ts";
 import type { Store } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
@@ -29,6 +30,12 @@ import { Snapshots } from "./snapshots.ts";
  * resend and for spreading its commit position.
  */
 const awakeTicks = 10;
+/**
+ * A checkpoint stores the shards in so many parts. All at once, they would block the event loop
+ * and then the disk for hundreds of milliseconds.
+ */
+const checkpointRounds = 8;
+const minCheckpointsAtOnce = 4;
 
 /** Where a node keeps its durable logs. */
 export interface LogStorage {
@@ -69,6 +76,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly #dependencies: ReplicatorDependencies;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
+  /** The same as the signal says, which is too slow to ask for each message. */
+  #isStopped = false;
   readonly #writes = new Condition();
   /** The number of writes in flight, by shard. */
   readonly #writing: number[];
@@ -115,7 +124,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   /** True while the disk takes no new entries, but nothing has failed for good. */
   get isWaitingForRoom(): boolean {
-    return this.problem !== undefined && !this.#stopped.signal.aborted;
+    return this.problem !== undefined && !this.#isStopped;
   }
 
   /** True if no shard has been active for a while. */
@@ -185,7 +194,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   /** Handles a message from another host. */
   receive(node: string, shard: Shard, message: ShardMessage): void {
-    if (this.#stopped.signal.aborted) return;
+    if (this.#isStopped) return;
     this.#wake(shard);
     switch (message.kind) {
       case "append": {
@@ -230,7 +239,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   collect(): void {
-    if (this.#stopped.signal.aborted) return;
+    if (this.#isStopped) return;
     const shards = this.#dirty;
     this.#dirty = [];
     for (const shard of shards) this.#isDirty[shard.number] = false;
@@ -286,13 +295,22 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         });
       },
       summary: () => this.shards.values().map((it) => it.copy.summary(it.applied)),
-      checkpoint: async () => {
-        const results = await Promise.allSettled(this.shards.map((it) => it.checkpoint()));
-        for (const it of results) if (it.status === "rejected") throw it.reason;
-      },
+      checkpoint: () => this.#checkpoint(),
       written: () => flusher.handleWritten(),
     };
     this.#disk = await LogDisk.open({ ...storage, host, log: name, generation, contents });
+  }
+
+  /** Stores all states, even if some fail. @throws the first failure. */
+  async #checkpoint(): Promise<void> {
+    const failures: unknown[] = [];
+    const atOnce = Math.max(minCheckpointsAtOnce, Math.ceil(this.shards.length / checkpointRounds));
+    await forEachConcurrently(this.shards, atOnce, async (shard) => {
+      // The states may be closed or dropped by then.
+      this.#stopped.signal.throwIfAborted();
+      await shard.checkpoint().catch((error) => failures.push(error));
+    });
+    if (failures.length > 0) throw failures[0];
   }
 
   #attach(shard: Shard, state: ShardState): void {
@@ -378,7 +396,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   #advance(shard: Shard): void {
-    if (this.#stopped.signal.aborted) return;
+    if (this.#isStopped) return;
     try {
       shard.advance();
     } catch (error) {
@@ -415,10 +433,11 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   #compact(): void {
     const disk = this.#disk;
-    if (!disk?.wantsCheckpoint || this.#compacting || this.#stopped.signal.aborted) return;
+    if (!disk?.wantsCheckpoint || this.#compacting || this.#isStopped) return;
     this.#compacting = disk.compact().then(() => {
       this.#checkpointProblem = undefined;
     }, (error) => {
+      if (error === this.#stopped.signal.reason) return;
       this.#checkpointProblem = `its state cannot be stored: ${textOf(error)}`;
       const fields = { log: this.name, ...errorFields(error) };
       this.#log.say("error", "Could not store a checkpoint of the shards; retrying.", fields);
@@ -426,7 +445,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   #fail(what: string, error: unknown): void {
-    if (this.#stopped.signal.aborted) return;
+    if (this.#isStopped) return;
     this.#failure = `${what} (${textOf(error)}); fix the cause and restart the node`;
     this.host.log.error("This node has stopped hosting a replication log.", {
       log: this.name,
@@ -440,6 +459,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   #stop(reason: string): void {
+    this.#isStopped = true;
     this.#stopped.abort(new MycnetError("closed", reason));
     for (const shard of this.shards) {
       shard.resign(reason);

@@ -26,6 +26,8 @@ export class ManyLogs {
   readonly wanted = new Set<string>();
   /** The logs whose checkpoints do not return. */
   readonly hanging = new Set<string>();
+  /** The checkpoints of shards in progress, and the most there were. */
+  readonly checkpoints = { running: 0, most: 0 };
   readonly #hosted = new Map();
   /** The values and the checkpoint of each copy, by `node/log/shard`. */
   readonly #values = new Map<string, string[]>();
@@ -149,7 +151,10 @@ export class ManyLogs {
       apply: (entry) => void values.push(new TextDecoder().decode(entry.subarray(0, 40)).trim()),
       checkpoint: async (sequence: number) => {
         const checkpoint = { sequence, values: [...values] };
+        this.checkpoints.running++;
+        this.checkpoints.most = Math.max(this.checkpoints.most, this.checkpoints.running);
         await this.sim.run(3);
+        this.checkpoints.running--;
         while (this.hanging.has(log)) await this.sim.run(500);
         if (this.unstorable.has(log)) throw new Error("no checkpoint today");
         this.#stored.set(id, checkpoint);

@@ -165,3 +165,13 @@ for (const isParked of [true, false]) {
     await assertSurvivesPowerFailure(world);
   });
 }
+
+scenario("a checkpoint stores a few shards at a time", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs: ["log"], shards: 12 });
+  for (let shard = 0; shard < 12; shard++) await world.append("log", shard);
+  world.checkpoints.most = 0;
+  await world.fill("log", 5);
+  await sim.run(2000);
+  assert.equal(world.checkpoints.most, 4);
+  await assertSurvivesPowerFailure(world);
+});

@@ -30,7 +30,7 @@ import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
 /** The journal's version in the release that introduced it. */
 const firstVersion = 3;
 /** Segments grow with the shards, so that summaries and checkpoints stay a small part of the work. */
-const segmentBytesPerShard = 4096;
+const segmentBytesPerShard = 8192;
 const maxSegmentBytes = 32 * 1024 * 1024;
 /** The summary of a log that joins is written in records of about this size. */
 const pieceBytes = 4 * 1024 * 1024;
