@@ -159,6 +159,12 @@ export interface BackgroundDatabase extends AsyncDisposable {
    * each key, and costs less than a `read` for all.
    */
   lookUp?(sql: string, keys: readonly number[], visitor: BlobVisitor): Promise<void>;
+  /** @deprecated Call {@linkcode BackgroundDatabase.read} or {@linkcode BackgroundDatabase.lookUp}. */
+  visit?(
+    sql: string,
+    values: readonly SqlValue[],
+    visitor: (rows: SqlRow[]) => void,
+  ): Promise<void>;
 }
 
 /** Gets the blob of a key, if it has one. The bytes are valid only during the call. */

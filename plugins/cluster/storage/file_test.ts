@@ -150,3 +150,14 @@ Deno.test({
       await assert.rejects(file.write(0, new Uint8Array(0)), failure);
     }),
 });
+
+Deno.test("each listing shows the changes that were started before it", () =>
+  withFolder(async (dir) => {
+    await using started = await start(dir);
+    const store = started.value;
+    const before = [store.list(), store.list()];
+    const written = store.write("a", bytes("1"));
+    const after = [store.list(), store.list()];
+    await written;
+    assert.deepEqual(await Promise.all([...before, ...after]), [[], [], ["a"], ["a"]]);
+  }));

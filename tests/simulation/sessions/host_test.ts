@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
+import { services } from "../../../core/contracts/services.ts";
 import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import { codeOf, defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
@@ -243,3 +244,17 @@ scenario(
     assert.deepEqual(await world.session("k").read(), []);
   },
 );
+
+scenario("types that are hosted together share one directory record", once, async (sim) => {
+  const node = (await SessionWorld.start(sim, "a")).hosts[0].value;
+  const own = () => node.get(services).records()[0];
+  const before = own();
+  for (let at = 0; at < 20; at++) {
+    const methods = { read: listParts.methods.read };
+    const type = defineSession(`type${at}`, { ...listParts, methods });
+    node.host(type, { create: () => ({ items: [] }), read: (_, { state }) => state.items });
+  }
+  assert.equal(own().services.length, before.services.length + 20);
+  await sim.run(1000);
+  assert.equal(own().version, before.version + 1);
+});

@@ -456,3 +456,35 @@ Deno.test("a row that is in use stays in memory through a flush and a full cache
   await copy.checkpoint(0);
   assert.deepEqual(copy.get("hot"), encode(3));
 });
+
+Deno.test("a background read outlasts a flush of other rows", async () => {
+  await using database = openInMemory();
+  const copy = await open(database, 0, 64_000);
+  put(copy, "a", encode("stored"));
+  await copy.checkpoint(0);
+  const reading = copy.prefetch("a");
+  put(copy, "b", encode(1));
+  await copy.checkpoint(0);
+  await reading;
+  assert.equal(copy.prefetch("a"), undefined);
+});
+
+Deno.test("a flush caches its rows only if calls use the shard", async () => {
+  await using database = openInMemory();
+  const copy = await open(database, 0, 64_000);
+  put(copy, '"a"', encode(1));
+  await copy.checkpoint(0);
+  assert.equal(copy.countSessions(), 0);
+  await copy.prefetch('"a"');
+  put(copy, '"a"', encode(2));
+  put(copy, '"b"', encode(2));
+  assert.equal(copy.countSessions(), 2);
+  await copy.checkpoint(0);
+  assert.equal(copy.countSessions(), 2);
+  put(copy, '"a"', encode(3));
+  put(copy, '"b"', undefined);
+  assert.equal(copy.countSessions(), 1);
+  await copy.checkpoint(0);
+  assert.equal(copy.countSessions(), 0);
+  assert.deepEqual([copy.get('"a"'), copy.get('"b"')], [encode(3), undefined]);
+});
