@@ -146,19 +146,3 @@ for (const durability of ["disk", "memory"] as const) {
     },
   );
 }
-
-scenario("a new primary holds calls until its term starts", once, async (sim) => {
-  const world = await SessionWorld.start(sim, "abc");
-  let attempts = 0;
-  for (const host of world.hosts) {
-    host.disk.delayMs = 50;
-    host.value.use((call, next) => {
-      if (call.side === "server" && call.method === "push") attempts++;
-      return next();
-    });
-  }
-  world.ownerOf("k").crash({ connections: "reset" });
-  const pushes = [1, 2, 3].map((it) => world.session("k").push(it, patient));
-  assert.deepEqual(await Promise.all(pushes), [1, 2, 3]);
-  assert.equal(attempts, 3);
-});

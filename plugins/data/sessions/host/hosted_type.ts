@@ -273,11 +273,8 @@ export class HostedType implements AsyncDisposable {
     };
     const handlers: Record<string, unknown> = { [admissionKey]: admission };
     for (const method of this.#type.methods.values()) {
-      handlers[method.name] = (input: unknown, context: SessionCallContext) => {
-        const starting = this.#untilTermStarts(context);
-        if (starting === undefined) return this.#call(method, input, context);
-        return starting.then(() => this.#call(method, input, context));
-      };
+      handlers[method.name] = (input: unknown, context: SessionCallContext) =>
+        this.#call(method, input, context);
     }
     if (this.#type.definition.session.events !== undefined) {
       handlers.subscribe = (input: SubscribeInput, { sessionCall }: SessionCallContext) => {
@@ -337,19 +334,6 @@ export class HostedType implements AsyncDisposable {
     return term !== undefined && term.resultOf(client, sequence) === undefined;
   }
 
-  /** Returns a promise if this node is about to become the primary of a call's shard. */
-  #untilTermStarts(context: SessionCallContext): Promise<void> | undefined {
-    const number = this.#shardOf(context.sessionCall.key);
-    const shard = number === undefined ? undefined : this.#shards[number];
-    if (shard === undefined || shard.primary !== undefined || this.#isStopping) return undefined;
-    const isNamed = this.#routes.owner(number!) === this.#dependencies.self().id;
-    if (!isNamed || this.#hosted.hostingProblem?.() !== undefined) return undefined;
-    const epoch = this.#routes.term?.(number!)?.epoch ?? 0;
-    return shard.termWait.until(epoch, context.deadline())?.then(() => {
-      if (context.isAborted) throw context.signal.reason;
-    });
-  }
-
   #call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
     const { key, chain, transaction } = context.sessionCall;
     const { name } = this.#type;
@@ -392,12 +376,8 @@ export class HostedType implements AsyncDisposable {
   }
 
   #findPrimary(key: string): Primary | undefined {
-    const shard = this.#shardOf(key);
+    const shard = this.#routes.shardOf(placementKey(this.#placement, key));
     const primary = shard === undefined ? undefined : this.#shards[shard]?.primary;
     return primary?.term.isOpen ? primary : undefined;
-  }
-
-  #shardOf(key: string): number | undefined {
-    return this.#routes.shardOf(placementKey(this.#placement, key));
   }
 }

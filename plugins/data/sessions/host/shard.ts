@@ -23,7 +23,6 @@ import { Scheduler, type SchedulerDependencies } from "./scheduler.ts";
 import type { ShardCopy } from "./shard_copy.ts";
 import { Subscriptions } from "./subscriptions.ts";
 import { Term } from "./term.ts";
-import { TermWait } from "./term_wait.ts";
 
 /**
  * How long a shard stays after a crash, in ms. It records which work was running in that crash, of
@@ -62,7 +61,6 @@ export interface Primary extends Pick<ShardDependencies, "type" | "isRunning"> {
 export class Shard implements ShardState {
   readonly sequence: number;
   readonly copy: ShardCopy;
-  readonly termWait: TermWait;
   primary: Primary | undefined;
   readonly #dependencies: ShardDependencies;
   #ledSinceMs = 0;
@@ -71,7 +69,6 @@ export class Shard implements ShardState {
     this.#dependencies = dependencies;
     this.copy = copy;
     this.sequence = copy.applied;
-    this.termWait = new TermWait(dependencies.deadlines);
   }
 
   apply(entry: Uint8Array, sequence: number): void {
@@ -152,7 +149,6 @@ export class Shard implements ShardState {
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
     }, { once: true });
-    this.termWait.handleStart(log.epoch);
   }
 
   postponeMove(move: PendingMove): boolean {
