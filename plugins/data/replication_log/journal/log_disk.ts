@@ -270,7 +270,8 @@ export class LogDisk implements AsyncDisposable {
     this.#settling = step.then(() => {
       this.#settleProblem = undefined;
     }, (error) => {
-      if (this.#stopped.signal.aborted) return;
+      // The shards stop before their disk does.
+      if (this.#stopped.signal.aborted || codeOf(error) === "closed") return;
       this.#settleProblem = `its journal cannot be written: ${textOf(error)}`;
       this.#retryAtMs = host.now() + retryMs;
       const fields = { log, ...errorFields(error) };
