@@ -84,8 +84,15 @@ clusterTest("quic fails a dial when UDP becomes blocked, and its links recover",
     message: /no answer over UDP/,
   });
   proxy.isBlocked = false;
-  await assertCarries(await pair(b, a, proxy.address));
   await assertCarries(ends);
+  const near = await b.dial(proxy.address);
+  await near.write(pattern(1));
+  // The abandoned dial may have arrived after all, as a connection that has ended.
+  const carries = (end) => Promise.race([end.received(1).then(() => true), end.closed]);
+  let far = await a.next();
+  if (!await carries(far)) far = await a.next();
+  await far.received(1);
+  await assertCarries([near, far]);
 });
 
 clusterTest("quic reaches a peer that restarted unnoticed, and ends the old links", async () => {
