@@ -198,6 +198,8 @@ export class SimDisk {
   open(id: string, loop: Loop, ended: AbortSignal): Store {
     return new SimStore(id, this.#files, (what, effect) => {
       if (ended.aborted) throw new MycnetError("closed", "the store's plugin has stopped");
+      // A scenario's own promise can resume the code of a process that has crashed.
+      if (!loop.alive) return new Promise(() => {});
       return this.#do(loop, what, effect);
     });
   }

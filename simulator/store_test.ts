@@ -152,3 +152,14 @@ Deno.test("a full disk lengthens nothing, and takes what fits", async () => {
     await disk().append("other", new Uint8Array(1));
   });
 });
+
+Deno.test("a process that has crashed writes nothing", async () => {
+  await simulate({ seed: 1 }, async (sim) => {
+    const { node, disk } = await withStore(sim);
+    const ofDeadProcess = disk();
+    sim.crash("a");
+    void ofDeadProcess.write("late", bytesOf("x"));
+    await sim.run(1000);
+    assert.equal(node.disk.peek("late"), undefined);
+  });
+});

@@ -13,7 +13,7 @@ type Change = (files: Files, random: Random, older: Files) => void;
 
 /** Opens a node's disk from outside. */
 export function storeOf(node: SimNode<Node>): Store {
-  const loop = { enter: (run: () => void) => run() } as Loop;
+  const loop = { alive: true, enter: (run: () => void) => run() } as Loop;
   return node.disk.open("file", loop, new AbortController().signal);
 }
 

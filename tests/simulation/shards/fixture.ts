@@ -164,7 +164,7 @@ export class LogWorld {
   /** Deletes the checkpoints and journals of a node that is down. */
   async wipe(name: string) {
     this.stored.delete(name);
-    const loop = { enter: (run: () => void) => run() };
+    const loop = { alive: true, enter: (run: () => void) => run() };
     const store = this.nodes[name].disk.open("file", loop as never, new AbortController().signal);
     for (const file of await store.list()) if (file.startsWith("shards-")) await store.remove(file);
   }

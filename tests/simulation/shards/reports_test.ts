@@ -13,7 +13,7 @@ const health = (world: LogWorld, name: string) =>
 
 /** Copies a node's journals and checkpoints, and returns a function that puts them back. */
 async function copyFolder(world: LogWorld, name: string) {
-  const loop = { enter: (run: () => void) => run() };
+  const loop = { alive: true, enter: (run: () => void) => run() };
   const { disk } = world.nodes[name];
   const store = disk.open("file", loop as never, new AbortController().signal);
   const files = (await store.list()).filter((it) => it.startsWith("shards-"))

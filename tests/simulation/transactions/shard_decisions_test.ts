@@ -258,7 +258,7 @@ scenario("work is in doubt if its deciding shard has lost its data", once, async
     await tx.session(account, x).add(1);
   });
   for (const node of [only, w]) node.crash();
-  const loop = { enter: (run) => run() };
+  const loop = { alive: true, enter: (run) => run() };
   const store = only.disk.open("file", loop as never, new AbortController().signal);
   for (const file of await store.list()) {
     if (/^(shards-|sessions)/.test(file)) await store.remove(file);
