@@ -602,7 +602,8 @@ export class ServiceNode implements Services, AsyncDisposable {
   #clusterRulesChanged(service: string): void {
     this.#routing.directoryChanged();
     if (!this.#descriptions.has(service)) return;
-    this.#publishSoon(); // After the table of spores has finished its change.
+    // The table of spores must finish its change first, even if a listener lists the services.
+    void Promise.resolve().then(() => this.#publishSoon());
   }
 
   #publishSoon(): void {
