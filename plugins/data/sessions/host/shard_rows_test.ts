@@ -191,6 +191,20 @@ Deno.test("sorted rows are written once, and random updates a few times", async 
   assert.ok(bytes < 2.1 * 225 * keys.length);
 });
 
+Deno.test("a large tier waits for the merge of its whole partition", async () => {
+  using world = new World();
+  const keys = numbered(2000);
+  const random = new Random(1);
+  await world.write(keys.map((it) => row(it)), true);
+  const counts = [];
+  for (let flush = 0; flush < 19; flush++) {
+    await world.write(Array.from({ length: 100 }, () => row(random.pick(keys))));
+    await world.rows.merge();
+    counts.push(world.rows.tree.version.sstables.length);
+  }
+  assert.deepEqual(counts.slice(-2), [19, 1]);
+});
+
 Deno.test("the small merges of many partitions share a transaction", async () => {
   using world = new World();
   const keys = numbered(400);

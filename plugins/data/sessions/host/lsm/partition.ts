@@ -11,6 +11,8 @@ import type { Sstable } from "./sstable.ts";
 export const partitionBytes: number = 2 * 1024 * 1024;
 /** The fewest SSTables of similar size that are merged. More would slow reads, and fewer writes. */
 const tierWidth = 10;
+/** A tier with more of its partition waits for the merge of all, which would soon rewrite it. */
+const maxTierShare = 1 / 4;
 /** Fewer outdated bytes are not worth a merge. */
 const minGarbageBytes = 64 * 1024;
 /** Bounds the tombstones that a scan has to skip in one partition. */
@@ -53,7 +55,7 @@ export class Partition {
       (overlapping.bytes >= base.bytes || overlapping.rows >= base.rows);
     const hasManyDeletions = deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
     const mergesAll = mayBeHalfGarbage || hasManyDeletions || sstables.length >= maxSstables;
-    this.dueMerge = mergesAll ? sstables.length : newestTier(sstables);
+    this.dueMerge = mergesAll ? sstables.length : newestTier(sstables, this.bytes);
   }
 
   /** True if merges have fallen so far behind that writes must wait for them. */
@@ -90,8 +92,8 @@ export function urgentMerges(partitions: readonly Partition[]): Merge[] {
   return merges;
 }
 
-/** Counts the newest SSTables up to the first much larger one, if they are enough for a merge. */
-function newestTier(sstables: readonly Sstable[]): number {
+/** Counts the newest SSTables up to the first much larger one, if they are worth a merge. */
+function newestTier(sstables: readonly Sstable[], allBytes: number): number {
   let count = 0;
   let bytes = 0;
   for (const { summary } of sstables) {
@@ -99,5 +101,6 @@ function newestTier(sstables: readonly Sstable[]): number {
     count++;
     bytes += summary.bytes;
   }
-  return count >= tierWidth ? count : 0;
+  const isLarge = count < sstables.length && bytes > maxTierShare * allBytes;
+  return count >= tierWidth && !isLarge ? count : 0;
 }
