@@ -16,7 +16,7 @@ export interface RowBuffer {
 
 /** The budget of a host without a memory limit, in bytes. */
 export const defaultBudgetBytes: number = 24 * 1024 * 1024;
-const defaultCacheBytes = 48 * 1024 * 1024;
+const defaultCacheBytes = 60 * 1024 * 1024;
 /** The part of a memory limit that the buffers get, and the cache too. */
 const limitShare = 1 / 32;
 /** The buffers are measured whenever they have grown by this part of the budget. */

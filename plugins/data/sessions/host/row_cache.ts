@@ -22,6 +22,8 @@ const none = -Infinity;
 const slotsPerBucket = 8;
 const bytesPerSlot = 128;
 const initialBytes = 16 * 1024;
+/** Growing blocks the event loop for as long as the copy takes, and unused pages take no memory. */
+const growthFactor = 8;
 const sessionMark = recordRows[0].charCodeAt(0);
 
 /** Rows by owner and key, without their due times. It grows up to a limit. */
@@ -184,11 +186,16 @@ export class RowCache {
     this.#positions[oldest] = position;
   }
 
-  /** Doubles the log. It has not wrapped around yet, so all positions stay valid. */
+  /** Enlarges the log. It has not wrapped around yet, so all positions stay valid. */
   #grow(): void {
-    const length = Math.min(this.#maxBytes, Math.max(initialBytes, 2 * this.#bytes.length));
-    const buffer = this.#bytes.buffer.transferToFixedLength(length);
+    const wanted = Math.max(initialBytes, growthFactor * this.#bytes.length);
+    const length = Math.min(this.#maxBytes, wanted);
+    const old = this.#bytes;
+    // `transferToFixedLength` would write to every page.
+    const buffer = new ArrayBuffer(length);
     this.#bytes = new Uint8Array(buffer);
+    this.#bytes.set(old);
+    old.buffer.transfer(0);
     this.#units = new Uint16Array(buffer);
     this.#words = new Int32Array(buffer);
     const hashes = this.#hashes;
