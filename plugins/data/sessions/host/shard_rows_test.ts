@@ -191,18 +191,30 @@ Deno.test("sorted rows are written once, and random updates a few times", async 
   assert.ok(bytes < 2.1 * 225 * keys.length);
 });
 
-Deno.test("a large tier waits for the merge of its whole partition", async () => {
+Deno.test("random updates merge a few partitions at a time, and write few rows twice", async () => {
+  using world = new World();
+  const keys = numbered(20_000);
+  const random = new Random(1);
+  await world.write(keys.map((it) => row(it, 1500)), true);
+  const ratios = [];
+  for (let flush = 0; flush < 32; flush++) {
+    world.counts.writtenBytes = 0;
+    await world.write(Array.from({ length: 1000 }, () => row(random.pick(keys), 1500)));
+    await world.rows.merge();
+    ratios.push(world.counts.writtenBytes / (1000 * 1500));
+  }
+  assert.ok(Math.max(...ratios) < 8, `${ratios}`);
+  assert.ok(ratios.reduce((a, b) => a + b) / ratios.length < 2.3, `${ratios}`);
+});
+
+Deno.test("rows that have all shrunk free their space", async () => {
   using world = new World();
   const keys = numbered(2000);
-  const random = new Random(1);
-  await world.write(keys.map((it) => row(it)), true);
-  const counts = [];
-  for (let flush = 0; flush < 19; flush++) {
-    await world.write(Array.from({ length: 100 }, () => row(random.pick(keys))));
-    await world.rows.merge();
-    counts.push(world.rows.tree.version.sstables.length);
-  }
-  assert.deepEqual(counts.slice(-2), [19, 1]);
+  await world.write(keys.map((it) => row(it, 10_000)), true);
+  await world.write(keys.map((it) => row(it, 5000)));
+  await world.rows.merge();
+  const { bytes } = world.file.prepare("SELECT sum(length(data)) AS bytes FROM blocks").get();
+  assert.ok(bytes < 5100 * keys.length);
 });
 
 Deno.test("the small merges of many partitions share a transaction", async () => {

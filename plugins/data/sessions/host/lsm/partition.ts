@@ -4,6 +4,7 @@
  * A merge never leaves its partition. So it takes a few megabytes at any size of the shard, and
  * keys that do not change are not written again. Within a partition, the policy is size-tiered.
  */
+import { score } from "@mycnet/protocols/balancing";
 import { sortable } from "../row_order.ts";
 import type { Sstable } from "./sstable.ts";
 
@@ -18,7 +19,7 @@ const minGarbageBytes = 64 * 1024;
 /** Bounds the tombstones that a scan has to skip in one partition. */
 const maxDeletions = 2048;
 /** With this many SSTables, all are merged whatever their sizes. */
-const maxSstables = 20;
+const maxSstables = 30;
 
 /** An immutable stack of SSTables. It reaches from `low` to the next partition. */
 export class Partition {
@@ -51,10 +52,12 @@ export class Partition {
       }
     }
     this.bytes = base.bytes + overlapping.bytes;
-    const mayBeHalfGarbage = this.bytes >= 2 * minGarbageBytes &&
-      (overlapping.bytes >= base.bytes || overlapping.rows >= base.rows);
+    const allowance = allowanceOf(sstables);
+    const isRewritten = overlapping.bytes >= allowance * base.bytes;
+    const hasShrunk = overlapping.rows >= base.rows && overlapping.bytes < 0.75 * base.bytes;
+    const hasMuchGarbage = this.bytes >= 2 * minGarbageBytes && (isRewritten || hasShrunk);
     const hasManyDeletions = deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
-    const mergesAll = mayBeHalfGarbage || hasManyDeletions || sstables.length >= maxSstables;
+    const mergesAll = hasMuchGarbage || hasManyDeletions || sstables.length >= maxSstables;
     this.dueMerge = mergesAll ? sstables.length : newestTier(sstables, this.bytes);
   }
 
@@ -90,6 +93,14 @@ export function urgentMerges(partitions: readonly Partition[]): Merge[] {
     merges.push(merge);
   }
   return merges;
+}
+
+/**
+ * Returns the newer bytes that a partition may have for each of its base, from 0.5 to 1.5. With one
+ * value for all, random updates would make all partitions of a host due at the same moment.
+ */
+function allowanceOf(sstables: readonly Sstable[]): number {
+  return 0.5 + score(sstables.at(-1)?.id ?? 0, 0) / 2 ** 32;
 }
 
 /** Counts the newest SSTables up to the first much larger one, if they are worth a merge. */
