@@ -48,12 +48,11 @@ export class CachedRows {
     if (this.#owner !== undefined && this.#cache.touch(this.#owner, key)) return undefined;
     const running = this.#reads.size > 0 ? this.#reads.get(key) : undefined;
     if (running !== undefined) return running;
-    const finish = (row: Row | undefined): void => {
+    const started = this.#stored.fetch(key, (row) => {
       if (this.#reads.get(key) !== started) return;
       this.#reads.delete(key);
       if (row !== undefined) this.#add(row);
-    };
-    const started = this.#stored.fetch(key)?.then(finish, () => finish(undefined));
+    });
     if (started !== undefined) this.#reads.set(key, started);
     return started;
   }

@@ -66,7 +66,7 @@ class World implements Disposable {
       assert.deepEqual(plain(rows.row(key)), model.get(key));
       if (rows.tree) {
         const { version } = rows.tree;
-        const found = await version.fetch(key);
+        const found = await fetched(version, key);
         // A merge may have deleted the blocks meanwhile.
         if (found === "unknown") {
           assert.notEqual(await rows.idle.then(() => rows.tree.version), version);
@@ -93,6 +93,12 @@ class World implements Disposable {
   [Symbol.dispose](): void {
     this.file.close();
   }
+}
+
+async function fetched(tree, key) {
+  let found;
+  await tree.fetch(key, (it) => void (found = structuredClone(it)));
+  return found;
 }
 
 function plain(row) {
@@ -238,9 +244,9 @@ Deno.test("cold rows are read in the background, and absent ones not at all", as
   const tree = world.rows.tree.version;
   world.counts.blockingReads = 0;
   for (const key of numbered(1000)) {
-    assert.equal((await tree.fetch(key)).key, key);
+    assert.equal((await fetched(tree, key)).key, key);
   }
-  const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`) ?? []);
+  const reads = numbered(1000).flatMap((it) => tree.fetch(`${it}x`, () => {}) ?? []);
   assert.ok((await Promise.all(reads)).length < 20);
   await tree.prefetch('"100300"', 200);
   assert.equal([...world.rows.scan(['"100300"', "~"], 200).take(200)].length, 200);

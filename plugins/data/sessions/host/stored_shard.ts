@@ -2,6 +2,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { copyOf } from "../../../../core/kit/slab.ts";
 import type { StoredRow, StoredWrite } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
 import type { DueRow } from "./lsm/due_rows.ts";
@@ -57,12 +58,14 @@ export class StoredShard {
 
   /**
    * Reads a row in the background. Returns no promise if `get` needs no read, or if it is the only
-   * way. The promise gives a view of the row, or undefined if only `get` can tell.
+   * way. Otherwise `take` later gets a short-lived view of the row, or undefined if only `get` can
+   * tell.
    */
-  fetch(key: string): Promise<Row | undefined> | undefined {
-    return this.#rows.tree?.version.fetch(key)?.then((found) =>
-      found === "unknown" ? undefined : { key, value: found && this.#unseal(found), due: 0 }
-    );
+  fetch(key: string, take: (row: Row | undefined) => void): Promise<void> | undefined {
+    return this.#rows.tree?.version.fetch(key, (found) => {
+      if (found === undefined) take({ key, value: undefined, due: 0 });
+      else take(found === "unknown" ? undefined : this.#tryUnseal(found));
+    });
   }
 
   /** As `LsmTree.prefetch`. */
@@ -156,6 +159,16 @@ export class StoredShard {
       "state_key_missing",
       `${file.path} is encrypted, but no state key is set`,
     );
+  }
+
+  #tryUnseal(row: StoredRow): Row | undefined {
+    if (!row.sealed) return row;
+    try {
+      // The value may be in shared memory, which a cipher does not take.
+      return this.#liveRowOf({ ...row, value: copyOf(row.value) });
+    } catch {
+      return undefined; // `get` reports the error.
+    }
   }
 
   #labelOf(key: string): string {

@@ -10,7 +10,6 @@ import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8, encodeUtf8, utf8Length, writeUtf8 } from "@mycnet/protocols/utf8";
 import type { Row } from "@mycnet/protocols/sessions";
-import { copyOf } from "../../../../../core/kit/slab.ts";
 import type { StoredRow } from "../checksums.ts";
 
 const headerBytes = 15;
@@ -177,13 +176,6 @@ export class RowCursor {
   view(key: string = this.key): StoredRow | undefined {
     if (this.isDeleted) return undefined;
     return this.#rowWith(key, this.block.subarray(this.keyEnd, this.end));
-  }
-
-  /** Returns a cursor at a copy of the row, which is not meant to be kept for long. */
-  copy(): RowCursor {
-    const cursor = RowCursor.over(copyOf(this.block.subarray(this.start, this.end)));
-    cursor.next();
-    return cursor;
   }
 
   /** Compares the row's key with these bytes. */

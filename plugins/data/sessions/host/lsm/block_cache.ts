@@ -4,13 +4,17 @@ import { ChurnMap } from "@mycnet/protocols/churn-map";
 /** The estimated memory of an entry besides its bytes. */
 const overheadBytes = 256;
 
+/** A cached block. Its holder needs no further lookup, and does not keep the block in memory. */
+export interface CacheEntry {
+  readonly id: number;
+  /** Undefined once it has left the cache. */
+  block: Uint8Array | undefined;
+}
+
 /** Keeps blocks by their ids, up to a total size. */
 export class BlockCache {
   readonly #maxBytes: number;
-  readonly #entries = new ChurnMap<
-    number,
-    { readonly id: number; readonly block: Uint8Array }
-  >();
+  readonly #entries = new ChurnMap<number, CacheEntry>();
   #bytes = 0;
 
   constructor(maxBytes: number) {
@@ -19,6 +23,10 @@ export class BlockCache {
 
   get(id: number): Uint8Array | undefined {
     return this.#entries.get(id)?.block;
+  }
+
+  entryOf(id: number): CacheEntry | undefined {
+    return this.#entries.get(id);
   }
 
   set(id: number, block: Uint8Array): void {
@@ -34,9 +42,10 @@ export class BlockCache {
   }
 
   delete(id: number): void {
-    const block = this.get(id);
-    if (block === undefined) return;
+    const entry = this.#entries.get(id);
+    if (entry?.block === undefined) return;
     this.#entries.delete(id);
-    this.#bytes -= block.length + overheadBytes;
+    this.#bytes -= entry.block.length + overheadBytes;
+    entry.block = undefined;
   }
 }

@@ -27,8 +27,8 @@ const sql = {
 /** A read of one block that shares a background read with others. */
 interface Lookup {
   readonly id: number;
+  /** Does not throw. */
   visit(block: Uint8Array | undefined): void;
-  reject(error: unknown): void;
 }
 
 /** Reads blocks by their ids. */
@@ -64,11 +64,19 @@ export class BlockStore {
 
   /**
    * Reads a block in the background, together with those that are asked for meanwhile.
-   * @param take returns what is wanted of the block, which is valid only during that call.
+   * @param take returns what is wanted of the block, which is valid only during that call. It gets
+   * undefined if the block is missing or the read fails.
    */
-  fetch<T>(id: number, take: (block: Uint8Array | undefined) => T): Promise<T> {
+  fetch<T>(id: number, take: (block: Uint8Array | undefined) => T | Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.#lookups.push({ id, visit: (block) => resolve(take(block)), reject });
+      const visit = (block: Uint8Array | undefined): void => {
+        try {
+          resolve(take(block));
+        } catch (error) {
+          reject(error);
+        }
+      };
+      this.#lookups.push({ id, visit });
       if (this.#isReading) return;
       this.#isReading = true;
       queueMicrotask(() => this.#readLookups());
@@ -82,14 +90,16 @@ export class BlockStore {
 
   async #readLookups(): Promise<void> {
     while (this.#lookups.length > 0) {
-      const batch = this.#lookups.splice(0, batchBlocks);
-      const byId = Map.groupBy(batch, (it) => it.id);
+      const waiting = Map.groupBy(this.#lookups.splice(0, batchBlocks), (it) => it.id);
+      const finish = (id: number, block: Uint8Array | undefined): void => {
+        for (const lookup of waiting.get(id) ?? []) lookup.visit(block);
+        waiting.delete(id);
+      };
       try {
-        await this.database.lookUp(sql.one, [...byId.keys()], (id, block) => {
-          for (const lookup of byId.get(id)!) lookup.visit(block);
-        });
-      } catch (error) {
-        for (const lookup of batch) lookup.reject(error);
+        await this.database.lookUp(sql.one, [...waiting.keys()], finish);
+      } catch {
+        // The read on the event loop that follows reports the error.
+        for (const id of waiting.keys()) finish(id, undefined);
       }
     }
     this.#isReading = false;

@@ -54,11 +54,22 @@ export class MergeCursor {
     const sources = this.#sources;
     const source = sources[from];
     if (!source.cursor.next()) return void sources.splice(from, 1);
-    let at = from;
-    for (; at + 1 < sources.length && this.#compare(sources[at + 1], source) < 0; at++) {
-      sources[at] = sources[at + 1];
+    const place = this.#placeOf(source, from);
+    for (let at = from; at < place; at++) sources[at] = sources[at + 1];
+    sources[place] = source;
+  }
+
+  /** Returns the last position from `first` on whose source is not after this one. */
+  #placeOf(source: Source, first: number): number {
+    const sources = this.#sources;
+    let low = first;
+    let high = sources.length - 1;
+    // The next position is tried first, since the oldest run often stays in front.
+    for (let middle = low + 1; low < high; middle = (low + high + 1) >>> 1) {
+      if (this.#compare(sources[middle], source) < 0) low = middle;
+      else high = middle - 1;
     }
-    sources[at] = source;
+    return low;
   }
 }
 

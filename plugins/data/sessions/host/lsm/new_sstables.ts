@@ -108,17 +108,15 @@ export function merged(merge: Merge): NewSstable[] {
     return build(partition.low, () => rows.next(), Infinity);
   }
   // With nothing older left, tombstones can go, and the partition can be split.
-  const maxBytes = partition.bytes > partitionBytes ? evenShare(liveBytes(partition)) : Infinity;
-  return build(partition.low, () => rows.nextLive(), maxBytes);
+  return build(partition.low, () => rows.nextLive(), Infinity).flatMap(split);
 }
 
-function liveBytes({ sstables }: Partition): number {
-  const rows = new MergeCursor(sstables, "");
-  let bytes = 0;
-  for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) {
-    bytes += row.end - row.start;
-  }
-  return bytes;
+/** Cuts an SSTable that is too large for one partition. */
+function split(sstable: NewSstable): NewSstable[] {
+  const { summary, blocks } = sstable;
+  if (summary.bytes <= partitionBytes) return [sstable];
+  const cursor = new RowCursor((at) => blocks[at], 0, summary.rowBlocks);
+  return build(summary.low, () => cursor.next() ? cursor : undefined, evenShare(summary.bytes));
 }
 
 /** Returns the size of the fewest equal partitions that hold so many bytes. */

@@ -19,7 +19,7 @@ const minGarbageBytes = 64 * 1024;
 /** Bounds the tombstones that a scan has to skip in one partition. */
 const maxDeletions = 2048;
 /** With this many SSTables, all are merged whatever their sizes. */
-const maxSstables = 30;
+const maxSstables = 45;
 
 /** An immutable stack of SSTables. It reaches from `low` to the next partition. */
 export class Partition {
@@ -96,11 +96,11 @@ export function urgentMerges(partitions: readonly Partition[]): Merge[] {
 }
 
 /**
- * Returns the newer bytes that a partition may have for each of its base, from 0.5 to 1.5. With one
+ * Returns the newer bytes that a partition may have for each of its base, from 1 to 2. With one
  * value for all, random updates would make all partitions of a host due at the same moment.
  */
 function allowanceOf(sstables: readonly Sstable[]): number {
-  return 0.5 + score(sstables.at(-1)?.id ?? 0, 0) / 2 ** 32;
+  return 1 + score(sstables.at(-1)?.id ?? 0, 0) / 2 ** 32;
 }
 
 /** Counts the newest SSTables up to the first much larger one, if they are worth a merge. */

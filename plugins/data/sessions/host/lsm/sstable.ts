@@ -8,6 +8,7 @@
 import { crc32 } from "node:zlib";
 import { sortable } from "../row_order.ts";
 import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
+import type { CacheEntry } from "./block_cache.ts";
 import { blockFor, checksumAt, filterStartOf, mayContain } from "./block_index.ts";
 import type { BlockStore } from "./block_store.ts";
 
@@ -37,6 +38,12 @@ export interface DuePosition {
   readonly offset: number;
 }
 
+/**
+ * Gets the result of a background read, which is valid only during the call. That is "unknown" if a
+ * block is damaged, or has been merged away meanwhile.
+ */
+export type TakeFound<Found> = (found: Found | "unknown" | undefined) => Promise<void> | void;
+
 /** A stored SSTable. Reads throw the error of `SessionDatabase.damaged`. */
 export class Sstable {
   /** The id of its index. A newer SSTable has a higher one. */
@@ -50,7 +57,8 @@ export class Sstable {
   readonly #store: BlockStore;
   readonly #owner: string;
   #pinned: ReadonlyMap<number, Uint8Array> | undefined;
-  /** Kept here, since finding it would double the cache misses of a look at the filter. */
+  /** These are kept here, since finding them would triple the cache misses of a look at the filter. */
+  #indexEntry: CacheEntry | undefined;
   #filterStart: number | undefined;
 
   /** @param owner names its shard in errors. */
@@ -77,7 +85,7 @@ export class Sstable {
 
   /** False if it has no key with this hash, as far as can be told without a read. */
   mayHave(hash: number): boolean {
-    const index = this.#store.indexes.get(this.id);
+    const index = this.#cachedIndex;
     return index === undefined || this.#passesFilter(index, hash);
   }
 
@@ -87,27 +95,17 @@ export class Sstable {
     return number === undefined ? undefined : findInBlock(this.#block(number), key);
   }
 
-  /**
-   * Like `find`, but reads in the background and caches no rows.
-   * @returns "unknown" if a block is damaged, or has been merged away meanwhile.
-   */
-  async fetch(key: SearchKey): Promise<RowCursor | "unknown" | undefined> {
-    const store = this.#store;
-    const index = store.indexes.get(this.id) ?? await this.#fetchIndex();
-    if (index === undefined) return "unknown";
-    const number = this.#blockOf(index, key);
-    if (number === undefined) return undefined;
-    const id = this.firstId + number;
-    const find = (block: Uint8Array | undefined) =>
-      hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key)?.copy() : "unknown";
-    const cached = store.blocks.get(id);
-    return cached === undefined ? await store.fetch(id, find) : find(cached);
+  /** Like `find`, but reads in the background and caches no rows. `take` is never called at once. */
+  fetch(key: SearchKey, take: TakeFound<RowCursor>): Promise<void> {
+    const index = this.#cachedIndex;
+    if (index !== undefined) return this.#fetchRow(index, key, take);
+    return this.#fetchIndex().then((it) => it ? this.#fetchRow(it, key, take) : take("unknown"));
   }
 
   /** Caches a share of its blocks from a key on, in the background. Returns true if more follow. */
   async prefetch(after: Uint8Array, share: number): Promise<boolean> {
     const store = this.#store;
-    const index = store.indexes.get(this.id) ?? await this.#fetchIndex();
+    const index = this.#cachedIndex ?? await this.#fetchIndex();
     if (index === undefined) return false;
     const { rowBlocks } = this.summary;
     const first = blockFor(index, rowBlocks, after);
@@ -146,7 +144,7 @@ export class Sstable {
         if (hasChecksum(block, checksumAt(index, number))) store.blocks.set(id, block.slice());
       });
     };
-    const index = store.indexes.get(this.id);
+    const index = this.#cachedIndex;
     return index === undefined ? this.#fetchIndex().then((it) => it && fetch(it)) : fetch(index);
   }
 
@@ -171,12 +169,28 @@ export class Sstable {
 
   /** Returns its index. */
   index(): Uint8Array {
-    const { indexes } = this.#store;
-    const known = this.#pinned?.get(this.id) ?? indexes.get(this.id);
+    const known = this.#pinned?.get(this.id) ?? this.#cachedIndex;
     if (known !== undefined) return known;
     const index = this.#checked(this.#store.read(this.id), this.summary.indexChecksum);
-    indexes.set(this.id, index);
+    this.#store.indexes.set(this.id, index);
     return index;
+  }
+
+  get #cachedIndex(): Uint8Array | undefined {
+    if (this.#indexEntry?.block === undefined) {
+      this.#indexEntry = this.#store.indexes.entryOf(this.id);
+    }
+    return this.#indexEntry?.block;
+  }
+
+  #fetchRow(index: Uint8Array, key: SearchKey, take: TakeFound<RowCursor>): Promise<void> {
+    const number = this.#blockOf(index, key);
+    if (number === undefined) return Promise.resolve(undefined).then(take);
+    const id = this.firstId + number;
+    const find = (block: Uint8Array | undefined) =>
+      take(hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key) : "unknown");
+    const cached = this.#store.blocks.get(id);
+    return cached === undefined ? this.#store.fetch(id, find) : Promise.resolve(cached).then(find);
   }
 
   async #fetchIndex(): Promise<Uint8Array | undefined> {

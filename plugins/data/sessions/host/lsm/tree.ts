@@ -9,7 +9,7 @@ import { byOrder, groupOfRange, recordRows, type RowRange, sortable } from "../r
 import { searchKey } from "./block.ts";
 import { type DueRow, dueRows } from "./due_rows.ts";
 import { Partition } from "./partition.ts";
-import type { Sstable } from "./sstable.ts";
+import type { Sstable, TakeFound } from "./sstable.ts";
 
 /**
  * The partitions that exist even when they are empty. Sessions' records have their own, so that
@@ -74,22 +74,21 @@ export class LsmTree {
   }
 
   /**
-   * Like `row`, but reads in the background. Returns no promise if there is nothing to read.
-   * The promise gives a view of the row, or "unknown" if only `row` can tell.
+   * Like `row`, but reads in the background and passes a view of the row to `take`. If there is
+   * nothing to read, it returns no promise and does not call `take`.
    */
-  fetch(key: string): Promise<StoredRow | "unknown" | undefined> | undefined {
+  fetch(key: string, take: TakeFound<StoredRow>): Promise<void> | undefined {
     const wanted = searchKey(key);
     const { sstables } = this.partitions[this.partitionAt(key)];
-    const first = sstables.findIndex((it) => it.mayHave(wanted.hash));
-    if (first < 0) return undefined;
-    return (async () => {
-      for (const sstable of sstables.slice(first)) {
-        const found = await sstable.fetch(wanted);
-        if (found !== undefined) {
-          return found === "unknown" ? found : found.view(key);
-        }
-      }
-    })();
+    const fetchFrom = (first: number): Promise<void> | undefined => {
+      let at = first;
+      while (at < sstables.length && !sstables[at].mayHave(wanted.hash)) at++;
+      return sstables.at(at)?.fetch(wanted, (found) => {
+        if (found === undefined) return fetchFrom(at + 1) ?? take(undefined);
+        return take(found === "unknown" ? found : found.view(key));
+      });
+    };
+    return fetchFrom(0);
   }
 
   /** Brings about so many rows after a key into the cache, in the background. */
