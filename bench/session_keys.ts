@@ -39,12 +39,12 @@ function row(what: string, ours: number, baseline?: number, target = ""): Row {
   return { what, ours, ...baseline && { baseline, times: ours / baseline }, target };
 }
 
-/** The bytes written to a folder's disk. A process's own count includes whole cached folios. */
-function diskBytes(folder: string): number {
+/** The traffic of a folder's disk, in bytes. A process's own count includes whole cached folios. */
+function diskBytes(folder: string): { read: number; written: number } {
   const { dev } = Deno.statSync(folder);
   const device = `${dev >> 8 & 0xfff}:${dev & 0xff | dev >> 12 & 0xfff00}`;
   const fields = Deno.readTextFileSync(`/sys/dev/block/${device}/stat`).trim().split(/\s+/);
-  return 512 * Number(fields[6]);
+  return { read: 512 * Number(fields[2]), written: 512 * Number(fields[6]) };
 }
 
 async function fill({ client }: Cluster, keys: number): Promise<void> {
@@ -73,13 +73,15 @@ async function sumOf(programs: readonly Program[], command: string): Promise<num
 async function costsOf(cluster: Cluster, ms: number) {
   const { client, voters, folder } = cluster;
   await update(cluster, ms / 2);
-  const writtenBefore = diskBytes(folder);
+  const diskBefore = diskBytes(folder);
   const readsBefore = await sumOf(voters, "blockReads");
   const sqliteBefore = threadCpuUs(voters, "worker-");
   const { result: { calls }, us } = await cpuOf([client, ...voters], () => update(cluster, ms));
   const [clientUs, ...hostUs] = us;
+  const disk = diskBytes(folder);
   return {
-    diskBytes: (diskBytes(folder) - writtenBefore) / voters.length / calls,
+    diskBytes: (disk.written - diskBefore.written) / voters.length / calls,
+    diskReadBytes: (disk.read - diskBefore.read) / calls,
     cpuUs: hostUs.reduce((a, b) => a + b) / voters.length / calls,
     sqliteUs: (threadCpuUs(voters, "worker-") - sqliteBefore) / voters.length / calls,
     clientUs: clientUs / calls,
@@ -178,9 +180,10 @@ async function compareCosts(many: Cluster, few: Cluster, ms: number): Promise<Ro
   return [
     row("disk bytes for an update, per host", cold.diskBytes, cached.diskBytes, "2,500 bytes"),
     row("blocks read for each", cold.blockReads),
+    row("bytes that all hosts read from the disk for each", cold.diskReadBytes),
     row("sessions in a host's write buffers and cache", cold.inMemory, cached.inMemory),
     row("CPU µs for each, per host", cold.cpuUs, cached.cpuUs),
-    row("of those, in SQLite's reader and writer threads", cold.sqliteUs, cached.sqliteUs),
+    row("of those, in SQLite's threads", cold.sqliteUs, cached.sqliteUs),
     row("CPU µs for each, of the client", cold.clientUs, cached.clientUs),
     row("CPU µs of all processes for a read-only call", coldReadUs, cachedReadUs),
     row("peak MiB of a host", await peakMiB(many)),

@@ -1,5 +1,5 @@
 /**
- * Passes lookups by key to the reader thread, and their blobs back, in shared memory. A message in
+ * Passes lookups by key to their thread, and their blobs back, in shared memory. A message in
  * each direction would cost more CPU time than ten lookups.
  *
  * The thread waits on the mailbox instead of its event loop, so a message must be announced here.

@@ -115,7 +115,7 @@ interface PackedTransaction {
   readonly blobs: Uint8Array;
 }
 
-type Role = "writer" | "reader";
+type Role = "writer" | "reader" | "lookups";
 
 interface Query {
   readonly query: string;
@@ -143,7 +143,7 @@ export class SqlWorker implements AsyncDisposable {
   readonly #path: string;
   readonly #role: Role;
   #worker: Worker | undefined;
-  /** Only a reader has one. */
+  /** Only the thread for lookups has one. */
   #mailbox: LookupMailbox | undefined;
   /** The query that the thread runs for the mailbox. */
   #lookupQuery: string | undefined;
@@ -212,7 +212,7 @@ export class SqlWorker implements AsyncDisposable {
 
   #start(): Worker {
     const worker = new Worker(programUrl(), { type: "module" });
-    if (this.#role === "reader") this.#mailbox = new LookupMailbox();
+    if (this.#role === "lookups") this.#mailbox = new LookupMailbox();
     worker.postMessage({ path: this.#path, role: this.#role, mailbox: this.#mailbox?.shared });
     return worker;
   }

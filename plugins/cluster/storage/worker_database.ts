@@ -1,4 +1,4 @@
-/** A SQLite database with a thread for its writes, and one for the reads that may wait. */
+/** A SQLite database with a thread each for its writes, for long reads, and for lookups. */
 import type {
   BackgroundDatabase,
   BlobVisitor,
@@ -34,6 +34,8 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   readonly #opened: OpenedDatabase;
   readonly #writer: SqlWorker;
   readonly #reader: SqlWorker;
+  /** Calls wait for lookups, and a long read from a cold disk can take seconds. */
+  readonly #lookups: SqlWorker;
   #waiting: Group | undefined;
   #closed = false;
 
@@ -43,6 +45,7 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     this.path = opened.path;
     this.#writer = new SqlWorker(opened.path, "writer");
     this.#reader = new SqlWorker(opened.path, "reader");
+    this.#lookups = new SqlWorker(opened.path, "lookups");
   }
 
   write(batches: readonly SqlBatch[]): Promise<void> {
@@ -60,7 +63,7 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   }
 
   read(query: string, values: readonly SqlValue[]): Promise<SqlRow[]> {
-    return this.#withReader(() => this.#reader.send({ query, values }));
+    return this.#inOrder(this.#reader, () => this.#reader.send({ query, values }));
   }
 
   visit(
@@ -72,9 +75,9 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   }
 
   lookUp(query: string, keys: readonly number[], visitor: BlobVisitor): Promise<void> {
-    return this.#withReader(async () => {
+    return this.#inOrder(this.#lookups, async () => {
       for (let done = 0; done < keys.length;) {
-        const blobs = await this.#reader.lookUp(query, keys.slice(done));
+        const blobs = await this.#lookups.lookUp(query, keys.slice(done));
         blobs.forEach((blob, at) => visitor(keys[done + at], blob));
         done += blobs.length;
       }
@@ -117,13 +120,14 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     if (this.#closed) return;
     this.#closed = true;
     await this.#reader[Symbol.asyncDispose]();
+    await this.#lookups[Symbol.asyncDispose]();
     await this.#writer[Symbol.asyncDispose]();
     this.#opened[Symbol.dispose]();
   }
 
-  #withReader<T>(work: () => Promise<T>): Promise<T> {
+  #inOrder<T>(worker: SqlWorker, work: () => Promise<T>): Promise<T> {
     if (this.#closed) return Promise.reject(new MycnetError("closed", `${this.path} is closed`));
-    return this.#reader.inOrder(work);
+    return worker.inOrder(work);
   }
 
   #pragma(name: string): number {

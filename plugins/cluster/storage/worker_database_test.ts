@@ -61,6 +61,20 @@ Deno.test("a lookup sees the latest write, and keeps no transaction open", async
   assert.equal(file.database.prepare("PRAGMA wal_checkpoint(TRUNCATE)").get().busy, 0);
 });
 
+Deno.test("a lookup does not wait for a long read", async () => {
+  await using folder = await tempFolder();
+  await using file = open(folder);
+  await file.write([{ ...insert, values: [1, filled(100, 1)] }]);
+  assert.deepEqual(await lookUp(file, [1]), [[1, filled(100, 1)]]);
+  const lockedPath = join(folder.path, "locked.db");
+  using locked = new DatabaseSync(lockedPath);
+  locked.exec("CREATE TABLE u (id); BEGIN EXCLUSIVE");
+  const read = file.read("ATTACH ? AS locked", [lockedPath]);
+  assert.deepEqual(await lookUp(file, [1]), [[1, filled(100, 1)]]);
+  locked.exec("COMMIT");
+  await read;
+});
+
 Deno.test("a failed query or visitor fails only its own lookup", async () => {
   await using folder = await tempFolder();
   await using file = open(folder);
