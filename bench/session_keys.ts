@@ -10,12 +10,14 @@
  */
 import { fileURLToPath } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";
+import { tempFolder } from "../tests/harness/processes.ts";
 import { startOurs } from "./coordination.ts";
 import { restoreGenerated } from "./lib/backup_file.ts";
 import { need } from "./lib/comparison.ts";
 import { cpuOf, threadCpuUs } from "./lib/cpu.ts";
 import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
+import { cacheFiles, evictFiles } from "./lib/page_cache.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
 import { alternate } from "./lib/rounds.ts";
@@ -26,6 +28,12 @@ import { startPeer } from "./sessions.ts";
 type Row = Report["rows"][number];
 type Cluster = Awaited<ReturnType<typeof startOurs>>;
 
+/** The peer, with the folder of its files. */
+interface Postgres {
+  readonly program: Program;
+  readonly folder: string;
+}
+
 const program = new URL("./programs/session_keys.ts", import.meta.url);
 const small: Layout = { shards: 32, stateBytes: 200 };
 const fewKeys = 10_000;
@@ -33,7 +41,8 @@ const mostKeysByCalls = 1_000_000;
 const fillStep = 100_000;
 /** After some idle seconds, V8 shrinks the heap and discards optimized code, so turns are short. */
 const maxTurnMs = 1500;
-const turnsPerRound = 4;
+const ourFiles = "*/sessions.db";
+const postgresFiles = "*/base/*";
 
 function row(what: string, ours: number, baseline?: number, target = ""): Row {
   return { what, ours, ...baseline && { baseline, times: ours / baseline }, target };
@@ -78,10 +87,8 @@ async function costsOf(cluster: Cluster, ms: number) {
   const sqliteBefore = threadCpuUs(voters, "worker-");
   const { result: { calls }, us } = await cpuOf([client, ...voters], () => update(cluster, ms));
   const [clientUs, ...hostUs] = us;
-  const disk = diskBytes(folder);
   return {
-    diskBytes: (disk.written - diskBefore.written) / voters.length / calls,
-    diskReadBytes: (disk.read - diskBefore.read) / calls,
+    diskBytes: (diskBytes(folder).written - diskBefore.written) / voters.length / calls,
     cpuUs: hostUs.reduce((a, b) => a + b) / voters.length / calls,
     sqliteUs: (threadCpuUs(voters, "worker-") - sqliteBefore) / voters.length / calls,
     clientUs: clientUs / calls,
@@ -140,35 +147,67 @@ async function startPostgres(
   stack: AsyncDisposableStack,
   keys: number,
   options: BenchOptions,
-): Promise<Program | undefined> {
-  const peer = await startPeer(stack, "postgres", options);
+): Promise<Postgres | undefined> {
+  const { path: folder } = stack.use(await tempFolder());
+  const peer = await startPeer(stack, "postgres", options, { folder });
   for (let filled = 0; filled < keys; filled += 1e6) {
     await peer?.ask("grow", Math.min(keys, filled + 1e6));
   }
-  return peer;
+  return peer && { program: peer, folder };
 }
 
 /** The turns count together, so that a rare checkpoint or merge does too. */
+async function takeTurns(
+  rounds: number,
+  sides: Record<string, () => Promise<Round>>,
+  beforeRound: () => Promise<void>,
+): Promise<Record<string, Round[]>> {
+  const results: Record<string, Round[]> = {};
+  for (let round = 0; round < rounds; round++) {
+    await beforeRound();
+    const latest = await alternate(Object.keys(sides).length, sides);
+    for (const [name, turns] of Object.entries(latest)) {
+      results[name] = [...results[name] ?? [], ...turns];
+    }
+  }
+  return results;
+}
+
+function rateOf(turns: readonly Round[] = []): number {
+  return turns.reduce((sum, it) => sum + it.perSecond, 0) / turns.length;
+}
+
 async function compareRates(
   many: Cluster,
   few: Cluster,
-  postgres: Program | undefined,
+  postgres: Postgres | undefined,
   { rounds, seconds }: BenchOptions,
 ): Promise<Row[]> {
   const ms = Math.min(maxTurnMs, seconds * 500);
-  const sides: Record<string, () => Promise<Round>> = {
-    many: () => update(many, ms),
-    few: () => update(few, ms),
-    ...postgres && { postgres: () => postgres.ask("load", { what: "update", inFlight: 256, ms }) },
+  const readBytes = new Map<Round, number>();
+  const updateMany = async (): Promise<Round> => {
+    const before = diskBytes(many.folder).read;
+    const turn = await update(many, ms);
+    readBytes.set(turn, (diskBytes(many.folder).read - before) / turn.calls);
+    return turn;
   };
-  const turns = rounds * turnsPerRound;
-  await alternate(Math.ceil(turns / 3), sides); // Warms up.
-  const results = await alternate(turns, sides);
-  const rateOf = (side: string): number =>
-    results[side]?.reduce((sum, it) => sum + it.perSecond, 0) / turns;
+  const readsOf = (turns: readonly Round[]): number =>
+    turns.reduce((sum, it) => sum + readBytes.get(it)!, 0) / turns.length;
+  const ours = { many: updateMany, few: () => update(few, ms) };
+  const load = { what: "update", inFlight: 256, ms };
+  const all = { ...ours, ...postgres && { peer: () => postgres.program.ask<Round>("load", load) } };
+  const cacheAll = async (): Promise<void> => {
+    await cacheFiles(many.folder, ourFiles);
+    if (postgres !== undefined) await cacheFiles(postgres.folder, postgresFiles);
+  };
+  await takeTurns(Math.ceil(rounds / 4), all, cacheAll); // Warms up.
+  const warm = await takeTurns(rounds, all, cacheAll);
+  const cold = await takeTurns(rounds, ours, () => evictFiles(many.folder, ourFiles));
   return [
-    row("updates/s, to 10,000 keys", rateOf("many"), rateOf("few"), "0.7"),
-    row("the same, to PostgreSQL with a standby", rateOf("many"), rateOf("postgres"), "2"),
+    row("updates/s, to 10,000 keys", rateOf(warm.many), rateOf(warm.few), "0.7"),
+    row("the same, to PostgreSQL with a standby", rateOf(warm.many), rateOf(warm.peer), "2"),
+    row("the same without the page cache, to 10,000 keys", rateOf(cold.many), rateOf(cold.few)),
+    row("bytes read from disk for each, to with it", readsOf(cold.many), readsOf(warm.many)),
   ];
 }
 
@@ -180,7 +219,6 @@ async function compareCosts(many: Cluster, few: Cluster, ms: number): Promise<Ro
   return [
     row("disk bytes for an update, per host", cold.diskBytes, cached.diskBytes, "2,500 bytes"),
     row("blocks read for each", cold.blockReads),
-    row("bytes that all hosts read from the disk for each", cold.diskReadBytes),
     row("sessions in a host's write buffers and cache", cold.inMemory, cached.inMemory),
     row("CPU µs for each, per host", cold.cpuUs, cached.cpuUs),
     row("of those, in SQLite's threads", cold.sqliteUs, cached.sqliteUs),
