@@ -20,7 +20,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { cacheFiles, evictFiles } from "./lib/page_cache.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate } from "./lib/rounds.ts";
+import { alternate, median } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { type Layout, newState } from "./programs/session_keys.ts";
 import { startPeer } from "./sessions.ts";
@@ -41,6 +41,7 @@ const mostKeysByCalls = 1_000_000;
 const fillStep = 100_000;
 /** After some idle seconds, V8 shrinks the heap and discards optimized code, so turns are short. */
 const maxTurnMs = 1500;
+const p99Turns = 7;
 const ourFiles = "*/sessions.db";
 const postgresFiles = "*/base/*";
 
@@ -229,11 +230,16 @@ async function compareCosts(many: Cluster, few: Cluster, ms: number): Promise<Ro
 }
 
 async function measureSlowReads(cluster: Cluster, ms: number): Promise<Row[]> {
-  const fast = await cachedP99(cluster, 16, ms);
+  const before = await alternate(p99Turns, { fast: () => cachedP99(cluster, 16, ms / p99Turns) });
+  const fast = median(before.fast);
   await restartWithSlowReads(cluster);
   await cachedP99(cluster, 16, ms); // Warms up the new processes.
-  const alone = await cachedP99(cluster, 0, ms);
-  const slow = await cachedP99(cluster, 16, ms);
+  const turns = await alternate(p99Turns, {
+    alone: () => cachedP99(cluster, 0, ms / p99Turns),
+    slow: () => cachedP99(cluster, 16, ms / p99Turns),
+  });
+  const alone = median(turns.alone);
+  const slow = median(turns.slow);
   return [
     row("p99 ms of cached keys beside cold ones with 1 ms a read, to no delay", slow, fast, "2"),
     row("the same, to no cold ones", slow, alone, "2"),
@@ -256,7 +262,7 @@ export async function benchSessionKeys(options: BenchOptions): Promise<Report> {
     what: `three hosts and a client on one machine and disk, ${keys} sessions of 200 bytes, ` +
       `256 callers; rates in turns, and costs from one run of ${ms / 1000} s each`,
     columns: ["what", "ours", "baseline", "times", "target"].map((key) => ({ key, title: key })),
-    rows: [...rates, ...costs, ...await measureSlowReads(many, ms / 3)],
+    rows: [...rates, ...costs, ...await measureSlowReads(many, ms / 2)],
   };
 }
 
