@@ -260,6 +260,7 @@ export class HostedType implements AsyncDisposable {
     const database = node.database();
     await encryptAll(database, host.log);
     const stored = new StoredShard(database, generationName(name, generation), number);
+    if (this.#dependencies.engine === undefined) stored.expectReadsByKey();
     const copy = new ShardCopy(stored, await stored.open(), host, node.budget, node.changed);
     return this.#shards[number] = new Shard(this.#dependencies, copy);
   }

@@ -49,6 +49,7 @@ export class ShardRows {
   /** During a conversion, the tree has the rows up to this key. */
   #convertedTo: string | undefined;
   #merging: Promise<void> | undefined;
+  #isReadByKey = false;
 
   private constructor(database: SessionDatabase, table: ShardTable) {
     this.#database = database;
@@ -91,6 +92,11 @@ export class ShardRows {
   /** Waits for earlier writes, and checks the list of SSTables. */
   async open(): Promise<void> {
     await this.#turns.take(() => Promise.resolve(this.#anyTree));
+  }
+
+  /** Declares that the records of sessions are seldom scanned, so that they need fewer merges. */
+  expectReadsByKey(): void {
+    this.#isReadByKey = true;
   }
 
   /** Returns a row, if it exists. */
@@ -275,10 +281,10 @@ export class ShardRows {
 
   async #mergeWhileDue(): Promise<void> {
     const { damage } = this.#database;
-    while (!damage.aborted && this.tree?.needsMerge) {
+    while (!damage.aborted && this.tree?.needsMerge(this.#isReadByKey)) {
       using _permit = await blockStoreOf(this.#database).merges.acquire();
       await this.#turns.take(async () => {
-        if (!damage.aborted) await this.tree?.mergeSome();
+        if (!damage.aborted) await this.tree?.mergeSome(this.#isReadByKey);
       });
     }
   }

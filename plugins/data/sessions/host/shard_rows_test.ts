@@ -201,6 +201,7 @@ Deno.test("random updates merge a few partitions at a time, and write few rows t
   using world = new World();
   const keys = numbered(20_000);
   const random = new Random(1);
+  world.rows.expectReadsByKey();
   await world.write(keys.map((it) => row(it, 1500)), true);
   const ratios = [];
   for (let flush = 0; flush < 32; flush++) {
@@ -213,14 +214,48 @@ Deno.test("random updates merge a few partitions at a time, and write few rows t
   assert.ok(ratios.reduce((a, b) => a + b) / ratios.length < 2.3, `${ratios}`);
 });
 
-Deno.test("rows that have all shrunk free their space", async () => {
+for (const [prefix, isReadByKey] of [['"', false], ["x", true]]) {
+  Deno.test(`rows that are scanned keep to few SSTables (${prefix})`, async () => {
+    using world = new World();
+    const keys = numbered(2000).map((it) => prefix + it);
+    const random = new Random(1);
+    if (isReadByKey) world.rows.expectReadsByKey();
+    await world.write(keys.map((it) => row(it)), true);
+    for (let flush = 0; flush < 40; flush++) {
+      await world.write(Array.from({ length: 100 }, () => row(random.pick(keys))));
+      await world.rows.merge();
+      assert.ok(world.rows.tree.version.sstables.length < 15);
+    }
+  });
+}
+
+for (const rewrites of [0, 1]) {
+  Deno.test(`rows that have all shrunk after ${rewrites} updates free their space`, async () => {
+    using world = new World();
+    const keys = numbered(2000);
+    for (const bytes of [...Array(1 + rewrites).fill(10_000), 2000]) {
+      await world.write(keys.map((it) => row(it, bytes)), world.model.size === 0);
+      await world.rows.merge();
+    }
+    const { bytes } = world.file.prepare("SELECT sum(length(data)) AS bytes FROM blocks").get();
+    assert.ok(bytes < 2100 * keys.length);
+  });
+}
+
+Deno.test("the first read after a restart fetches a partition's indexes together", async () => {
   using world = new World();
-  const keys = numbered(2000);
-  await world.write(keys.map((it) => row(it, 10_000)), true);
-  await world.write(keys.map((it) => row(it, 5000)));
-  await world.rows.merge();
-  const { bytes } = world.file.prepare("SELECT sum(length(data)) AS bytes FROM blocks").get();
-  assert.ok(bytes < 5100 * keys.length);
+  const keys = numbered(1000);
+  await world.write(keys.map((it) => row(it)), true);
+  for (const key of keys.slice(0, 8)) await world.write([row(key)]);
+  world.restart();
+  let rounds = 0;
+  const { lookUp } = world.database;
+  world.database.lookUp = (...query) => {
+    rounds++;
+    return lookUp.apply(world.database, query);
+  };
+  assert.equal((await fetched(world.rows.tree.version, keys[500])).key, keys[500]);
+  assert.ok(rounds <= 3, `${rounds} rounds`);
 });
 
 Deno.test("the small merges of many partitions share a transaction", async () => {

@@ -50,6 +50,11 @@ export class StoredShard {
     return checkpoint;
   }
 
+  /** As {@linkcode ShardRows.expectReadsByKey}. */
+  expectReadsByKey(): void {
+    this.#rows.expectReadsByKey();
+  }
+
   /** Returns the value of a row. */
   get(key: string): Uint8Array | undefined {
     const found = this.#rows.row(key);

@@ -83,6 +83,11 @@ export class Sstable {
     return Array.from({ length: this.summary.blocks + 1 }, (_, at) => this.firstId + at);
   }
 
+  /** True if its index is in memory. */
+  get hasIndex(): boolean {
+    return this.#cachedIndex !== undefined;
+  }
+
   /** False if it has no key with this hash, as far as can be told without a read. */
   mayHave(hash: number): boolean {
     const index = this.#cachedIndex;
@@ -100,6 +105,11 @@ export class Sstable {
     const index = this.#cachedIndex;
     if (index !== undefined) return this.#fetchRow(index, key, take);
     return this.#fetchIndex().then((it) => it ? this.#fetchRow(it, key, take) : take("unknown"));
+  }
+
+  /** Starts to read its index in the background, unless that is cached. */
+  prefetchIndex(): void {
+    if (this.#cachedIndex === undefined) void this.#fetchIndex();
   }
 
   /** Caches a share of its blocks from a key on, in the background. Returns true if more follow. */

@@ -51,9 +51,9 @@ export class StoredTree {
     this.#digest = stored.digest;
   }
 
-  /** True if a partition needs a merge. */
-  get needsMerge(): boolean {
-    return this.version.partitions.some((it) => it.dueMerge > 0);
+  /** True if a partition needs a merge. @param isReadByKey as in `Partition.dueMerge`. */
+  needsMerge(isReadByKey: boolean): boolean {
+    return this.version.partitions.some((it) => it.dueMerge(isReadByKey) > 0);
   }
 
   /** Reads a range in order. Writes may happen in between. */
@@ -142,14 +142,16 @@ export class StoredTree {
   /** Stores writes with distinct keys in one transaction. */
   async write(writes: readonly StoredWrite[], options: TreeWrite = {}): Promise<void> {
     const { replace = false } = options;
-    while (!replace && this.version.partitions.some((it) => it.isOverfull)) await this.mergeSome();
+    while (!replace && this.version.partitions.some((it) => it.isOverfull)) {
+      await this.mergeSome(true);
+    }
     const added = flushed(replace ? new LsmTree() : this.version, writes, options.blocks);
     await this.#commit(replace ? this.version.sstables : [], added, options);
   }
 
   /** Runs the most urgent merges in one transaction. */
-  async mergeSome(): Promise<void> {
-    const merges = urgentMerges(this.version.partitions);
+  async mergeSome(isReadByKey: boolean): Promise<void> {
+    const merges = urgentMerges(this.version.partitions, isReadByKey);
     if (merges.length > 0) await this.merge(merges);
   }
 

@@ -83,7 +83,12 @@ export class LsmTree {
     const fetchFrom = (first: number): Promise<void> | undefined => {
       let at = first;
       while (at < sstables.length && !sstables[at].mayHave(wanted.hash)) at++;
-      return sstables.at(at)?.fetch(wanted, (found) => {
+      if (at === sstables.length) return undefined;
+      // After a restart, each missing index would otherwise take a read of its own.
+      if (first === 0 && !sstables[at].hasIndex) {
+        for (const older of sstables.slice(at + 1)) older.prefetchIndex();
+      }
+      return sstables[at].fetch(wanted, (found) => {
         if (found === undefined) return fetchFrom(at + 1) ?? take(undefined);
         return take(found === "unknown" ? found : found.view(key));
       });
