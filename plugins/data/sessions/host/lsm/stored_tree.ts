@@ -143,6 +143,7 @@ export class StoredTree {
   async write(writes: readonly StoredWrite[], options: TreeWrite = {}): Promise<void> {
     const { replace = false } = options;
     while (!replace && this.version.partitions.some((it) => it.isOverfull)) {
+      // The laxer rule suffices, since an overfull partition is due under both.
       await this.mergeSome(true);
     }
     const added = flushed(replace ? new LsmTree() : this.version, writes, options.blocks);
