@@ -34,8 +34,7 @@ const awakeTicks = 10;
  * A checkpoint stores the shards in so many parts. All at once, they would block the event loop
  * and then the disk for hundreds of milliseconds.
  */
-const checkpointRounds = 8;
-const minCheckpointsAtOnce = 4;
+const checkpointRounds = 32;
 
 /** Where a node keeps its durable logs. */
 export interface LogStorage {
@@ -304,7 +303,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** Stores all states, even if some fail. @throws the first failure. */
   async #checkpoint(): Promise<void> {
     const failures: unknown[] = [];
-    const atOnce = Math.max(minCheckpointsAtOnce, Math.ceil(this.shards.length / checkpointRounds));
+    const atOnce = Math.ceil(this.shards.length / checkpointRounds);
     await forEachConcurrently(this.shards, atOnce, async (shard) => {
       // The states may be closed or dropped by then.
       this.#stopped.signal.throwIfAborted();
