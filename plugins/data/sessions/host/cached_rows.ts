@@ -61,7 +61,8 @@ export class CachedRows {
    * Call this once rows are stored.
    * @param keeps true to cache them, and false to forget only their earlier versions.
    */
-  update(rows: readonly Row[], keeps: boolean): void {
+  update(rows: Iterable<Row>, keeps: boolean): void {
+    if (!keeps && this.#owner === undefined && this.#reads.size === 0) return;
     for (const row of rows) {
       if (this.#reads.size > 0) this.#reads.delete(row.key);
       if (keeps && row.value !== undefined) this.#add(row);

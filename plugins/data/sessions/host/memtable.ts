@@ -78,9 +78,14 @@ export class Memtable {
     return dueTimes.entries().filter(([key]) => this.#findInBlocks(key) === undefined);
   }
 
-  /** Returns all writes as they are held. The blocks are newer than the rows. */
-  parts(): { readonly rows: Row[]; readonly blocks: Uint8Array[] } {
-    return { rows: this.#rows.values(), blocks: this.#blocks.map((it) => it.bytes) };
+  /** Yields the writes that are not in blocks, in no order. They take no memory until then. */
+  *rows(): Generator<Row> {
+    yield* this.#rows.values();
+  }
+
+  /** Returns the blocks, the oldest first. They are newer than the rows. */
+  blocks(): Uint8Array[] {
+    return this.#blocks.map((it) => it.bytes);
   }
 
   /** Turns the blocks into rows. */

@@ -73,6 +73,9 @@ export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
 
 /** Returns rows with distinct keys in order. */
 export function inKeyOrder<T extends Row>(rows: readonly T[]): T[] {
+  if (!rows.some((it) => highUnit.test(it.key))) {
+    return rows.toSorted((a, b) => a.key < b.key ? -1 : 1);
+  }
   return rows.map((row) => ({ order: sortable(row.key), row })).sort(byOrder).map((it) => it.row);
 }
 

@@ -146,9 +146,9 @@ export class ShardCopy implements Disposable {
   /** Counts the sessions that are in memory, besides those in the blocks of a restore. */
   countSessions(): number {
     this.catchUp();
-    const flushing = this.#flushing?.parts().rows.filter((it) => !this.#dirty.has(it.key)) ?? [];
+    const flushing = this.#flushing?.rows().filter((it) => !this.#dirty.has(it.key)) ?? [];
     let { sessions } = this.#cached;
-    for (const { key, value } of [...flushing, ...this.#dirty.parts().rows]) {
+    for (const { key, value } of [...flushing, ...this.#dirty.rows()]) {
       if (sessionOfRow(key) === undefined) continue;
       if (value !== undefined) sessions++;
       if (this.#cached.hasValue(key)) sessions--;
@@ -432,10 +432,10 @@ export class ShardCopy implements Disposable {
     try {
       const checkpoint = { sequence, receipts: this.receipts.save() };
       if (!this.#stored.takesBlocks(this.#storedIsStale)) memtable.decodeBlocks();
-      const { rows, blocks } = memtable.parts();
-      await this.#stored.write(rows, checkpoint, this.#storedIsStale, blocks);
+      const blocks = memtable.blocks();
+      await this.#stored.write(memtable.rows(), checkpoint, this.#storedIsStale, blocks);
       if (blocks.length > 0) this.#cached.clear();
-      else this.#cached.update(rows, this.#isInUse);
+      else this.#cached.update(memtable.rows(), this.#isInUse);
       this.#isInUse = false;
       this.#storedIsStale = false;
       this.#storedSequence = sequence || (isEmpty ? 0 : -1);

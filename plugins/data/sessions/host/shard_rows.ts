@@ -164,11 +164,13 @@ export class ShardRows {
 
   /**
    * Stores writes with distinct keys, and runs other statements in the same transaction.
+   * @param writes is read once, and not kept. Objects that waited for the disk would be promoted,
+   * and only a full garbage collection would free them.
    * @param replace deletes all other rows. Nothing may read them meanwhile.
    * @param blocks as in `TreeWrite`, if `takesBlocks` is true.
    */
   write(
-    writes: readonly StoredWrite[],
+    writes: Iterable<StoredWrite>,
     also: readonly SqlBatch[] = [],
     replace = false,
     blocks: readonly Uint8Array[] = [],
@@ -180,9 +182,10 @@ export class ShardRows {
         await tree.write(writes, { also: [...plain, ...also], blocks, replace, isComplete: true });
       } else if (tree !== undefined && this.#convertedTo !== undefined) {
         const end = sortable(this.#convertedTo);
-        const converted = writes.filter((it) => sortable(it.key) <= end);
-        await tree.write(converted, { also: [...this.table.write(writes), ...also] });
-      } else await this.#database.write([...plain, ...this.table.write(writes), ...also]);
+        const all = [...writes];
+        const converted = all.filter((it) => sortable(it.key) <= end);
+        await tree.write(converted, { also: [...this.table.write(all), ...also] });
+      } else await this.#database.write([...plain, ...this.table.write([...writes]), ...also]);
       this.#mergeSoon();
     });
   }

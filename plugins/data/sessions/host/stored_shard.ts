@@ -123,17 +123,17 @@ export class StoredShard {
 
   /**
    * Stores rows and a checkpoint atomically. With `replace`, it first deletes all other rows.
-   * @param blocks as in {@linkcode ShardRows.write}.
+   * The rows and blocks are as in {@linkcode ShardRows.write}.
    */
   write(
-    rows: readonly Row[],
+    rows: Iterable<Row>,
     { sequence, receipts }: Checkpoint,
     replace: boolean,
     blocks?: readonly Uint8Array[],
   ): Promise<void> {
     const checkpoint = this.#seal("", sequence, encode(receipts));
     return this.#rows.write(
-      rows.map((it) => this.#writeOf(it)),
+      Iterator.from(rows).map((it) => this.#writeOf(it)),
       this.#table.putCheckpoint(checkpoint, this.#database.sealer?.keyId ?? ""),
       replace,
       blocks,

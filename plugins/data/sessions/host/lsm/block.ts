@@ -48,7 +48,7 @@ export function encodeRows(
   let start = offset;
   for (const { key, due, sealed, value } of rows) {
     const keyStart = start + headerBytes + (due > 0 ? dueBytes : 0);
-    const keyLength = utf8Length(key);
+    const keyLength = writeUtf8(block, keyStart, key) - keyStart;
     const end = keyStart + keyLength + (value?.length ?? 0);
     if (keyLength > 0xffff) {
       throw new RangeError(`a row's key has ${keyLength} bytes`);
@@ -63,7 +63,6 @@ export function encodeRows(
       block[start + 14] |= flags.hasDue;
       view.setFloat64(start + headerBytes, due, true);
     }
-    writeUtf8(block, keyStart, key);
     view.setUint32(start, crc32(block.subarray(start + 4, end)), true);
     start = end;
   }

@@ -15,11 +15,11 @@ import type { LsmTree } from "./tree.ts";
  */
 export function flushed(
   tree: LsmTree,
-  writes: readonly StoredWrite[],
+  writes: Iterable<StoredWrite>,
   blocks: readonly Uint8Array[] = [],
 ): NewSstable[] {
   // A row that was created and deleted between two flushes needs no tombstone.
-  const needed = writes.filter((it) => it.value !== undefined || mayHave(tree, it.key));
+  const needed = [...writes].filter((it) => it.value !== undefined || mayHave(tree, it.key));
   const written = encodeRows(inKeyOrder(needed));
   return Array.from(byPartition(tree, oneRun([written, ...blocks])), (it) => flushedTo(...it))
     .flat();

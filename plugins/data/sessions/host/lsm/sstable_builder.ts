@@ -36,6 +36,8 @@ export class SstableBuilder {
   #slab = noBytes;
   #start = 0;
   #end = 0;
+  /** Its last rows, which follow each other in their source too, and are copied there at once. */
+  readonly #run = { source: noBytes as Uint8Array, start: 0, end: 0 };
   #lastKeyStart = 0;
   #lastKeyEnd = 0;
   #deletions = 0;
@@ -45,7 +47,7 @@ export class SstableBuilder {
     this.#low = low;
   }
 
-  /** Copies the row at a cursor. */
+  /** Adds the row at a cursor. Its block must not change before `finish`. */
   add(row: RowCursor): void {
     this.#append(row);
     this.bytes += row.end - row.start;
@@ -97,10 +99,22 @@ export class SstableBuilder {
     const mayOverflow = usedBytes < minBlockBytes && rowBytes <= blockBytes;
     if (usedBytes + rowBytes > blockBytes && !mayOverflow) this.#endBlock();
     if (this.#end === this.#start) this.#reserve(Math.max(rowBytes, minBlockBytes + blockBytes));
-    this.#slab.set(block.subarray(start, end), this.#end);
+    const run = this.#run;
+    if (block !== run.source || start !== run.end) {
+      this.#copyRun();
+      run.source = block;
+      run.start = start;
+    }
+    run.end = end;
     this.#lastKeyStart = this.#end + keyStart - start;
     this.#lastKeyEnd = this.#end + keyEnd - start;
     this.#end += rowBytes;
+  }
+
+  #copyRun(): void {
+    const { source, start, end } = this.#run;
+    if (end > start) this.#slab.set(source.subarray(start, end), this.#end - (end - start));
+    this.#run.start = end;
   }
 
   /** Makes room for a new block. */
@@ -112,6 +126,7 @@ export class SstableBuilder {
 
   #endBlock(): void {
     if (this.#end === this.#start) return;
+    this.#copyRun();
     this.#blocks.push({
       bytes: this.#slab.subarray(this.#start, this.#end),
       lastKey: this.#slab.subarray(this.#lastKeyStart, this.#lastKeyEnd),

@@ -140,7 +140,7 @@ export class StoredTree {
   }
 
   /** Stores writes with distinct keys in one transaction. */
-  async write(writes: readonly StoredWrite[], options: TreeWrite = {}): Promise<void> {
+  async write(writes: Iterable<StoredWrite>, options: TreeWrite = {}): Promise<void> {
     const { replace = false } = options;
     while (!replace && this.version.partitions.some((it) => it.isOverfull)) {
       // The laxer rule suffices, since an overfull partition is due under both.
