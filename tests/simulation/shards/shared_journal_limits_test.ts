@@ -166,12 +166,12 @@ for (const isParked of [true, false]) {
   });
 }
 
-scenario("a checkpoint stores a few shards at a time", once, async (sim) => {
+scenario("a checkpoint stores one shard of a small log at a time", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "x", logs: ["log"], shards: 12 });
   for (let shard = 0; shard < 12; shard++) await world.append("log", shard);
   world.checkpoints.most = 0;
   await world.fill("log", 5);
   await sim.run(2000);
-  assert.equal(world.checkpoints.most, 4);
+  assert.equal(world.checkpoints.most, 1);
   await assertSurvivesPowerFailure(world);
 });
