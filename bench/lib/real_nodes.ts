@@ -81,6 +81,17 @@ export function cpuMsOf({ pid }: Child): number {
   }, 0);
 }
 
+/** Returns how often a process's event loop has been woken. */
+export function wakeUpsOf({ pid }: Child): number {
+  const status = readFileSync(`/proc/${pid}/status`, "utf8");
+  return Number(/^voluntary_ctxt_switches:\s*(\d+)/m.exec(status)![1]);
+}
+
+/** Returns how many full garbage collections a node has reported. */
+export function collectionsOf({ stdout }: Child): number {
+  return stdout.filter((it) => it.includes('"collected"')).length;
+}
+
 /** Returns a process's resident memory, in MiB. */
 export function residentMiB({ pid }: Child): number {
   return Number(/VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))![1]) / 1024;

@@ -1,4 +1,4 @@
-/** The application of hundred_nodes.ts. It reports its view of the members, and calls on request. */
+/** The application of hundred_nodes.ts. It reports members and collections, and calls on request. */
 import { z } from "zod";
 import { defineService, type Node } from "../../mod.ts";
 
@@ -9,7 +9,19 @@ const names = defineService("names", {
 
 const report = (event: object) => console.log(JSON.stringify({ at: Date.now(), ...event }));
 
+/** These soon reach the old generation, where only a full garbage collection frees them. */
+const oldObjects = Array.from({ length: 1000 }, () => ({}));
+const collections = new FinalizationRegistry<undefined>(() => {
+  report({ event: "collected" });
+  watchNextCollection();
+});
+
+function watchNextCollection(): void {
+  collections.register(oldObjects.pop() ?? {}, undefined);
+}
+
 export default (node: Node): void => {
+  watchNextCollection();
   node.serve(names, { own: () => node.id });
   const alive = new Set(node.membership!.members().map((it) => it.id));
   report({ event: "view", alive: alive.size });
