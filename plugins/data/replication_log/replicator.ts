@@ -13,11 +13,11 @@ import type { ShardState } from "../../../core/contracts/replication_log.ts";
 import type { Store } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
+import { checkpointAll } from "./checkpoint.ts";
 import type { EntryBudgets } from "./entry_budget.ts";
 import type { Flushable, Flusher } from "./flusher.ts";
 import { type DiskContents, LogDisk } from "./journal/log_disk.ts";
@@ -30,11 +30,6 @@ import { Snapshots } from "./snapshots.ts";
  * resend and for spreading its commit position.
  */
 const awakeTicks = 10;
-/**
- * A checkpoint stores the shards in so many parts. All at once, they would block the event loop
- * and then the disk for hundreds of milliseconds.
- */
-const checkpointRounds = 32;
 
 /** Where a node keeps its durable logs. */
 export interface LogStorage {
@@ -294,22 +289,10 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         });
       },
       summary: () => this.shards.values().map((it) => it.copy.summary(it.applied)),
-      checkpoint: () => this.#checkpoint(),
+      checkpoint: () => checkpointAll(host, this.shards, this.#stopped.signal),
       written: () => flusher.handleWritten(),
     };
     this.#disk = await LogDisk.open({ ...storage, host, log: name, generation, contents });
-  }
-
-  /** Stores all states, even if some fail. @throws the first failure. */
-  async #checkpoint(): Promise<void> {
-    const failures: unknown[] = [];
-    const atOnce = Math.ceil(this.shards.length / checkpointRounds);
-    await forEachConcurrently(this.shards, atOnce, async (shard) => {
-      // The states may be closed or dropped by then.
-      this.#stopped.signal.throwIfAborted();
-      await shard.checkpoint().catch((error) => failures.push(error));
-    });
-    if (failures.length > 0) throw failures[0];
   }
 
   #attach(shard: Shard, state: ShardState): void {

@@ -28,6 +28,8 @@ export class ManyLogs {
   readonly hanging = new Set<string>();
   /** The checkpoints of shards in progress, and the most there were. */
   readonly checkpoints = { running: 0, most: 0 };
+  /** How long the checkpoint of a shard takes. */
+  checkpointMs = 3;
   readonly #hosted = new Map();
   /** The values and the checkpoint of each copy, by `node/log/shard`. */
   readonly #values = new Map<string, string[]>();
@@ -153,7 +155,7 @@ export class ManyLogs {
         const checkpoint = { sequence, values: [...values] };
         this.checkpoints.running++;
         this.checkpoints.most = Math.max(this.checkpoints.most, this.checkpoints.running);
-        await this.sim.run(3);
+        await this.sim.run(this.checkpointMs);
         this.checkpoints.running--;
         while (this.hanging.has(log)) await this.sim.run(500);
         if (this.unstorable.has(log)) throw new Error("no checkpoint today");

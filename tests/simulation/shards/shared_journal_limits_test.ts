@@ -175,3 +175,14 @@ scenario("a checkpoint stores one shard of a small log at a time", once, async (
   assert.equal(world.checkpoints.most, 1);
   await assertSurvivesPowerFailure(world);
 });
+
+scenario("on a slow disk, the shards of a checkpoint wait for it together", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs: ["log"], shards: 32 });
+  for (let shard = 0; shard < 32; shard++) await world.append("log", shard);
+  world.checkpointMs = 500;
+  await world.fill("log", 5);
+  await sim.run(3000);
+  assert.equal(world.checkpoints.running, 0, "one after the other, they would take 16 s");
+  assert.ok(world.checkpoints.most > 1);
+  await assertSurvivesPowerFailure(world);
+});
