@@ -9,10 +9,9 @@ import type { SqlBatch } from "../../../../core/contracts/store.ts";
 import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import type { StoredRow, StoredWrite } from "./checksums.ts";
 import type { SessionDatabase } from "./database.ts";
-import type { RowCursor } from "./lsm/block.ts";
 import { BlockStore } from "./lsm/block_store.ts";
 import type { DueRow } from "./lsm/due_rows.ts";
-import { StoredTree } from "./lsm/stored_tree.ts";
+import { type RowPage, StoredTree } from "./lsm/stored_tree.ts";
 import { groupRows, type RowRange, sortable } from "./row_order.ts";
 import { type RowTotal, ShardTable, tablesOf } from "./shard_table.ts";
 
@@ -29,12 +28,6 @@ const stores = new WeakMap<SessionDatabase, BlockStore>();
 /** Returns the blocks of a database that has trees. */
 export function blockStoreOf(database: SessionDatabase): BlockStore {
   return stores.getOrInsertComputed(database, () => new BlockStore(database));
-}
-
-/** Some consecutive rows, and the key after which the next page starts. */
-export interface RowPage {
-  readonly rows: readonly StoredRow[];
-  readonly last: string;
 }
 
 /** A shard's rows. Reads throw the error of {@linkcode SessionDatabase.damaged}. */
@@ -130,16 +123,12 @@ export class ShardRows {
   /** Returns the next rows after a key, or undefined at the end. */
   page(after: string): Promise<RowPage | undefined> {
     return this.#reads.take(async () => {
-      const rows: StoredRow[] = [];
-      const add = (cursor: RowCursor) => rows.push(cursor.row()!);
       // A turn would give a new copy only one page for each flush of a busy shard.
-      const unqueued = await this.tree?.tryVisit(after, add);
-      if (unqueued !== undefined) return { rows, last: unqueued };
-      return await this.#turns.take(async () => {
-        if (this.tree === undefined) return this.#plainPage(after);
-        const last = await this.tree.visit(after, add);
-        return last === undefined ? undefined : { rows, last };
-      });
+      const unqueued = await this.tree?.tryPage(after);
+      if (unqueued !== undefined) return unqueued;
+      return await this.#turns.take(async () =>
+        this.tree === undefined ? this.#plainPage(after) : await this.tree.page(after)
+      );
     });
   }
 

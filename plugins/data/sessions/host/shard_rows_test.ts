@@ -407,3 +407,23 @@ Deno.test("a page does not wait for a write, and survives the merge of its parti
   assert.deepEqual((await page).rows.map(plain), [...world.model.values()]);
   assert.ok(!world.database.damage.aborted);
 });
+
+Deno.test("counting all shards at once holds few partitions, and leaves no garbage", async () => {
+  using world = new World();
+  const shards = Array.from({ length: 8 }, (_, at) => ShardRows.of(world.database, "t", at));
+  for (const shard of shards) await shard.write(numbered(100).map((it) => row(it)), [], true);
+  const { file } = world.database;
+  const { read } = file;
+  const buffers = [];
+  let most = 0;
+  file.read = async (...query) => {
+    const found = await read(...query);
+    buffers.push(found[0].data.buffer);
+    most = Math.max(most, buffers.filter((it) => !it.detached).length);
+    return found;
+  };
+  const counts = await Promise.all(shards.map((it) => Array.fromAsync(it.totals("count", all))));
+  assert.deepEqual(counts.flat(), Array(8).fill(100));
+  assert.ok(most <= 2, `${most} partitions were in memory`);
+  assert.ok(buffers.every((it) => it.detached));
+});

@@ -8,6 +8,8 @@ import { BlockCache } from "./block_cache.ts";
 const batchBlocks = 64;
 /** A merge holds its input and its output in memory. */
 const maxMerges = 2;
+/** Counts and scrubs hold a whole partition each. */
+const maxLoans = 2;
 
 const sql = {
   one: "SELECT data FROM blocks WHERE id = ?",
@@ -39,6 +41,7 @@ export class BlockStore {
   /** The blocks that were last read on the event loop, such as the heads of queues. */
   readonly blocks: BlockCache;
   readonly merges: Semaphore = new Semaphore(maxMerges);
+  readonly #loans = new Semaphore(maxLoans);
   #lastId: number | undefined;
   readonly #lookups: Lookup[] = [];
   #isReading = false;
@@ -88,6 +91,23 @@ export class BlockStore {
     return blocksOf(await this.database.read(sql.many, [JSON.stringify(ids)]));
   }
 
+  /**
+   * Like `fetchAll`, but the blocks are valid only during `use`. Freeing them is not left to the
+   * garbage collector, which would let a pass over all shards exceed the memory limit.
+   */
+  async borrow<T>(
+    ids: readonly number[],
+    use: (blocks: ReadonlyMap<number, Uint8Array>) => T,
+  ): Promise<T> {
+    using _permit = await this.#loans.acquire();
+    const blocks = await this.fetchAll(ids);
+    try {
+      return use(blocks);
+    } finally {
+      free([...blocks.values()]);
+    }
+  }
+
   async #readLookups(): Promise<void> {
     while (this.#lookups.length > 0) {
       const waiting = Map.groupBy(this.#lookups.splice(0, batchBlocks), (it) => it.id);
@@ -117,6 +137,13 @@ function blocksOf([found]: readonly SqlRow[]): Map<number, Uint8Array> {
     start += lengths[at];
   }
   return blocks;
+}
+
+/** Frees the buffer of these views, unless it holds more. */
+function free(blocks: readonly Uint8Array[]): void {
+  const buffer = blocks[0]?.buffer;
+  const bytes = blocks.reduce((sum, it) => sum + it.length, 0);
+  if (buffer instanceof ArrayBuffer && buffer.byteLength === bytes) buffer.transfer(0);
 }
 
 /** Returns the statement that stores blocks, each as its id, type, shard and bytes. It takes their buffers. */

@@ -1,4 +1,4 @@
-/** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryVisit`. */
+/** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryPage`. */
 import type { SqlBatch, SqlValue } from "../../../../../core/contracts/store.ts";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow, StoredWrite } from "../checksums.ts";
@@ -15,6 +15,12 @@ import type { NewSstable } from "./sstable_builder.ts";
 import { LsmTree } from "./tree.ts";
 
 type Blocks = ReadonlyMap<number, Uint8Array>;
+
+/** Some consecutive rows, and the key after which the next page starts. */
+export interface RowPage {
+  readonly rows: readonly StoredRow[];
+  readonly last: string;
+}
 
 /** How a write treats the tree. */
 export interface TreeWrite {
@@ -91,30 +97,27 @@ export class StoredTree {
     }
   }
 
-  /**
-   * Reads and checks the first partition that has rows after a key, in the background.
-   * @returns its last key, or undefined if there are no such rows.
-   */
-  async visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
+  /** Reads the rows of the first partition that has some after a key, in the background. */
+  async page(after: string): Promise<RowPage | undefined> {
     const partition = this.#partitionAfter(after);
     if (partition === undefined) return undefined;
-    return visitRows(partition, await this.#fetch(partition.sstables), after, visitor);
+    return pageOf(partition, await this.#store.fetchAll(blockIdsOf(partition.sstables)), after);
   }
 
-  /** Like `visit`, but may run beside writes. It also returns undefined if a merge has interfered. */
-  async tryVisit(after: string, visitor: (row: RowCursor) => void): Promise<string | undefined> {
+  /** Like `page`, but may run beside writes. It also returns undefined if a merge has interfered. */
+  async tryPage(after: string): Promise<RowPage | undefined> {
     const partition = this.#partitionAfter(after);
     if (partition === undefined) return undefined;
-    const blocks = await this.#fetch(partition.sstables);
-    const isWhole = partition.sstables.every((it) => it.blockIds.every((id) => blocks.has(id)));
-    return isWhole ? visitRows(partition, blocks, after, visitor) : undefined;
+    const ids = blockIdsOf(partition.sstables);
+    const blocks = await this.#store.fetchAll(ids);
+    return ids.every((id) => blocks.has(id)) ? pageOf(partition, blocks, after) : undefined;
   }
 
   /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
   async total(of: "count" | "size", [after, before]: RowRange): Promise<RowTotal | undefined> {
     const end = encodeUtf8(before);
     let total = 0;
-    const last = await this.visit(after, (row) => {
+    const last = await this.#visit(after, (row) => {
       if (row.compareKey(end) < 0) {
         total += of === "count" ? 1 : row.end - row.keyStart;
       }
@@ -124,7 +127,7 @@ export class StoredTree {
 
   /** Checks the first partition that has rows after a key, and returns its size. */
   async check(after: string): Promise<RowTotal | undefined> {
-    const last = await this.visit(after);
+    const last = await this.#visit(after);
     if (last === undefined) return undefined;
     return { total: this.version.partitions[this.version.partitionAt(last)].bytes, last };
   }
@@ -160,7 +163,7 @@ export class StoredTree {
   async merge(merges: readonly Merge[]): Promise<void> {
     const sstables = merges.flatMap(inputOf);
     // The writer thread deletes their blocks before this one learns of it.
-    using _pins = pin(sstables, await this.#fetch(sstables));
+    using _pins = pin(sstables, await this.#store.fetchAll(blockIdsOf(sstables)));
     await this.#commit(sstables, merges.flatMap(merged), {});
   }
 
@@ -176,9 +179,12 @@ export class StoredTree {
       .find((it) => it.lastOrder > sortable(key));
   }
 
-  /** Reads whole SSTables at once, in the background. */
-  #fetch(sstables: readonly Sstable[]): Promise<Blocks> {
-    return this.#store.fetchAll(sstables.flatMap((it) => it.blockIds));
+  /** As `visitRows`, for the first partition that has rows after a key. The visitor keeps no view. */
+  async #visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
+    const partition = this.#partitionAfter(after);
+    if (partition === undefined) return undefined;
+    const ids = blockIdsOf(partition.sstables);
+    return await this.#store.borrow(ids, (blocks) => visitRows(partition, blocks, after, visitor));
   }
 
   async #commit(
@@ -215,10 +221,21 @@ export class StoredTree {
   }
 }
 
+function blockIdsOf(sstables: readonly Sstable[]): number[] {
+  return sstables.flatMap((it) => it.blockIds);
+}
+
 function pin(sstables: readonly Sstable[], blocks: Blocks): Disposable {
   using pins = new DisposableStack();
   for (const sstable of sstables) pins.use(sstable.pin(blocks));
   return pins.move();
+}
+
+/** The values are views, since the allocator would keep the memory of many copies. */
+function pageOf(partition: Partition, blocks: Blocks, after: string): RowPage | undefined {
+  const rows: StoredRow[] = [];
+  const last = visitRows(partition, blocks, after, (row) => rows.push(row.view()!));
+  return last === undefined ? undefined : { rows, last };
 }
 
 /** Checks a partition's blocks, visits its live rows after a key, and returns its last key. */
