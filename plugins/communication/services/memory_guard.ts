@@ -5,7 +5,8 @@
  * V8 does not know the limit, and collects nothing in a process that has stopped working.
  *
  * Calls prompt a measurement, and so does a timer, because a node that only replicates gets no calls.
- * That timer is frequent only while the node is busy and has used half of its limit.
+ * That timer is frequent only while the node is busy and has used half of its limit, or is nearly
+ * full. Work that is never refused, such as a backup or a new copy, then makes garbage quickly.
  *
  * Resident memory can stay high with little in use, because the allocator keeps what was freed. New
  * work would reuse that. So a shortage that lasts with little in use ends, and the next one begins
@@ -31,9 +32,11 @@ const ampleBytes = 2048 * mebibyte;
 /** The longest time between measurements while memory is short or may become so, and otherwise. */
 const busyGapMs = 100;
 const idleGapMs = 5000;
+/** A nearly full node measures as often as it can for this long after it was busy, in ms. */
+const alertMs = 1000;
 /** A heap that has changed by less between two measurements is idle, in bytes. */
 const idleChangeBytes = 256 * 1024;
-/** Collections are at least this far apart, in ms, and take at most this share of the time. */
+/** Unless they are urgent, collections are this far apart, in ms, and take this share of the time. */
 const collectGapMs = 1000;
 const maxCollectShare = 0.1;
 /** After a shortage of this long, work in flight no longer explains it, in ms. */
@@ -42,7 +45,7 @@ const settleMs = 10_000;
 /** What a caller or operator can do about a shortage. */
 export const memoryRemedy: string =
   "Retry later. If it lasts, raise the node's memory limit or add nodes, and check that it runs " +
-  "with the flags for its limit (docs/operations/memory-limit.md).";
+  "with the flags for its limit (docs/operations/memory-limit.md). If it has little data, restart it.";
 
 /** Watches the memory of a node. */
 export class MemoryGuard implements Disposable {
@@ -60,6 +63,7 @@ export class MemoryGuard implements Disposable {
   /** The resident memory after the last collection. */
   #collectedBytes = 0;
   #nextCollectionMs = -Infinity;
+  #alertUntilMs = -Infinity;
   /** When the shortage began, while there is one. */
   #shortSinceMs: number | undefined;
 
@@ -136,8 +140,11 @@ export class MemoryGuard implements Disposable {
     const isBusy = Math.abs(usage.heapBytes - this.#usage.heapBytes) >= idleChangeBytes;
     this.#usage = usage;
     this.#decide(nowMs);
-    const mayBecomeShort = isBusy && usage.residentBytes >= this.limitBytes / 2;
-    if (mayBecomeShort || this.#shortSinceMs !== undefined) this.#timer.by(nowMs + busyGapMs);
+    const isNearlyFull = usage.residentBytes >= collectShare * this.limitBytes;
+    const mayBecomeShort = isNearlyFull || isBusy && usage.residentBytes >= this.limitBytes / 2;
+    if (isNearlyFull && isBusy) this.#alertUntilMs = nowMs + alertMs;
+    if (nowMs < this.#alertUntilMs) this.#timer.by(nowMs + measureGapMs);
+    else if (mayBecomeShort) this.#timer.by(nowMs + busyGapMs);
     else this.#timer.by(nowMs + idleGapMs, backgroundSlackMs);
   }
 
@@ -180,7 +187,10 @@ export class MemoryGuard implements Disposable {
     }
     const hasGrown = usage.residentBytes >= this.#collectedBytes + stepShare * this.limitBytes;
     const mayHelp = hasGrown || this.#shortSinceMs !== undefined;
-    if (!mayHelp || nowMs < this.#nextCollectionMs) return usage;
+    // Refusing work has not stopped the growth, and a slow node is better than a killed one.
+    const urgentBytes = this.#refuseBytes + stepShare * this.limitBytes;
+    const isUrgent = hasGrown && usage.residentBytes >= urgentBytes;
+    if (!isUrgent && (!mayHelp || nowMs < this.#nextCollectionMs)) return usage;
     memory.collectGarbage();
     const tookMs = this.#host.now() - nowMs;
     this.#nextCollectionMs = nowMs + Math.max(collectGapMs, tookMs / maxCollectShare);

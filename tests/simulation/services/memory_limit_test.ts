@@ -153,6 +153,19 @@ scenario("a node that gets no calls, such as a backup, collects in time too", on
   }
 });
 
+scenario("a full node survives the garbage of work that it cannot refuse", once, async (sim) => {
+  const cluster = await Cluster.start(sim, "a");
+  const [memory] = cluster.memories;
+  memory.liveMiB = 355;
+  await sim.run(10_000);
+  // A new copy of a shard makes about 300 MiB a second.
+  for (let step = 0; step < 300; step++) {
+    memory.garbageMiB += 3;
+    await sim.run(10);
+    assert.ok(memory.liveMiB + memory.garbageMiB < 400);
+  }
+});
+
 scenario("memory that the allocator keeps does not refuse work for ever", once, async (sim) => {
   const cluster = await Cluster.start(sim, "a");
   const client = cluster.user.client(echo);
