@@ -39,7 +39,10 @@ export class LocalLease implements Lease {
   /** Ends the lease locally, because it has expired or may have. */
   end(why: string): void {
     this.#timer[Symbol.dispose]();
-    const error = new MycnetError("lease_lost", `this node's session was lost: ${why}`);
+    const error = new MycnetError(
+      "lease_lost",
+      `this node's coordination session was lost: ${why}`,
+    );
     abortSafely(this.#over, error, (thrown) => {
       this.host.log.error("Abort listener of a lease threw", errorFields(thrown));
     });

@@ -135,7 +135,8 @@ class NodeInvitations implements Invitations {
     check({ ...options, type, uses, lifeMs });
     if (node !== undefined && isAlive(node)) {
       throw new MycnetError("already_exists", `node "${node}" is running`, {
-        remedy: "Choose another id, or stop that node first.",
+        remedy:
+          "Choose another id, or stop that node first. A crashed one counts until it is declared failed.",
       });
     }
     await issuer.check();
