@@ -136,7 +136,7 @@ class NodeInvitations implements Invitations {
     if (node !== undefined && isAlive(node)) {
       throw new MycnetError("already_exists", `node "${node}" is running`, {
         remedy:
-          "Choose another id, or stop that node first. A crashed one counts until it is declared failed.",
+          "Choose another id, or stop that node first. If it has crashed, wait until it is declared failed.",
       });
     }
     await issuer.check();

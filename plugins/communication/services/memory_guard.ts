@@ -36,7 +36,10 @@ const idleGapMs = 5000;
 const alertMs = 1000;
 /** A heap that has changed by less between two measurements is idle, in bytes. */
 const idleChangeBytes = 256 * 1024;
-/** Unless they are urgent, collections are this far apart, in ms, and take this share of the time. */
+/**
+ * Unless they are urgent, collections are at least this far apart, in ms, and take at most this
+ * share of the time.
+ */
 const collectGapMs = 1000;
 const maxCollectShare = 0.1;
 /** After a shortage of this long, work in flight no longer explains it, in ms. */
@@ -45,7 +48,8 @@ const settleMs = 10_000;
 /** What a caller or operator can do about a shortage. */
 export const memoryRemedy: string =
   "Retry later. If it lasts, raise the node's memory limit or add nodes, and check that it runs " +
-  "with the flags for its limit (docs/operations/memory-limit.md). If it has little data, restart it.";
+  "with the flags for its limit (docs/operations/memory-limit.md). " +
+  "A restart returns memory that the allocator has kept.";
 
 /** Watches the memory of a node. */
 export class MemoryGuard implements Disposable {

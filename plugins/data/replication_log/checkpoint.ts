@@ -2,7 +2,7 @@
  * Stores the shards of a log in rounds. All at once, they would block the event loop for hundreds of
  * milliseconds. Strictly in turn, they would take so long on a slow disk that the log is evicted.
  */
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 
 const rounds = 32;
 /** After this long, the next round starts beside a slow one and can share its fsync, in ms. */
@@ -14,7 +14,7 @@ const roundMs = 50;
  * @throws the first failure, or the signal's reason.
  */
 export async function checkpointAll(
-  host: Pick<Host, "after">,
+  host: Host,
   shards: readonly { checkpoint(): Promise<void> }[],
   stopped: AbortSignal,
 ): Promise<void> {
@@ -27,9 +27,7 @@ export async function checkpointAll(
       .map((shard) => shard.checkpoint().catch((error) => failures.push(error)));
     started.push(...round);
     next += perRound;
-    const late = Promise.withResolvers<void>();
-    using _timer = host.after(roundMs, late.resolve);
-    await Promise.race([Promise.all(round), late.promise]);
+    await raceTimeout(host, roundMs, Promise.all(round), () => []);
   }
   await Promise.all(started);
   if (next < shards.length) throw stopped.reason;
