@@ -19,6 +19,7 @@ import {
   runIn,
 } from "../../../core/kit/call_context.ts";
 import { orAborted } from "../../../core/kit/timeout.ts";
+import { rejectionEventsFired } from "../../../core/kit/rejection_events.ts";
 import { requestFields, requestIdOf } from "../../../core/kit/request_id.ts";
 import { addJobInTransaction } from "../../shared/shards/jobs.ts";
 import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
@@ -219,6 +220,8 @@ export class Attempt implements RemoteBranchContext {
       const result = await runIn(ambient, () => body(this.#context()));
       this.#phase = "draining";
       await this.#calls.finish(this.#setup.host, () => this.#phase = "preparing");
+      // The body may have handled one in its last turn.
+      if (rejections.size > 0) await rejectionEventsFired(this.#setup.host);
       if (rejections.size > 0) throw notAwaited(rejections.values().next().value);
       return result;
     } catch (error) {

@@ -1,5 +1,7 @@
 // Mistakes in a body that only the process's error events show, which fail a simulation.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
 import { z } from "zod";
 import { defineSession, defineWorkflow, detached, type Node } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
@@ -82,6 +84,35 @@ test("a rejection that is handled late, or is not the body's, commits", async (n
     await reported();
   });
   assert.equal(await node.session(account, "key").add(0), 2);
+});
+
+/** Opens a loopback connection. Code that awaits `read` continues in the event loop's I/O phase. */
+async function echoSocket() {
+  const server = createServer((socket) => socket.pipe(socket)).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const socket = connect(server.address().port, "127.0.0.1");
+  return {
+    read() {
+      socket.write("x");
+      return once(socket, "data");
+    },
+    async [Symbol.asyncDispose]() {
+      socket.end();
+      await Promise.all([once(socket, "close"), once(server.close(), "close")]);
+    },
+  };
+}
+
+test("a rejection that is handled just after a socket read commits", async (node, reported) => {
+  await using socket = await echoSocket();
+  await node.transaction(async (tx) => {
+    await tx.session(account, "key").add(1);
+    const late = Promise.reject(new Error("handled below"));
+    await reported();
+    await socket.read();
+    await late.catch(() => {});
+  });
+  assert.equal(await node.session(account, "key").add(0), 1);
 });
 
 test("an abort listener of tx.signal that throws does not end the process", async (node) => {

@@ -3,6 +3,7 @@ import { stackOf, textOf } from "@mycnet/protocols/text";
 import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
 import { errorFields } from "../../../../core/kernel/host.ts";
 import { invalidOption } from "../../../../core/kit/options.ts";
+import { rejectionEventsFired } from "../../../../core/kit/rejection_events.ts";
 import type { Ending, StepRecord } from "../records.ts";
 import { encodeParsed, restoredError, storedError } from "../values.ts";
 import { hasEffects } from "./changes.ts";
@@ -100,8 +101,7 @@ export function reportUnawaited(
   const { workflow, record } = run;
   const failed = run.steps.filter(hasFailed);
   if (failed.length === 0) return undefined;
-  // By then Deno has reported the rejections that have no handler.
-  return workflow.parts.host.barrier().then(() => {
+  return rejectionEventsFired(workflow.parts.host).then(() => {
     const rejected = new Set(replay?.rejections.unawaited.values().flatMap(stepsOfError));
     const step = failed.find((it) =>
       it.endedAt === undefined || it.isLate || rejected.has(it.index) || replay?.isUndelivered(it)

@@ -25,7 +25,7 @@ let isIntercepting = false;
 
 /** The rejected promises of one execution of a body that nothing awaits. */
 export class BodyRejections {
-  /** Their errors. Deno reports both a rejection and its handling when the current task ends. */
+  /** Their errors. It is up to date after `rejectionEventsFired`. */
   readonly unawaited: Map<Promise<unknown>, unknown> = new Map();
   /** Takes the error of each such promise that is not a step's own. */
   onBranchFailure: (error: unknown) => void = () => {};
