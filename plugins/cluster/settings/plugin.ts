@@ -126,12 +126,19 @@ function bytesOf(limit: string | number): number {
   return typeof limit === "number" ? limit : parseByteSize(limit) ?? NaN;
 }
 
-/** Returns the configured memory limit, or else the measured one, if there is any. */
+/** Returns the lower of the configured and the measured memory limit, if there is any. */
 function memoryLimitOf(configured: string | number | undefined, host: Host): number | undefined {
-  if (configured !== undefined) return bytesOf(configured);
   const measured = host.resources?.()?.memoryBytes;
   // A smaller container works, because the kernel can reclaim the pages of the executable.
-  return measured === undefined ? undefined : Math.max(measured, minMemoryLimitBytes);
+  const available = measured === undefined ? undefined : Math.max(measured, minMemoryLimitBytes);
+  if (configured === undefined) return available;
+  if (available === undefined || bytesOf(configured) <= available) return bytesOf(configured);
+  host.log.warn("node.memoryLimit is more than the container or machine has, so that applies.", {
+    memoryLimit: configured,
+    limitBytes: available,
+    remedy: "Lower or remove the setting, or give the process more memory.",
+  });
+  return available;
 }
 
 /** The schema of `mycnet.node`. */

@@ -217,3 +217,19 @@ Deno.test("what is told to others changes without a restart; what holds the node
     message: /advertiseAddress.*not a wildcard/,
   });
 });
+
+Deno.test("a memory limit above the container's is lowered to it, with a warning", async () => {
+  const warnings = [];
+  const log = (level, _message, fields) => void (level === "warn" && warnings.push(fields));
+  const limitOf = async (memoryLimit: string) => {
+    const resources = () => ({ memoryBytes: 512 * 2 ** 20 });
+    await using kernel = new Kernel(Object.assign(createHost({ log }), { resources }));
+    const config = { node: { memoryLimit }, baseDir: "/nonexistent" };
+    await kernel.apply([{ id: "settings", plugin: settingsPlugin, config, path: ["mycnet"] }]);
+    return kernel.get(settings).memoryLimitBytes! / 2 ** 20;
+  };
+  assert.deepEqual([await limitOf("256Mi"), await limitOf("512Mi")], [256, 512]);
+  assert.deepEqual(warnings, []);
+  assert.equal(await limitOf("2Gi"), 512);
+  assert.deepEqual(warnings.map((it) => it.memoryLimit), ["2Gi"]);
+});
