@@ -166,6 +166,8 @@ export interface NodeReport {
   readonly reasons: readonly string[];
   /** True if the node is not healthy, but none of its problems stops a rolling restart. */
   readonly allowsDeploy?: true | undefined;
+  /** True if one of its problems stops a rolling restart even if it was no healthier before. */
+  readonly blocksDeploy?: true | undefined;
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
   /** The node's first restart blocker, if any. See `restartBlockers`. */

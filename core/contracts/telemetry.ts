@@ -15,6 +15,11 @@ export interface HealthReport {
   readonly reason?: string;
   /** True if the problem is no reason to stop a rolling restart, such as a new type's single copy. */
   readonly allowsDeploy?: boolean;
+  /**
+   * True if every node that gets this code would have the problem, such as a changed number of
+   * shards. It stops a rolling restart, and keeps a starting node's `/readyz` probe at 503.
+   */
+  readonly blocksDeploy?: boolean;
 }
 
 /** Returns a health report on each health query. It must be cheap and must not throw. */

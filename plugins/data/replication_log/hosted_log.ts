@@ -171,6 +171,11 @@ export class LogHost implements HostedLog, PlacementContext {
     return this.#openProblem ?? this.#mismatch ?? this.replicator.problem;
   }
 
+  /** True if the log was created with another definition. */
+  get hasOtherDefinition(): boolean {
+    return this.#mismatch !== undefined;
+  }
+
   /** The report for the other hosts. Undefined while the log does not work here. */
   get state(): OwnState | undefined {
     const works = this.#isOpen && !this.signal.aborted && this.problem === undefined;

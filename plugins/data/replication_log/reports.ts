@@ -36,6 +36,8 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   if (reasons.length === 0) return { status: "healthy" };
   const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
   const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
+  const blocksDeploy = [...logs.hosted].some(([, log]) => log.hasOtherDefinition);
+  if (blocksDeploy) return { status: "degraded", reason, blocksDeploy };
   if (reasons.length > singleCopy.length) return { status: "degraded", reason };
   // A new type gets its second copy from the next node of the deploy.
   return { status: "degraded", reason, allowsDeploy: true };

@@ -8,7 +8,7 @@ import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { type Coordination, coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
-import { drainHooks, settings } from "../../../core/contracts/node.ts";
+import { drainHooks, restartBlockers, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { queues } from "../../../core/contracts/queues.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
@@ -92,6 +92,7 @@ const plugin: Plugin<Workflows> = definePlugin({
     const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });
     own(parts.tracing.follow(needs.tracers));
     contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
+    contribute(restartBlockers, () => hosting.restartBlocker());
     contribute(runningWork, () => hosting.hasRunningSteps);
     contribute(applicationSources, workflowsSource(connection, needs));
     contribute(

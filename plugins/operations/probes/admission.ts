@@ -21,6 +21,8 @@ export interface Observation {
   readonly raft: CoordinationStatus | undefined;
   /** The node's first restart blocker. */
   readonly blocker: string | undefined;
+  /** The reason of a health report that has `blocksDeploy`. */
+  readonly deployProblem: string | undefined;
   /** Discovery lists nodes, and says of each that it is not ready. */
   readonly noneIsReady: boolean;
   /** Whether the group has had a leader, or none, for longer than `quorumTimeout`. */
@@ -33,6 +35,7 @@ export type Verdict = "admitted" | "provisional" | { readonly waitingFor: string
 /** Judges one observation. */
 export function judge(seen: Observation): Verdict {
   const { raft, linked, blocker } = seen;
+  if (seen.deployProblem !== undefined) return { waitingFor: `a fix: ${seen.deployProblem}` };
   if (!seen.isFull && linked.length === 0) return { waitingFor: "a link to another node" };
   if (seen.runsRaft) {
     if (raft?.leader === undefined) {

@@ -12,6 +12,7 @@ const healthy: Observation = {
   linked: full("b", "c"),
   ...group("abc", 1),
   blocker: undefined,
+  deployProblem: undefined,
   noneIsReady: false,
   isOverdue: false,
 };
@@ -31,6 +32,7 @@ const cases: [name: string, seen: Partial<Observation>, verdict: string][] = [
   ["a learner that one voter does not need", { ...group("b", 0), isOverdue: true }, "admitted"],
   ["a fourth node", { ...group("bcd", 1), linked: full("b", "c", "d") }, "admitted"],
   ["a node whose sessions are behind", { blocker: "to sync" }, "this node to sync"],
+  ["a node whose code does not fit the data", { deployProblem: "shards" }, "a fix: shards"],
   ["a node during an election", { raft: undefined }, "a Raft leader"],
   ["a node whose peers have no quorum either", lost, "provisional"],
   ["a node that reaches none of its ready peers", { ...lost, linked: [] }, "a Raft leader"],

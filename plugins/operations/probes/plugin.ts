@@ -140,6 +140,7 @@ async function observe(
     ? await lookUp((signal) => Promise.all([...sources].map((it) => it.discover(signal))))
     : undefined;
   const listed = lists?.flat() ?? [];
+  const problem = Object.values(control.health().reports).find((it) => it.blocksDeploy);
   return {
     self: settings.id,
     isFull,
@@ -147,6 +148,7 @@ async function observe(
     raft,
     linked: peers.links().map(({ peer }) => peer).filter(({ id }) => id !== settings.id),
     blocker: [...blockers].map((it) => it()).find((it) => it !== undefined),
+    deployProblem: problem && (problem.reason ?? problem.status),
     noneIsReady: listed.length > 0 && listed.every((it) => it.metadata?.ready === "false"),
   };
 }

@@ -2,9 +2,11 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { restartBlockers } from "../../../core/contracts/node.ts";
 import { capability, definePlugin } from "../../../core/kernel/plugin.ts";
-import { createNode } from "../../../mod.ts";
+import { createHost } from "../../../core/kernel/real_host.ts";
+import { createNode, defineWorkflow } from "../../../mod.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { tempFolder } from "../../../tests/harness/processes.ts";
+import { initCluster } from "../../cluster/identity/authority.ts";
 import { probes } from "./plugin.ts";
 
 clusterTest(
@@ -51,3 +53,39 @@ clusterTest(
     assert.deepEqual(await both(), [200, 503]);
   },
 );
+
+clusterTest("a node that is deployed with other shards does not report ready", async () => {
+  await using folder = await tempFolder();
+  /** Returns the status of /readyz once the node is admitted or refused. */
+  const statusWith = async (shards: number) => {
+    const judged = Promise.withResolvers<void>();
+    const hosted = Promise.withResolvers<void>();
+    await using node = await createNode({
+      config: false,
+      node: { stateDir: folder.path, bindAddress: "127.0.0.1:0" },
+      plugins: { probes: { bindAddress: "127.0.0.1:0" }, raft: true },
+      readyAfter: hosted.promise,
+      log(_level, message, { waitingFor }) {
+        if (message === "The node reports ready.") judged.resolve();
+        if (/defined here with/.test(`${waitingFor}`)) judged.resolve();
+      },
+    });
+    node.host(defineWorkflow("flow", { version: 1, input: z.null(), shards }), () => {});
+    hosted.resolve();
+    await judged.promise;
+    const response = await fetch(`${node.get(probes).address}/readyz`);
+    await response.body?.cancel();
+    return response.status;
+  };
+  await initCluster({
+    stateDir: folder.path,
+    cluster: "test",
+    nodes: [{ id: "a", type: "sclerotia" }],
+    host: createHost({ log() {} }),
+  });
+  assert.deepEqual([await statusWith(2), await statusWith(3), await statusWith(2)], [
+    200,
+    503,
+    200,
+  ]);
+});

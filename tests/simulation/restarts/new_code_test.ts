@@ -7,10 +7,10 @@ import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 };
 
-function hostUsers(node: Node, indexes = {}) {
+function hostUsers(node: Node, indexes = {}, shards = 6) {
   const user = defineSession("user", {
     version: 1,
-    shards: 6,
+    shards,
     state: z.object({ email: z.string() }),
     methods: { setEmail: { input: z.string(), output: z.void() } },
     indexes,
@@ -77,4 +77,19 @@ scenario("it stops when a new index cannot hold the sessions", once, async (sim)
     code: "timeout",
     message: /"b" to be healthy.*cannot hold a session/,
   });
+});
+
+scenario("it stops at other shards, also on a node that was degraded", once, async (sim) => {
+  let shards = 6;
+  const indexes = {};
+  let user;
+  const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes, shards)));
+  for (let at = 0; at < 60; at++) await nodes[0].value.session(user, `u${at}`).setEmail("same");
+  indexes.byEmail = { on: ["email"], unique: true };
+  await deploy(sim, nodes);
+  assert.equal(nodes[1].value.health().status, "degraded");
+  shards = 7;
+  await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"b" .*with 7 shards/ });
+  shards = 6;
+  assert.doesNotMatch(`${await deploy(sim, nodes)}`, /7 shards/);
 });

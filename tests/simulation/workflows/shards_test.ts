@@ -144,12 +144,23 @@ test("other shards than the default wait for the upgrade to be finalized", async
   const serving = it.node.host(workflowOf({ shards: 2 }), () => "done");
   await it.sim.run(3000);
   assert.match(it.cluster.reasons, /"flow" is not hosted: .*shards.*mycnet upgrade finalize/);
+  assert.equal(it.node.health().reports["mycnet.workflows"].blocksDeploy, true);
+  assert.equal(it.node.health().waitingFor, undefined);
   assert.equal(await storedShards(it.node), undefined);
   await setFormat(5);
   await serving.whenReady();
   assert.equal(await (await it.run.start(null)).result(), "done");
   assert.doesNotMatch(it.cluster.reasons, /not hosted/);
   assert.equal(await storedShards(it.node, "given-up"), undefined);
+});
+
+test("a worker is catching up while it waits for the cluster's format", async (it) => {
+  const host = (node) => node.host(workflowOf({ shards: 5 }), waitForGo);
+  host(it.node);
+  const worker = (await it.cluster.add("worker", host)).value;
+  assert.equal(worker.health().waitingFor, 'to host "flow"');
+  await it.sim.run(15_000);
+  assert.equal(worker.health().waitingFor, undefined);
 });
 
 test("a caller of release 4 gets an error instead of wrong counts", async (it) => {

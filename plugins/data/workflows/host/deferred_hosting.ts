@@ -12,6 +12,8 @@ const retryMs = 1000;
 export interface Hosting extends AsyncDisposable, ReadinessProbe {
   /** Why it is not hosted, if that needs an operator. */
   readonly refusal?: string | undefined;
+  /** True until it is hosted or refused. */
+  readonly isPending?: boolean;
 }
 
 /** Waits for a format, because hosting stores the type's settings for good. */
@@ -23,6 +25,10 @@ export class DeferredHosting implements Hosting {
 
   constructor(connection: Connection, required: RequiredFormat, host: () => Hosting) {
     void this.#hostWhenAllowed(connection, required, host);
+  }
+
+  get isPending(): boolean {
+    return this.#hosted === undefined && this.refusal === undefined;
   }
 
   notReady(): string | undefined {

@@ -84,7 +84,15 @@ export class WorkflowHost {
       .finally(() => this.#isFinishing = false);
   }
 
+  /** See `restartBlockers`. Once a workflow is hosted, its log reports instead. */
+  restartBlocker(): string | undefined {
+    const pending = this.#workflows.values().find((it) => it.hosted.isPending);
+    return pending && `to host "${pending.name}"`;
+  }
+
   health(): HealthReport {
+    const refused = this.#workflows.values().find((it) => it.hosted.refusal !== undefined);
+    if (refused) return { status: "degraded", reason: refused.problem!, blocksDeploy: true };
     const reason = this.#workflows.values().map((it) => it.problem).find(Boolean);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }

@@ -81,6 +81,7 @@ const reportSchema = z.lazy(() =>
     status: z.enum(["healthy", "degraded", "unhealthy"]),
     reasons: texts,
     allowsDeploy: z.literal(true).optional(),
+    blocksDeploy: z.literal(true).optional(),
     services: texts,
     owes: z.string().max(4096).optional(),
     stopBlocker: z.string().max(4096).optional(),
@@ -338,6 +339,7 @@ class NodeMaintenance implements Maintenance {
       status,
       reasons,
       allowsDeploy: allowsDeploy || undefined,
+      blocksDeploy: problems.some((it) => it.blocksDeploy) || undefined,
       services: names,
     };
     const { duties, blockers } = this.#deps;

@@ -63,9 +63,11 @@ function missing(
   if (now.generation <= before.generation) return now.owes ?? "to finish in-flight work";
   if (now.state !== "ready") return "to be ready";
   if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
+  const reasons = now.reasons.slice(0, 3).join("; ");
+  if (now.blocksDeploy) return `to be healthy: ${reasons}`;
   const isWorse = severity.indexOf(now.status) > severity.indexOf(before.status);
   if (!isWorse || now.allowsDeploy) return now.owes;
-  return `to be ${before.status}: ${now.reasons.slice(0, 3).join("; ")}`;
+  return `to be ${before.status}: ${reasons}`;
 }
 
 /** The nodes to restart, `self` last. @throws `usage` for none, or for an unknown name. */
