@@ -191,8 +191,8 @@ export class MemoryGuard implements Disposable {
     }
     const hasGrown = usage.residentBytes >= this.#collectedBytes + stepShare * this.limitBytes;
     const mayHelp = hasGrown || this.#shortSinceMs !== undefined;
-    // Refusing work has not stopped the growth, and a slow node is better than a killed one.
-    const urgentBytes = this.#refuseBytes + stepShare * this.limitBytes;
+    // This close to the limit, a slow node is better than a killed one.
+    const urgentBytes = (refuseShare + stepShare) * this.limitBytes;
     const isUrgent = hasGrown && usage.residentBytes >= urgentBytes;
     if (!isUrgent && (!mayHelp || nowMs < this.#nextCollectionMs)) return usage;
     memory.collectGarbage();

@@ -153,18 +153,22 @@ scenario("a node that gets no calls, such as a backup, collects in time too", on
   }
 });
 
-scenario("a full node survives the garbage of work that it cannot refuse", once, async (sim) => {
-  const cluster = await Cluster.start(sim, "a");
-  const [memory] = cluster.memories;
-  memory.liveMiB = 355;
-  await sim.run(10_000);
-  // A new copy of a shard makes about 300 MiB a second.
-  for (let step = 0; step < 300; step++) {
-    memory.garbageMiB += 3;
-    await sim.run(10);
-    assert.ok(memory.liveMiB + memory.garbageMiB < 400);
-  }
-});
+for (const [liveMiB, keptMiB] of [[355, 0], [150, 232]]) {
+  const name = `a full node survives garbage that it cannot refuse, with ${keptMiB} MiB kept`;
+  scenario(name, once, async (sim) => {
+    const cluster = await Cluster.start(sim, "a");
+    const memory = Object.assign(cluster.memories[0], { liveMiB, keptMiB });
+    await sim.run(20_000);
+    memory.garbageMiB += 1;
+    await sim.run(100);
+    // A new copy of a shard makes about 300 MiB a second.
+    for (let step = 0; step < 300; step++) {
+      memory.garbageMiB += 3;
+      assert.ok(liveMiB + keptMiB + memory.garbageMiB < 400);
+      await sim.run(10);
+    }
+  });
+}
 
 scenario("memory that the allocator keeps does not refuse work for ever", once, async (sim) => {
   const cluster = await Cluster.start(sim, "a");
