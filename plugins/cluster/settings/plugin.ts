@@ -183,8 +183,8 @@ const nodeSettings = z.strictObject({
     })
     .optional().describe(
       'The memory that the process may use, such as "512Mi" or "2Gi". The node sizes its caches ' +
-        "from it, and refuses new work close to it. Default: the container's limit, or the " +
-        "machine's memory.",
+        "from it, and refuses new work close to it. Default and maximum: the container's " +
+        "limit, or the machine's memory.",
     ),
   metadata: z.record(z.string().max(63), z.string().max(255))
     .refine((it) => Object.keys(it).length <= 32, "must have at most 32 labels").default({})
