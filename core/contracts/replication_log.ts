@@ -228,6 +228,8 @@ export interface ReplicationLog {
     definition: LogDefinition,
     open: (shard: number, generation?: number) => ShardState | Promise<ShardState>,
   ): HostedLog;
+  /** False if this node leaves durable logs to the nodes with persistent storage. */
+  readonly isPersistent?: boolean;
   /** Returns true if this node hosts a log. */
   hosts?(name: string): boolean;
   /** Returns the locations of a log's primaries. It works on any node. */

@@ -194,7 +194,8 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
-    if (this.problem !== undefined) return false;
+    // Only the records show whether the cause is a changed definition, which must stop a deploy.
+    if (this.problem !== undefined) return !this.records.isLoaded;
     const isPlanned = this.#plannedHosts === this.records.hosts;
     return !isPlanned || !this.#isRegistered || this.placers.some((it) => it.isShort);
   }

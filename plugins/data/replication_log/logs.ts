@@ -302,6 +302,10 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     };
   }
 
+  get isPersistent(): boolean {
+    return this.#dependencies.config.persistent;
+  }
+
   get #operationDependencies(): OperationDependencies {
     const { host, coordination, identity: { self } } = this.#dependencies;
     const { hosted } = this;

@@ -59,6 +59,12 @@ export class Connection {
     this.#sessions = sessions;
   }
 
+  /** False if this node keeps no copies of the workflows that it hosts. */
+  get storesShards(): boolean {
+    const [log] = this.#logs;
+    return log?.isPersistent !== false;
+  }
+
   typeOf(workflow: string): PlacedType {
     return this.#clientOf(workflow).type;
   }

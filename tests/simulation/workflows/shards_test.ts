@@ -144,6 +144,7 @@ test("other shards than the default wait for the upgrade to be finalized", async
   const serving = it.node.host(workflowOf({ shards: 2 }), () => "done");
   await it.sim.run(3000);
   assert.match(it.cluster.reasons, /"flow" is not hosted: .*shards.*mycnet upgrade finalize/);
+  assert.match(it.cluster.reasons, /until then, deploy it without `shards`/);
   assert.equal(it.node.health().reports["mycnet.workflows"].blocksDeploy, true);
   assert.equal(it.node.health().waitingFor, undefined);
   assert.equal(await storedShards(it.node), undefined);
@@ -161,6 +162,36 @@ test("a worker is catching up while it waits for the cluster's format", async (i
   assert.equal(worker.health().waitingFor, 'to host "flow"');
   await it.sim.run(15_000);
   assert.equal(worker.health().waitingFor, undefined);
+});
+
+test("a worker that stores no shards has nothing to catch up with", async (it) => {
+  const plugins = { "replication-log": { persistent: false } };
+  const cluster = Object.assign(new Cluster(it.sim, "a", plugins), { hosts: it.cluster.hosts });
+  it.sim.crash("a");
+  const worker = await cluster.add("w", (node) => node.host(workflowOf({ shards: 5 }), waitForGo));
+  assert.equal(worker.value.health().waitingFor, undefined);
+});
+
+scenario("a host with fewer shards never looks fit for a rollout", once, async (sim) => {
+  let shards = 20;
+  const program = (node) => node.host(workflowOf({ shards }), waitForGo);
+  const cluster = await Cluster.start(sim, "a", program);
+  const worker = await cluster.add("worker", program);
+  await Promise.all(ids.map((id) => cluster.node.workflow(flow, id).start(null)));
+  await sim.run(10_000);
+  shards = 12;
+  worker.crash();
+  cluster.hosts[0].crash();
+  await worker.start();
+  await sim.run(2000);
+  assert.match(`${worker.value.health().reasons}`, /stored with more/);
+  assert.notEqual(worker.value.health().waitingFor, undefined);
+
+  shards = 20;
+  await cluster.hosts[0].start();
+  await sim.run(20_000);
+  assert.equal(worker.value.health().waitingFor, undefined);
+  assert.equal(worker.value.health().reports["replication-log"].blocksDeploy, true);
 });
 
 test("a caller of release 4 gets an error instead of wrong counts", async (it) => {

@@ -56,7 +56,10 @@ export class DeferredHosting implements Hosting {
         return;
       } catch (error) {
         this.#waitsFor = textOf(error);
-        if (isAllowed || codeOf(error) === "not_finalized") this.refusal = this.#waitsFor;
+        if (isAllowed) this.refusal = this.#waitsFor;
+        else if (codeOf(error) === "not_finalized") {
+          this.refusal = `${this.#waitsFor}; until then, deploy it without \`shards\``;
+        }
       }
       await connection.host.sleep(retryMs, signal).catch(() => {});
     }

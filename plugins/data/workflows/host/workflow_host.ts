@@ -86,6 +86,7 @@ export class WorkflowHost {
 
   /** See `restartBlockers`. Once a workflow is hosted, its log reports instead. */
   restartBlocker(): string | undefined {
+    if (!this.#dependencies.parts.connection.storesShards) return undefined;
     const pending = this.#workflows.values().find((it) => it.hosted.isPending);
     return pending && `to host "${pending.name}"`;
   }
