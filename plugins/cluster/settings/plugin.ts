@@ -133,7 +133,7 @@ function memoryLimitOf(configured: string | number | undefined, host: Host): num
   const available = measured === undefined ? undefined : Math.max(measured, minMemoryLimitBytes);
   if (configured === undefined) return available;
   if (available === undefined || bytesOf(configured) <= available) return bytesOf(configured);
-  host.log.warn("node.memoryLimit is more than the container or machine has, so that applies.", {
+  host.log.warn("node.memoryLimit exceeds the available memory; using that as the limit.", {
     memoryLimit: configured,
     limitBytes: available,
     remedy: "Lower or remove the setting, or give the process more memory.",
