@@ -197,7 +197,9 @@ export class LogHost implements HostedLog, PlacementContext {
     // Only the records show whether the cause is a changed definition, which must stop a deploy.
     if (this.problem !== undefined) return !this.records.isLoaded;
     const isPlanned = this.#plannedHosts === this.records.hosts;
-    return !isPlanned || !this.#isRegistered || this.placers.some((it) => it.isShort);
+    if (!isPlanned || !this.#isRegistered) return true;
+    // Waiting for a copy that is not running would block the rollout that repairs its host.
+    return this.placers.some((it) => it.isShort && !it.health.awaitsAbsentMember);
   }
 
   /** The number of shards that would stop answering without this node, even after a drain. */

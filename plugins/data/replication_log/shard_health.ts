@@ -24,6 +24,8 @@ const slowdownGapMs = 5000;
 export class ShardHealth {
   /** Why the shard does not answer. */
   problem: string | undefined;
+  /** True while the shard is out of service until a member that is not running comes back. */
+  awaitsAbsentMember = false;
   /** True while the shard has fewer running in-sync copies than it has had, or could have. */
   lacksCopies = false;
   /** Describes that lack once it has lasted too long. */
@@ -54,6 +56,9 @@ export class ShardHealth {
     this.#stalledSinceMs = stall === undefined ? undefined : this.#stalledSinceMs ?? nowMs;
     if (record.members.some((it) => it.node === view.self)) this.problem ??= tooFew;
     if (nowMs - (this.#stalledSinceMs ?? nowMs) >= stalledAfterMs) this.problem ??= stall;
+    const hasNoneToCompare = record.unverified === true && running.length === 1;
+    const needsAbsentMember = running.length === 0 || hasNoneToCompare;
+    this.awaitsAbsentMember = needsAbsentMember && this.problem !== undefined;
 
     const expected = Math.min(view.copies, Math.max(record.peak, view.ranked.length));
     this.lacksCopies = running.length < expected;

@@ -89,7 +89,55 @@ scenario("it stops at other shards, also on a node that was degraded", once, asy
   await deploy(sim, nodes);
   assert.equal(nodes[1].value.health().status, "degraded");
   shards = 7;
-  await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"b" .*with 7 shards/ });
+  await assert.rejects(deploy(sim, nodes), {
+    code: "timeout",
+    message: /"b" .*with 7 shards/,
+    remedy: /go back to the previous version.*--only b,c,a/,
+  });
   shards = 6;
   assert.doesNotMatch(`${await deploy(sim, nodes)}`, /7 shards/);
 });
+
+/** Starts a cluster, and restarts some nodes by hand with another number of shards. */
+async function startWithMistake(sim: Simulation, mistaken: string) {
+  let shards = 6;
+  let user;
+  const nodes = await start(sim, (node) => void (user = hostUsers(node, {}, shards)));
+  const keys = Array.from({ length: 30 }, (_, at) => `u${at}`);
+  const write = () => Promise.all(keys.map((it) => nodes[0].value.session(user, it).setEmail(it)));
+  await write();
+  shards = 7;
+  for (const name of mistaken) {
+    await nodes["abc".indexOf(name)].stop();
+    await sim.restart(name);
+    await sim.run(15_000);
+  }
+  shards = 6;
+  return { nodes, write };
+}
+
+scenario("it repairs the node with other shards first", once, async (sim) => {
+  const { nodes } = await startWithMistake(sim, "c");
+  const { restarted } = await nodes[0].value.cluster.rollingRestart();
+  assert.deepEqual(restarted, ["c", "b"]);
+});
+
+scenario(
+  "a node with other shards does not restart the others before itself",
+  once,
+  async (sim) => {
+    const { nodes } = await startWithMistake(sim, "a");
+    await assert.rejects(nodes[0].value.cluster.rollingRestart(), {
+      code: "unavailable",
+      remedy: /--only a/,
+    });
+  },
+);
+
+for (const mistaken of ["abc", "acb", "bac", "bca", "cab", "cba", "bc", "cb"]) {
+  scenario(`it repairs other shards that were deployed to ${mistaken}`, once, async (sim) => {
+    const { nodes, write } = await startWithMistake(sim, mistaken);
+    assert.deepEqual(await deploy(sim, nodes), []);
+    await write();
+  });
+}

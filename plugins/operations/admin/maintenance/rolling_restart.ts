@@ -2,10 +2,11 @@
  * Restarts nodes one at a time, each after the previous node is back. The command line,
  * `node.cluster.rollingRestart` and the admin endpoint all use this.
  *
- * One full node forwards the individual steps (plugin.ts) and restarts last. A node is back when it
- * reports a new incarnation that accepts work, is no less healthy than before, and offers the same
- * services, except those that the caller names as retired. A node cannot tell a retired service from
- * one that failed to start. If a node does not come back, the remaining nodes are not restarted.
+ * One full node forwards the individual steps (plugin.ts) and normally restarts last. A node is back
+ * when it reports a new incarnation that accepts work, is no less healthy than before, and offers
+ * the same services, except those that the caller names as retired. A node cannot tell a retired
+ * service from one that failed to start. If a node does not come back, the remaining nodes are not
+ * restarted.
  */
 import type {
   Maintenance,
@@ -70,10 +71,9 @@ function missing(
   return `to be ${before.status}: ${reasons}`;
 }
 
-/** The nodes to restart, `self` last. @throws `usage` for none, or for an unknown name. */
+/** The nodes to restart. @throws `usage` for none, or for an unknown name. */
 function chosen(
   nodes: readonly NodeReport[],
-  self: string,
   { only, type }: RollingRestartOptions,
 ): readonly NodeReport[] {
   const ids = nodes.map(({ id }) => id);
@@ -91,7 +91,19 @@ function chosen(
   if (wanted.length === 0) {
     throw new MycnetError("usage", "no nodes match the selection to restart");
   }
-  return [...wanted.filter(({ id }) => id !== self), ...wanted.filter(({ id }) => id === self)];
+  return wanted;
+}
+
+/**
+ * Puts first the nodes that a failed deploy has taken out, because no other node can be spared
+ * until they are back. Among those and among the rest, `self` is last.
+ */
+function inRestartOrder(nodes: readonly NodeReport[], self: string): readonly NodeReport[] {
+  const selfLast = nodes.toSorted((a, b) => Number(a.id === self) - Number(b.id === self));
+  return [
+    ...selfLast.filter((it) => it.blocksDeploy),
+    ...selfLast.filter((it) => !it.blocksDeploy),
+  ];
 }
 
 /** One rolling restart. Call `prepare`, then `run`. */
@@ -107,6 +119,8 @@ export class RollingRestart {
   #plan: readonly NodeReport[] = [];
   /** What the current node has yet to do. */
   #waitingFor: string | undefined;
+  /** True if the current node has restarted with a problem that blocks the deploy. */
+  #isBlocked = false;
   /** The services that the current node has yet to offer again. */
   #lacking: readonly string[] = [];
   /** How many nodes offered each service at the start. */
@@ -130,12 +144,18 @@ export class RollingRestart {
   async prepare(): Promise<string[]> {
     const { self, nodes, silent } = await this.#channel.nodes();
     this.#self = self;
-    this.#plan = chosen(nodes, self, this.#options);
+    this.#plan = inRestartOrder(chosen(nodes, this.#options), self);
     const ids = this.#plan.map(({ id }) => id);
     if (silent.length > 0 && this.#options.only === undefined) {
       const message = `no response from ${silent.join(", ")}`;
       throw new MycnetError("unavailable", message, {
         remedy: `Fix that first, or restart only the other nodes: --only ${ids}`,
+      });
+    }
+    if (this.#channel.reconnect === undefined && ids.slice(0, -1).includes(self)) {
+      const message = `"${self}" must restart first to undo a deploy, but it runs this restart`;
+      throw new MycnetError("unavailable", message, {
+        remedy: `Run \`mycnet rolling-restart\`, or first restart this node alone: --only ${self}`,
       });
     }
     const alone = this.#plan.filter(({ supervised }) => !supervised).map(({ id }) => id);
@@ -232,6 +252,7 @@ export class RollingRestart {
   /** Like {@linkcode missing}, and notes which services the node lacks. */
   async #missing(before: NodeReport, now: NodeReport | undefined): Promise<string | undefined> {
     this.#lacking = now?.state === "ready" ? await this.#lackingServices(before, now) : [];
+    this.#isBlocked = now?.blocksDeploy === true && now.generation > before.generation;
     return missing(before, now, this.#lacking);
   }
 
@@ -273,8 +294,10 @@ export class RollingRestart {
       ? `If this deploy retires ${this.#lacking.join(", ")}, continue with ` +
         `\`${command([...retired, ...this.#lacking])}\`. Otherwise check`
       : "Check";
-    const remedy = `${ifRetired} the node's log and its supervisor. Then continue with: ` +
-      command(retired);
+    const advice = this.#isBlocked
+      ? "Correct the code, or go back to the previous version."
+      : `${ifRetired} the node's log and its supervisor.`;
+    const remedy = `${advice} Then continue with: ${command(retired)}`;
     return new MycnetError("timeout", message, { remedy });
   }
 
