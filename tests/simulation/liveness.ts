@@ -32,6 +32,14 @@ function names(reason: string, id: string): boolean {
     lists.some(([, list]) => list.split(", ").includes(shard));
 }
 
+/**
+ * True if a held-down host explains a missing copy. Such a host leaves just after the shard has
+ * regained all its copies, which may be for too short a time to be sampled here.
+ */
+function explainsLack(reason: string, id: string): boolean {
+  return reason.includes(`leaves "${id.split("/")[0]}" to the other hosts`);
+}
+
 /** Fails the run if a shard is unavailable or short of copies for 30 s, and no node's health names it. */
 export function watchHealth(sim: Simulation, nodes: readonly SimNode<Node>[], copies = 3) {
   const since = new Map<string, number>();
@@ -51,7 +59,8 @@ export function watchHealth(sim: Simulation, nodes: readonly SimNode<Node>[], co
       const forMs = sim.now - Math.max(watchedSince, since.getOrInsert(id, sim.now));
       if (forMs < 27_000) continue;
       const reasons = running(nodes).flatMap((it) => it.value.health().reasons);
-      if (reasons.some((it) => names(it, id))) namedAt.set(id, sim.now);
+      const isExplained = fault !== "unavailable" && reasons.some((it) => explainsLack(it, id));
+      if (isExplained || reasons.some((it) => names(it, id))) namedAt.set(id, sim.now);
       if (forMs < 30_000) continue;
       watch.checks++;
       // Health recovers when a host is back, a moment before the shard does.
