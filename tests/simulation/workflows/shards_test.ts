@@ -144,7 +144,7 @@ test("other shards than the default wait for the upgrade to be finalized", async
   const serving = it.node.host(workflowOf({ shards: 2 }), () => "done");
   await it.sim.run(3000);
   assert.match(it.cluster.reasons, /"flow" is not hosted: .*shards.*mycnet upgrade finalize/);
-  assert.match(it.cluster.reasons, /until then, deploy it without `shards`/);
+  assert.match(it.cluster.reasons, /until then, leave this change out of the deploy/);
   assert.equal(it.node.health().reports["mycnet.workflows"].blocksDeploy, true);
   assert.equal(it.node.health().waitingFor, undefined);
   assert.equal(await storedShards(it.node), undefined);

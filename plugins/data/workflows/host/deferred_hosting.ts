@@ -58,7 +58,7 @@ export class DeferredHosting implements Hosting {
         this.#waitsFor = textOf(error);
         if (isAllowed) this.refusal = this.#waitsFor;
         else if (codeOf(error) === "not_finalized") {
-          this.refusal = `${this.#waitsFor}; until then, deploy it without \`shards\``;
+          this.refusal = `${this.#waitsFor}; until then, leave this change out of the deploy`;
         }
       }
       await connection.host.sleep(retryMs, signal).catch(() => {});
