@@ -171,7 +171,7 @@ clusterTest(
   async () => {
     await inFolder(async (folder) => {
       const path = join(folder, "deno.json");
-      const write = (mycnet: unknown) => Deno.writeTextFile(path, JSON.stringify({ mycnet }));
+      const write = (mycnet: unknown) => Deno.writeTextFileSync(path, JSON.stringify({ mycnet }));
       const declared = (rounds: object) => ({
         node: { id: "a", cluster: "c", type: "sclerotia" },
         plugins: {
@@ -182,7 +182,7 @@ clusterTest(
           ...rounds,
         },
       });
-      await write(declared({}));
+      write(declared({}));
       const reloads = new Reloads();
       const nodes = new TestNodes();
       const { log } = nodes.options("a");
@@ -193,12 +193,12 @@ clusterTest(
       });
       const { generation } = node.self;
 
-      await write(declared({ turns: { use: "round_robin" } }));
+      write(declared({ turns: { use: "round_robin" } }));
       const added = await reloads.next() as BootReport;
       assert.deepEqual(added.started.map(({ id }) => id), ["turns"]);
       assert.deepEqual(added.stopped, []);
 
-      await write(declared({ turns: { use: "round_robn" } }));
+      write(declared({ turns: { use: "round_robn" } }));
       const refused = await reloads.next() as Error & { code: string };
       assert.equal(refused.code, "plugin_unknown");
       assert.match(
@@ -208,12 +208,12 @@ clusterTest(
       assert.ok(node.plugins().some(({ id }) => id === "turns"));
       assert.match(node.health().reasons.join(), /configuration file failed to reload/);
 
-      await write(declared({ static: { seeds: [] }, turns: { use: "round_robin" } }));
+      write(declared({ static: { seeds: [] }, turns: { use: "round_robin" } }));
       const kept = await reloads.next() as BootReport;
       assert.deepEqual(kept.started, [], "the same as the default");
       assert.deepEqual(node.health().reasons, []);
 
-      await write(declared({}));
+      write(declared({}));
       const removed = await reloads.next() as BootReport;
       assert.deepEqual(removed.stopped.map(({ id }) => id), ["turns"]);
       assert.equal(node.self.generation, generation, "nothing else was restarted");
@@ -241,7 +241,7 @@ clusterTest("a file that cannot be read degrades its node, until it is as it was
     const host = hastyHost(new TestNodes().options("a").log);
     await using node = await createNodeWith(catalog, { config, host, onReload: reloads.heard });
     for (const [next, status] of [[text.slice(0, -1), "degraded"], [text, "healthy"]]) {
-      await Deno.writeTextFile(config, next);
+      Deno.writeTextFileSync(config, next);
       await reloads.next();
       assert.equal(node.health().status, status);
     }
@@ -286,7 +286,7 @@ clusterTest("an onReload that throws is logged and ends nothing", async () => {
   await inFolder(async (folder) => {
     const path = join(folder, "deno.json");
     const write = (rack: string) =>
-      Deno.writeTextFile(
+      Deno.writeTextFileSync(
         path,
         JSON.stringify({
           mycnet: {
@@ -300,7 +300,7 @@ clusterTest("an onReload that throws is logged and ends nothing", async () => {
           },
         }),
       );
-    await write("r1");
+    write("r1");
     const logged = Promise.withResolvers<unknown>();
     let calls = 0;
     await using node = await createNodeWith(catalog, {
@@ -313,7 +313,7 @@ clusterTest("an onReload that throws is logged and ends nothing", async () => {
         throw new Error("mine");
       },
     });
-    await write("r2");
+    write("r2");
     assert.deepEqual(await logged.promise, ["onReload threw", "mine"]);
     assert.equal(calls, 1);
     assert.equal(node.self.rack, "r2");

@@ -150,11 +150,13 @@ async function findBase(given: string | undefined, cwd: string): Promise<ConfigF
 //
 // File events are debounced, because editors cause bursts. Polling catches changes that cause no
 // event, such as a new file, a swapped symlink or a network file system. A missing or half-written
-// file changes nothing, and is reported only if it is seen twice, because writing in place truncates
-// the file first.
+// file changes nothing, and is reported only if it stays so. Writing in place truncates the file
+// first, and a busy disk leaves it empty for many readings.
 
 /** How long events must have been quiet, in ms. */
 const settleMs = 100;
+/** How long a file must stay unreadable before that is reported, in ms. */
+export const confirmMs = 1000;
 /** How often the file is read, in ms; five times less often while it is watched and quiet. */
 const rereadMs = 3000;
 
@@ -186,19 +188,31 @@ export function watchConfig(
 ): AsyncDisposable {
   let last = file;
   let lastFailure = "";
-  let suspected = "";
+  /** A failure that is not reported yet, and the timer of the reading that will confirm it. */
+  let suspected: { readonly message: string; readonly timer: Timer } | undefined;
   let ended = false;
   let settle: Timer | undefined;
   let reading: Promise<void> = Promise.resolve();
 
-  const read = async () => {
+  const clearSuspicion = () => {
+    suspected?.timer[Symbol.dispose]();
+    suspected = undefined;
+  };
+  const suspect = (message: string) => {
+    clearSuspicion();
+    const timer: Timer = host.after(confirmMs, () => reread(timer));
+    suspected = { message, timer };
+  };
+  /** @param cause the timer that asked for this reading, if it is to confirm a failure. */
+  const read = async (cause?: Timer) => {
     await watch.renew(watchedPaths(last, expected));
     try {
       const now = await find();
       // If the file is gone, report that instead of switching to one in a parent folder.
       if (last !== undefined && now?.path !== last.path) await readConfig(last.path);
       const isFixed = lastFailure !== ""; // Report the fix even if the text is the old one.
-      lastFailure = suspected = "";
+      lastFailure = "";
+      clearSuspicion();
       if (ended || now === undefined) return;
       const isSame = now.text === last?.text && now.overlay?.text === last.overlay?.text;
       if (!isFixed && now.path === last?.path && isSame) return;
@@ -206,20 +220,18 @@ export function watchConfig(
       changed(now);
     } catch (error) {
       const { message } = error as Error;
-      if (ended || message === lastFailure) return;
-      if (message !== suspected) {
-        suspected = message;
-        soon();
-        return;
-      }
+      if (ended || message === lastFailure) return clearSuspicion();
+      if (message !== suspected?.message) return suspect(message);
+      if (cause !== suspected.timer) return;
+      clearSuspicion();
       lastFailure = message;
       failed(error as Error);
     }
   };
-  const reread = () => reading = reading.then(read);
+  const reread = (cause?: Timer) => reading = reading.then(() => read(cause));
   const soon = () => {
     settle?.[Symbol.dispose]();
-    settle = host.after(settleMs, reread);
+    settle = host.after(settleMs, () => reread());
   };
 
   let quietBeats = 0;
@@ -236,6 +248,7 @@ export function watchConfig(
       ended = true;
       timer[Symbol.dispose]();
       settle?.[Symbol.dispose]();
+      clearSuspicion();
       await watch[Symbol.asyncDispose]();
       await reading;
     },

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import type { Host } from "../../kernel/host.ts";
 import { createHost } from "../../kernel/real_host.ts";
-import { findConfig, parseConfigText, readConfig, watchConfig } from "./file.ts";
+import { confirmMs, findConfig, parseConfigText, readConfig, watchConfig } from "./file.ts";
 
 /** Runs a test in a folder of its own, with `MYCNET_CONFIG` unset. */
 async function inFolder(test: (folder: string) => Promise<void>): Promise<void> {
@@ -103,9 +103,15 @@ Deno.test("a key that would become a prototype is an unknown key, not one that v
   );
 });
 
-/** A real host whose regular timers are beaten by hand; `events` as well: then nothing else happens. */
+const noTimer = { [Symbol.dispose]: () => {} };
+
+/**
+ * A real host whose regular timers are beaten by hand. Without `events`, file events cause no
+ * reading, and a trouble is confirmed without delay.
+ */
 function handBeaten(events: boolean): Host & { beat(): void } {
   const real = createHost();
+  const after = real.after.bind(real);
   const beats = new Set<() => void>();
   return Object.assign(real, {
     beat: () => beats.forEach((it) => it()),
@@ -113,7 +119,10 @@ function handBeaten(events: boolean): Host & { beat(): void } {
       beats.add(run);
       return { [Symbol.dispose]: () => void beats.delete(run) };
     },
-    ...(events ? {} : { after: () => ({ [Symbol.dispose]: () => {} }) }),
+    after: (ms: number, run: () => void) => {
+      if (events) return after(ms, run);
+      return ms === confirmMs ? after(0, run) : noTimer;
+    },
   });
 }
 
@@ -179,7 +188,7 @@ Deno.test("a symlink that is swapped is noticed by the regular reading, though n
 
 Deno.test("a write is told at once, not only at the next regular reading", async () => {
   await watched(true, async ({ path, told }) => {
-    await Deno.writeTextFile(path, declaring("written"));
+    Deno.writeTextFileSync(path, declaring("written"));
     assert.equal(await told.next(), "written");
   });
 });
@@ -190,7 +199,7 @@ Deno.test("a file that was put in place of the old one is told at once, and so i
       await Deno.writeTextFile(join(folder, "draft"), declaring(id));
       await Deno.rename(join(folder, "draft"), path);
       assert.equal(await told.next(), id);
-      await Deno.writeTextFile(path, declaring(`${id}, edited`));
+      Deno.writeTextFileSync(path, declaring(`${id}, edited`));
       assert.equal(await told.next(), `${id}, edited`);
     }
   });
@@ -202,7 +211,7 @@ Deno.test("a database beside the file keeps its lock", async () => {
     using database = new DatabaseSync(databasePath);
     database.exec("PRAGMA locking_mode=EXCLUSIVE; CREATE TABLE t (a)");
     // Events arrive in order, so those of the database have been handled before this one.
-    await Deno.writeTextFile(path, declaring("written"));
+    Deno.writeTextFileSync(path, declaring("written"));
     assert.equal(await told.next(), "written");
     const reader =
       `new (await import("node:sqlite")).DatabaseSync(Deno.args[0]).exec("SELECT * FROM t")`;
@@ -218,6 +227,28 @@ Deno.test("a file that is caught half written is no trouble: the next reading fi
     beat(); // Reads the empty file; the reading after it comes once writes have settled.
     await Deno.stat(path);
     Deno.writeTextFileSync(path, declaring("whole"));
+    assert.equal(await told.next(), "whole");
+  });
+});
+
+Deno.test("a file that several readings in a row catch half written is no trouble", async () => {
+  await inFolder(async (folder) => {
+    const path = join(folder, "deno.json");
+    await Deno.writeTextFile(path, declaring("old"));
+    const told = new Told();
+    const host = handBeaten(false);
+    const readings = ["", "", "", declaring("whole")];
+    const find = () => {
+      Deno.writeTextFileSync(path, readings.shift()!);
+      return readConfig(path);
+    };
+    await using _watch = watchConfig(
+      Object.assign(host, { after: () => noTimer }), // No time passes.
+      { file: await readConfig(path), expected: path, find },
+      (file) => told.tell(idIn(file)!),
+      (error) => told.tell(error.message),
+    );
+    for (let beats = readings.length; beats > 0; beats--) host.beat();
     assert.equal(await told.next(), "whole");
   });
 });
