@@ -114,6 +114,12 @@ export class HostMonitor implements Disposable {
     return it?.isDown ? !it.isSilent : it?.logs?.has(log) === false;
   }
 
+  /** True if a host answers, but does not list the log. */
+  answersWithout(node: string, log: string): boolean {
+    const it = this.#tracked.get(node);
+    return it?.isDown === false && it.logs?.has(log) === false;
+  }
+
   /** Returns the release that a host named in its last status. */
   releaseOf(node: string): number | undefined {
     return this.#tracked.get(node)?.release;

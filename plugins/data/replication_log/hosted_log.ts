@@ -198,8 +198,18 @@ export class LogHost implements HostedLog, PlacementContext {
     if (this.problem !== undefined) return !this.records.isLoaded;
     const isPlanned = this.#plannedHosts === this.records.hosts;
     if (!isPlanned || !this.#isRegistered) return true;
-    // Waiting for a copy that is not running would block the rollout that repairs its host.
-    return this.placers.some((it) => it.isShort && !it.health.awaitsAbsentMember);
+    return this.placers.some((it) => it.isShort && !this.#awaitsRepair(it));
+  }
+
+  /**
+   * True if a shard needs a member that answers, but cannot host the log. Waiting for that copy would
+   * block the rollout that repairs it. A silent member does not count: this node may be cut off.
+   */
+  #awaitsRepair({ shard, health }: ShardPlacer): boolean {
+    if (!health.awaitsAbsentMember) return false;
+    const { monitor } = this.#dependencies;
+    const members = shard.record?.members ?? [];
+    return members.some((it) => monitor.answersWithout(it.node, this.definition.name));
   }
 
   /** The number of shards that would stop answering without this node, even after a drain. */

@@ -24,7 +24,7 @@ const slowdownGapMs = 5000;
 export class ShardHealth {
   /** Why the shard does not answer. */
   problem: string | undefined;
-  /** True while the shard is out of service until a member that is not running comes back. */
+  /** True while the shard is out of service until a member that seems not to run comes back. */
   awaitsAbsentMember = false;
   /** True while the shard has fewer running in-sync copies than it has had, or could have. */
   lacksCopies = false;

@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
-import { scenario } from "../harness.ts";
+import { scenario, work } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 };
 
-function hostUsers(node: Node, indexes = {}, shards = 6) {
+function hostUsers(node: Node, indexes = {}, shards = 6, onReady?: () => void) {
   const user = defineSession("user", {
     version: 1,
     shards,
@@ -15,10 +15,11 @@ function hostUsers(node: Node, indexes = {}, shards = 6) {
     methods: { setEmail: { input: z.string(), output: z.void() } },
     indexes,
   });
-  node.host(user, {
+  const serving = node.host(user, {
     create: () => ({ email: "" }),
     setEmail: (email, { state }) => void (state.email = email),
   });
+  if (onReady) serving.whenReady({ timeout: "5m" }).then(onReady, () => {});
   return user;
 }
 
@@ -141,3 +142,89 @@ for (const mistaken of ["abc", "acb", "bac", "bca", "cab", "cba", "bc", "cb"]) {
     await write();
   });
 }
+
+for (const mistaken of ["b", "c"]) {
+  scenario(`broken code stops at "${mistaken}", which had other shards`, once, async (sim) => {
+    let shards = 6;
+    const indexes = {};
+    let user;
+    const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes, shards)));
+    for (let at = 0; at < 60; at++) {
+      await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
+    }
+    shards = 7;
+    const only = [mistaken];
+    await assert.rejects(nodes[0].value.cluster.rollingRestart({ only }), { code: "timeout" });
+    shards = 6;
+    indexes.byEmail = { on: ["email"], unique: true };
+    const message = new RegExp(`"${mistaken}" to be healthy.*cannot hold a session`);
+    await assert.rejects(deploy(sim, nodes), { code: "timeout", message });
+  });
+}
+
+scenario("a node is judged by its health at its own turn", once, async (sim) => {
+  let shards = 6;
+  const indexes = {};
+  let user;
+  const nodes = await start(sim, (node) => {
+    // Only the code of "c" is broken.
+    user = hostUsers(node, node.self.id === "c" ? indexes : {}, shards);
+  });
+  for (let at = 0; at < 60; at++) {
+    await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
+  }
+  shards = 7;
+  await assert.rejects(deploy(sim, nodes), { code: "timeout" });
+  assert.equal(nodes[2].value.health().status, "degraded");
+  shards = 6;
+  indexes.byEmail = { on: ["email"], unique: true };
+  await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"c" to be healthy/ });
+});
+
+scenario("the way back includes the nodes that already run the new code", once, async (sim) => {
+  let shards = 6;
+  const nodes = await start(sim, (node) => {
+    if (node.self.id !== "b") hostUsers(node, {}, shards);
+  });
+  shards = 7;
+  await assert.rejects(deploy(sim, nodes), { message: /"c" .*7 shards/, remedy: /--only b,c,a/ });
+});
+
+scenario(
+  "it names the shards if the program serves only once they are ready",
+  once,
+  async (sim) => {
+    let shards = 6;
+    const handlers = { again: () => "", once: () => "", async *count() {} };
+    const nodes = await start(sim, (node) => {
+      hostUsers(node, {}, shards, () => void node.serve(work, handlers));
+    });
+    shards = 7;
+    await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"b" .*with 7 shards/ });
+  },
+);
+
+scenario("a restarted host that reaches no other host has not caught up", once, async (sim) => {
+  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+  await sim.node("a", simulatedNode({ plugins }));
+  const worker = simulatedNode({ node: { type: "rhizomorph" }, plugins: { ...plugins, file: {} } });
+  const hosts: SimNode<Node>[] = [];
+  for (const name of ["x", "y", "z"]) {
+    const started = await sim.node(name, async (host, context) => {
+      const node = await worker(host, context);
+      hostUsers(node);
+      return node;
+    });
+    hosts.push(started);
+  }
+  await sim.run(20_000);
+  assert.equal(hosts[0].value.health().waitingFor, undefined);
+  await hosts[0].stop();
+  await sim.run(5000);
+  sim.partition(["x"], ["y", "z"]);
+  await sim.restart("x");
+  await sim.run(20_000);
+  assert.match(hosts[0].value.health().waitingFor ?? "", /copies of "user"/);
+  await sim.run(100_000);
+  assert.match(hosts[0].value.health().waitingFor ?? "", /copies of "user"/);
+});

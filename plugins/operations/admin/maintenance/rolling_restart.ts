@@ -51,6 +51,10 @@ export function mayBeRetired(waitingFor: string | undefined): boolean {
   return !waitingFor.startsWith(waitingForServices + runtimePrefix);
 }
 
+function isWorse(report: NodeReport, than: NodeReport): boolean {
+  return severity.indexOf(report.status) > severity.indexOf(than.status);
+}
+
 /**
  * Describes what a node still has to do. Returns undefined if the node is back.
  * @param lacking the services that it has yet to offer again.
@@ -63,11 +67,10 @@ function missing(
   if (now === undefined) return "to respond";
   if (now.generation <= before.generation) return now.owes ?? "to finish in-flight work";
   if (now.state !== "ready") return "to be ready";
-  if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
   const reasons = now.reasons.slice(0, 3).join("; ");
   if (now.blocksDeploy) return `to be healthy: ${reasons}`;
-  const isWorse = severity.indexOf(now.status) > severity.indexOf(before.status);
-  if (!isWorse || now.allowsDeploy) return now.owes;
+  if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
+  if (!isWorse(now, before) || now.allowsDeploy) return now.owes;
   return `to be ${before.status}: ${reasons}`;
 }
 
@@ -104,6 +107,20 @@ function inRestartOrder(nodes: readonly NodeReport[], self: string): readonly No
     ...selfLast.filter((it) => it.blocksDeploy),
     ...selfLast.filter((it) => !it.blocksDeploy),
   ];
+}
+
+/**
+ * Expects the last of the nodes that a failed deploy has taken out to come back healthy, unless it
+ * has a second problem. The others stay degraded until it is back.
+ */
+function expectingRepair(
+  plan: readonly NodeReport[],
+  nodes: readonly NodeReport[],
+): readonly NodeReport[] {
+  const last = plan.findLast((it) => it.blocksDeploy);
+  const repairsAll = nodes.every((it) => !it.blocksDeploy || plan.includes(it));
+  if (last === undefined || !repairsAll || last.reasons.length > 1) return plan;
+  return plan.with(plan.indexOf(last), { ...last, status: "healthy" });
 }
 
 /** One rolling restart. Call `prepare`, then `run`. */
@@ -144,7 +161,7 @@ export class RollingRestart {
   async prepare(): Promise<string[]> {
     const { self, nodes, silent } = await this.#channel.nodes();
     this.#self = self;
-    this.#plan = inRestartOrder(chosen(nodes, this.#options), self);
+    this.#plan = expectingRepair(inRestartOrder(chosen(nodes, this.#options), self), nodes);
     const ids = this.#plan.map(({ id }) => id);
     if (silent.length > 0 && this.#options.only === undefined) {
       const message = `no response from ${silent.join(", ")}`;
@@ -181,7 +198,9 @@ export class RollingRestart {
       for (const [at, before] of this.#plan.entries()) {
         const isSelf = restartsSelf && before.id === this.#self;
         const isDone = isSelf ? await this.#untilUnblocked(before) : await this.#restart(before);
-        if (!isDone) throw this.#timeoutError(before.id, ids.slice(at));
+        if (isDone) continue;
+        // Code that blocks a deploy must also be replaced on the nodes that it has reached.
+        throw this.#timeoutError(before.id, this.#isBlocked ? ids : ids.slice(at));
       }
     } finally {
       await hold(0);
@@ -203,8 +222,12 @@ export class RollingRestart {
   }
 
   /** Restarts a node, and waits until it is back and has stayed up. Returns false on timeout. */
-  async #restart(before: NodeReport): Promise<boolean> {
+  async #restart(planned: NodeReport): Promise<boolean> {
     const host = this.#host;
+    // Repairing the nodes before it may have restored its health.
+    const latest = await this.#ask(() => this.#channel.report(planned.id));
+    const hasRecovered = latest !== undefined && isWorse(planned, latest);
+    const before = hasRecovered ? { ...planned, status: latest.status } : planned;
     const untilMs = host.now() + this.#timeoutMs;
     let back = await this.#restartAndWait(before, untilMs);
     while (back !== undefined) {
@@ -280,7 +303,7 @@ export class RollingRestart {
     return new Map(services.map(({ service, nodes }) => [service.name, nodes.length]));
   }
 
-  /** @param left the node and those after it. */
+  /** @param left the nodes to restart when the cause is fixed. */
   #timeoutError(id: string, left: readonly string[]): MycnetError {
     const lacks = this.#waitingFor?.replace(/\.$/, "") ?? "to stay up";
     const message =
