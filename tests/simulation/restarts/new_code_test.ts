@@ -1,6 +1,8 @@
 // A rolling restart deploys a program whose additions degrade health until the deploy has ended.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { createNodeWith } from "../../../core/node/create_node.ts";
+import { catalog } from "../../../plugins/mod.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario, work } from "../harness.ts";
@@ -203,6 +205,42 @@ scenario(
     await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"b" .*with 7 shards/ });
   },
 );
+
+scenario("it repairs a node whose program waits for other shards", once, async (sim) => {
+  let shards = 6;
+  const nodes: SimNode<Node>[] = [];
+  for (const id of ["a", "b", "c"]) {
+    const started = await sim.node(id, async (host, context) => {
+      const program = Promise.withResolvers<void>();
+      const node = await createNodeWith(catalog, {
+        config: false,
+        cwd: "/",
+        host,
+        adapt: context.substitute,
+        readyAfter: program.promise,
+        node: { id, cluster: "c", type: "sclerotia", bindAddress: "0.0.0.0:7000" },
+        supervised: true,
+        plugins: {
+          "identity": { insecure: true, folder: false },
+          "admin": false,
+          "http-gateway": false,
+          "static": { seeds: ["a:7000", "b:7000", "c:7000"] },
+          "file": {},
+          "raft": { bootstrap: id === "a" },
+        },
+      });
+      hostUsers(node, {}, shards, program.resolve);
+      void node.closed.then(() => node.restarting ? sim.restart(id) : undefined);
+      return node;
+    });
+    nodes.push(started);
+  }
+  await sim.run(20_000);
+  shards = 7;
+  await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"b" .*with 7 shards/ });
+  shards = 6;
+  assert.deepEqual(await deploy(sim, nodes), []);
+});
 
 scenario("a restarted host that reaches no other host has not caught up", once, async (sim) => {
   const plugins = { static: { seeds: ["a:7000"] }, raft: true };

@@ -51,6 +51,13 @@ export function mayBeRetired(waitingFor: string | undefined): boolean {
   return !waitingFor.startsWith(waitingForServices + runtimePrefix);
 }
 
+function mayRestart({ state, owes, blocksDeploy }: NodeReport): boolean {
+  if (owes !== undefined) return false;
+  // A program that waits for data which it cannot host never becomes ready.
+  if (state === "starting") return blocksDeploy === true;
+  return state === "ready" || state === "drained";
+}
+
 function isWorse(report: NodeReport, than: NodeReport): boolean {
   return severity.indexOf(report.status) > severity.indexOf(than.status);
 }
@@ -66,9 +73,9 @@ function missing(
 ): string | undefined {
   if (now === undefined) return "to respond";
   if (now.generation <= before.generation) return now.owes ?? "to finish in-flight work";
-  if (now.state !== "ready") return "to be ready";
   const reasons = now.reasons.slice(0, 3).join("; ");
   if (now.blocksDeploy) return `to be healthy: ${reasons}`;
+  if (now.state !== "ready") return "to be ready";
   if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
   if (!isWorse(now, before) || now.allowsDeploy) return now.owes;
   return `to be ${before.status}: ${reasons}`;
@@ -252,9 +259,8 @@ export class RollingRestart {
     let told: string | undefined;
     while (true) {
       let now = await this.#ask(() => this.#channel.report(id));
-      const isFree = (now?.state === "ready" || now?.state === "drained") && now.owes === undefined;
       // Resend the request if it was lost, for example because the channel's node died.
-      if (now?.generation === generation && isFree) {
+      if (now?.generation === generation && mayRestart(now)) {
         signal?.throwIfAborted();
         now = await this.#ask(async () => {
           await this.#channel.restart(id, this.#turn);
