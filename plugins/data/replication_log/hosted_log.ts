@@ -192,6 +192,13 @@ export class LogHost implements HostedLog, PlacementContext {
     return this.#holdDown.reason;
   }
 
+  /** The registered hosts that answer, but do not host the log now. */
+  get hostsWithoutLog(): string[] {
+    const { monitor } = this.#dependencies;
+    const nodes = this.records.hosts.map((it) => it.node);
+    return nodes.filter((it) => monitor.answersWithout(it, this.definition.name));
+  }
+
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
     // Only the records show whether the cause is a changed definition, which must stop a deploy.

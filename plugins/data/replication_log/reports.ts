@@ -62,6 +62,14 @@ function problemsOf(name: string, log: LogHost): string[] {
   if (log.holdDownReason !== undefined) {
     problems.push(`this node leaves "${name}" to the other hosts for now: ${log.holdDownReason}`);
   }
+  // First, because the remedies below assume that a host is down.
+  const without = stuck.length > 0 ? log.hostsWithoutLog : [];
+  if (without.length > 0) {
+    const nodes = without.slice(0, maxNamed).map((it) => `"${it}"`).join(", ");
+    problems.push(
+      `some nodes answer but do not host "${name}"; check their health first: ${nodes}`,
+    );
+  }
   if (stuck.length > 0) problems.push(describe(stuck, "out of service", stuck[0].health.problem));
   if (slowed.length > 0) {
     problems.push(describe(slowed, "slowed by a lagging copy", slowed[0].health.lastingSlowdown));

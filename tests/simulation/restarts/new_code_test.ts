@@ -119,6 +119,15 @@ async function startWithMistake(sim: Simulation, mistaken: string) {
   return { nodes, write };
 }
 
+scenario("a host whose shards are out names the node with other shards", once, async (sim) => {
+  const { nodes } = await startWithMistake(sim, "bc");
+  await sim.run(15_000);
+  assert.match(
+    `${nodes[0].value.health().reasons}`,
+    /some nodes answer but do not host "user"; check their health first: "b", "c"/,
+  );
+});
+
 scenario("it repairs the node with other shards first", once, async (sim) => {
   const { nodes } = await startWithMistake(sim, "c");
   const { restarted } = await nodes[0].value.cluster.rollingRestart();
