@@ -6,6 +6,7 @@ import { createHost } from "../../../core/kernel/real_host.ts";
 import { createNode, defineWorkflow } from "../../../mod.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { tempFolder } from "../../../tests/harness/processes.ts";
+import { patienceMs } from "../../../tests/harness/wait.ts";
 import { initCluster } from "../../cluster/identity/authority.ts";
 import { probes } from "./plugin.ts";
 
@@ -63,18 +64,21 @@ clusterTest("a node that is deployed with other shards does not report ready", a
     await using node = await createNode({
       config: false,
       node: { stateDir: folder.path, bindAddress: "127.0.0.1:0" },
-      plugins: { probes: { bindAddress: "127.0.0.1:0" }, raft: true },
+      plugins: { probes: { bindAddress: "127.0.0.1:0" }, raft: true, admin: false },
       readyAfter: hosted.promise,
       log(_level, message, { waitingFor }) {
         if (message === "The node reports ready.") judged.resolve();
         if (/defined here with/.test(`${waitingFor}`)) judged.resolve();
       },
     });
-    node.host(defineWorkflow("flow", { version: 1, input: z.null(), shards }), () => {});
+    const flow = defineWorkflow("flow", { version: 1, input: z.null(), shards });
+    const serving = node.host(flow, () => {});
     hosted.resolve();
     await judged.promise;
     const response = await fetch(`${node.get(probes).address}/readyz`);
     await response.body?.cancel();
+    // A node may report ready before it has created the shards of a new workflow.
+    if (response.ok) await serving.whenReady({ timeout: patienceMs });
     return response.status;
   };
   await initCluster({
