@@ -7,6 +7,7 @@ import { catalog } from "../../plugins/mod.ts";
 import { createTestCluster } from "../../testing.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { rootPath, startDeno, tempFolder } from "../harness/processes.ts";
+import { compileMs } from "../harness/wait.ts";
 import { root } from "../lint/tree.ts";
 
 const page = Deno.readTextFileSync(`${rootPath}docs/design-names.md`);
@@ -73,7 +74,8 @@ clusterTest("each type and member is in the public API", async () => {
   await Deno.writeTextFile(`${folder.path}/api.ts`, api.join("\n"));
   const file = `${folder.path}/names.ts`;
   await Deno.writeTextFile(file, lines.join("\n"));
-  await using check = startDeno(["check", "--config", `${rootPath}deno.json`, file]);
+  const args = ["check", "--config", `${rootPath}deno.json`, file];
+  await using check = startDeno(args, { patienceMs: compileMs });
   assert.equal((await check.ended()).code, 0, check.stderr.join("\n"));
 });
 

@@ -3,6 +3,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 /** How long a test waits for anything. Only a failing test waits that long. */
 export const patienceMs = 90_000;
+/** The limit for a type check of the whole runtime, which computes for half a minute, in ms. */
+export const compileMs = 600_000;
 const shownLines = 25;
 
 /** The last lines of each running node's log, by the node's name. */

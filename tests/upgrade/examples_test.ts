@@ -9,6 +9,7 @@ import {
   type TempFolder,
   tempFolder,
 } from "../harness/processes.ts";
+import { compileMs } from "../harness/wait.ts";
 import {
   hasWork,
   objectIdOf,
@@ -218,7 +219,8 @@ clusterTest("the examples of all releases type-check, and each has a scenario", 
     const runnable = sources.filter((it) => project.commands(it).length > 0);
     assert.deepEqual(Object.keys(scenarios[release] ?? {}).sort(), runnable.sort());
   }
-  await new Project(folder.path).run(["check", ...files]);
+  await using check = startDeno(["check", ...files], { cwd: folder.path, patienceMs: compileMs });
+  await outputOf(check);
 });
 
 for (const release of releases) {
