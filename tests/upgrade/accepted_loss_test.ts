@@ -1,5 +1,4 @@
-// A loss in the folder of the previous release is repaired, and that release then takes the shards over.
-// Test weight: 0.5
+// A loss in a folder of release 4 is repaired, and the previous release then takes the shards over.
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { TestCluster } from "../harness/cluster.ts";
@@ -19,6 +18,7 @@ function damageJob(folder: string): void {
 
 Deno.test(`accept-loss names a lost job, and release ${previousRelease} serves the repaired shard`, async () => {
   await using old = await Runtime.of(previousRelease);
+  await using fourth = await Runtime.of(4);
   const hosts = ["a", "b", "c"];
   await using cluster = await TestCluster.create(
     hosts.map((id) => ({ id, type: "sclerotia" as const })),
@@ -43,7 +43,7 @@ Deno.test(`accept-loss names a lost job, and release ${previousRelease} serves t
     return [...command.stdout, ...command.stderr].join("\n");
   };
 
-  await start("a", old);
+  await start("a", fourth);
   assert.equal(await ask("a", "add"), 9);
   await running.get("a")!.stop();
   damageJob(`${cluster.stateDir}/nodes/a`);
@@ -56,8 +56,12 @@ Deno.test(`accept-loss names a lost job, and release ${previousRelease} serves t
   assert.equal(await ask("a", "add"), 9);
 
   await Promise.all([start("b", old), start("c", old)]);
-  const isOlder = (it: string) => it.includes("its owner runs release 4");
-  await waitFor("a shard to move", () => mycnet("losses", "mycnet.queues"), isOlder);
+  await waitFor("three copies of each shard", async () => {
+    const { shards } = JSON.parse(await mycnet("mycnet.queues", "--json"));
+    return shards.every(({ copies }) =>
+      copies.filter((it) => it.role !== "catching up").length === 3
+    );
+  });
   for (const id of hosts) {
     await waitFor(`${id} to be healthy`, () => ask(id, "health"), (it) => it.length === 0);
   }

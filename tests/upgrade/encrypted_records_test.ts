@@ -1,5 +1,4 @@
 // Raft files, backups, spores and seed files with a state key, across releases.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { tempFolder } from "../harness/processes.ts";

@@ -11,6 +11,7 @@ import {
 } from "../harness/processes.ts";
 import { compileMs } from "../harness/wait.ts";
 import {
+  hasIndexes,
   hasWork,
   objectIdOf,
   previousRelease,
@@ -186,12 +187,22 @@ const thirdRelease: Record<string, Scenario> = {
   "distributed_query/main.ts": prints(...report, "stopping node-3", ...report),
 };
 
+const fifthRelease: Record<string, Scenario> = {
+  ...thirdRelease,
+  "heavy_jobs/main.ts": prints(
+    "primes below 100000: 9592",
+    "a negative limit: job_failed",
+    "the endless job: cancelled",
+  ),
+};
+
 /** A scenario for every example that documents a command. */
 const scenarios: Record<Release, Record<string, Scenario>> = {
   1: firstRelease,
   2: secondRelease,
   3: thirdRelease,
   4: thirdRelease,
+  5: fifthRelease,
 };
 
 /** The TypeScript files below a folder, relative to it. */
@@ -242,6 +253,12 @@ for (const release of releases.filter(hasWork)) {
     `examples/tickets of release ${release} sells a seat on the current code`,
     async () => {
       await using folder = await unpackProject(release);
+      const readTickets = hasIndexes(release)
+        ? `const orders = node.client(shop).orders({ customer })[Symbol.asyncIterator]();
+          const [{ show, seats }] = (await orders.next()).value;
+          await orders.return();
+          const tickets = seats.map((seat) => ({ show, seat }));`
+        : "const tickets = await node.client(shop).tickets(customer);";
       for (const version of ["v1", "v2"]) {
         const script = `import { createNode } from "@mycnet/runtime";
         import start, { shop } from "./examples/tickets/${version}.ts";
@@ -250,7 +267,8 @@ for (const release of releases.filter(hasWork)) {
         const customer = crypto.randomUUID();
         const order = { show: "hamlet", customer, seats: ["A1"], order: crypto.randomUUID() };
         await node.client(shop).checkout(order, { timeout: "80s" });
-        console.log(JSON.stringify(await node.client(shop).tickets(customer)));`;
+        ${readTickets}
+        console.log(JSON.stringify(tickets));`;
         assert.deepEqual(await new Project(folder.path).run(["eval", script]), [
           '[{"show":"hamlet","seat":"A1"}]',
         ]);

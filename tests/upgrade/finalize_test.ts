@@ -108,8 +108,7 @@ async function fullNodes(ids: string[], plugins: (at: number) => object): Promis
 
 /** Checks what the operator sees while only b is upgraded. */
 async function assertShowsReleases(nodes: Nodes, old: Release): Promise<void> {
-  const counted = await nodes.mycnet("a", "sessions count account", old === 3 ? 1 : 0);
-  assert.match(counted, old === 3 ? /older release/ : /\b8\b/);
+  assert.match(await nodes.mycnet("a", "sessions count account"), /\b8\b/);
   const listed =
     `^a .* ${old} +needed\nb .* ${currentRelease} +done\nc .* ${old} +needed\n.* 1 of 3`;
   const members = `^a .* alive +${old} .*\nb .* alive +${currentRelease} `;
@@ -129,7 +128,8 @@ async function assertShowsReleases(nodes: Nodes, old: Release): Promise<void> {
   );
 }
 
-async function upgradeAndFinalize(release: Release): Promise<void> {
+Deno.test("an upgrade shows each node's release, and finalizing shuts older hosts out", async () => {
+  const release = previousRelease;
   await using old = await Runtime.of(release);
   const gossip = [..."abcd"].map(() => `127.0.0.1:${freePort()}`);
   await using cluster = await fullNodes([..."abcd"], (at) => ({
@@ -167,15 +167,11 @@ async function upgradeAndFinalize(release: Release): Promise<void> {
   assert.doesNotMatch(await nodes.mycnet("a", "status"), /not finalized/);
 
   // A new node of the older release, and one that is rolled back in spite of the finalization.
-  // It cannot open a converted sessions.db at all, so this is a host that had none yet.
-  await nodes.stop("c");
-  const sessions = `${cluster.stateDir}/nodes/c/sessions.db`;
-  await Deno.rename(sessions, `${sessions}.kept`);
   await Promise.all([nodes.start("d", old), nodes.start("c", old)]);
   await nodes.call("d");
   await nodes.call("c");
   await nodes.awaitLog("c", /journal has format version/);
-  const refusal = release === 3 ? /format version/ : /finalized at release \d+; upgrade this node/;
+  const refusal = /finalized at release \d+; upgrade this node/;
   const health = () => nodes.get("c", "/api/v1/network/health");
   await waitFor("c to say why it hosts nothing", health, (it) => refusal.test(it));
   await nodes.awaitMembers("a", "ab");
@@ -188,43 +184,31 @@ async function upgradeAndFinalize(release: Release): Promise<void> {
     nodes.supervise("d", Runtime.current),
   ]);
   await nodes.awaitCopies("a", "abd");
-  await nodes.stop("c");
-  await Deno.rename(`${sessions}.kept`, sessions);
   await nodes.start("c", Runtime.current);
   await nodes.call("c");
-}
+});
 
-// Release 3 knows nothing of releases and formats, so only the newer nodes keep it out.
-for (const release of [3, previousRelease]) {
-  Deno.test(`an upgrade from release ${release} shows each node's release, and finalizing shuts older hosts out`, () =>
-    upgradeAndFinalize(release));
-}
-
-Deno.test("a cluster that never finalized release 4 is upgraded, and finalizes once", async () => {
+Deno.test("a stopped cluster of release 3 is upgraded, and finalizes once", async () => {
   await using third = await Runtime.of(3);
-  await using fourth = await Runtime.of(4);
   await using cluster = await fullNodes([..."abc"], () => ({}));
   await using nodes = new Nodes(cluster);
   await Promise.all([..."abc"].map((id) => nodes.start(id, third)));
   await nodes.awaitMembers("a", "abc");
   await nodes.awaitCopies("a", "abc");
   await nodes.call("a");
-  for (const runtime of [fourth, Runtime.current]) {
-    for (const id of "abc") {
-      await nodes.start(id, runtime);
-      await nodes.call(id);
-      await nodes.awaitCopies(id, "abc");
-    }
-  }
+  await Promise.all([..."abc"].map((id) => nodes.stop(id)));
+  await Promise.all([..."abc"].map((id) => nodes.start(id, Runtime.current)));
+  await nodes.call("c");
+  await nodes.awaitCopies("a", "abc");
   assert.match(await nodes.mycnet("a", "upgrade"), /still has the formats of release 3/);
   assert.match(await nodes.mycnet("a", "upgrade finalize"), finalized);
   await nodes.call("b");
 });
 
 etcdTest(
-  "a new cluster is finalized, and takes over the shards of a host of release 3",
+  "a new cluster is finalized, so a host of the previous release only calls",
   async (version) => {
-    await using old = await Runtime.of(3);
+    await using old = await Runtime.of(previousRelease);
     await using etcd = await EtcdServer.start({ version });
     const plugins = { "raft": false, "etcd-coordination": { endpoints: [etcd.endpoint] } };
     await using cluster = await fullNodes([..."abc"], () => plugins);
@@ -234,9 +218,7 @@ etcdTest(
       assert.match(await nodes.mycnet(first.id, "upgrade"), finalized);
       await first.child.stop();
     }
-    // Unlike a Raft leader, etcd lets it create the shards.
     await nodes.start("c", old);
-    await nodes.call("c");
     await Promise.all([..."ab"].map((id) => nodes.start(id, Runtime.current)));
     await nodes.awaitCopies("a", "ab");
     await nodes.call("c");
@@ -257,7 +239,8 @@ Deno.test("a mixed cluster is backed up and restored, and can still roll back", 
   await nodes.awaitCopies("b", "abc");
 
   await nodes.mycnet("b", `backup ${mixed}`);
-  assert.match(await nodes.mycnet("b", `restore ${earlier} --overwrite`), /could not be raised/);
+  const restored = await nodes.mycnet("b", `restore ${earlier} --overwrite`);
+  assert.doesNotMatch(restored, /could not be raised/);
   await nodes.start("b", old);
   // A file is uploaded with its length, and standard input over HTTP/2.
   await nodes.mycnet("b", `restore ${mixed} --overwrite`);

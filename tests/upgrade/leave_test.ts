@@ -1,13 +1,14 @@
-// `mycnet leave` with real processes, starting from a Raft leader of release 2.
+// `mycnet leave` with real processes, starting from a Raft leader of the previous release.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { startMycnet } from "../harness/processes.ts";
+import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 const ids = ["a", "b", "c"];
 
-Deno.test("nodes leave a group whose leader runs release 2", async () => {
-  await using release = await Runtime.of(2);
+Deno.test("nodes leave a group whose leader runs the previous release", async () => {
+  await using release = await Runtime.of(previousRelease);
   await using cluster = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   for (const id of ids) await cluster.declare(id, ids, { plugins: { greeter: undefined } });
   const mycnet = async (node: string, ...args: string[]) => {
@@ -24,7 +25,6 @@ Deno.test("nodes leave a group whose leader runs release 2", async () => {
   };
   assert.equal((await awaitVoters(3)).leader, "a");
 
-  assert.match((await mycnet("b", "leave", "a")).errors, /earlier release/);
   for (const [asked, node, remaining] of [["b", c, 2], ["b", b, 1]] as const) {
     const { success, errors } = await mycnet(asked, "leave", node.id);
     assert(success, errors);

@@ -1,5 +1,4 @@
-// Simulated clusters in which some nodes run the code of release 4, which refuses calls that are
-// sent ahead of an async handler.
+// Simulated clusters in which some nodes run the code of the previous release.
 import { simulate, simulatedNode } from "../../simulation.ts";
 import { seedsFor } from "../harness/seeds.ts";
 import { once, SessionWorld } from "../simulation/sessions/fixture.ts";
@@ -8,12 +7,15 @@ import {
   pipelinedList,
   slowDownCaller,
 } from "../simulation/sessions/ordered_calls.ts";
+import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 for (const older of [["a", "b"], ["c", "user"]]) {
-  const title = `async calls keep their order and outcome with release 4 on ${older.join(" and ")}`;
+  const title = `async calls keep their order and outcome with older code on ${
+    older.join(" and ")
+  }`;
   Deno.test(title, async () => {
-    await using release = await Runtime.of(4);
+    await using release = await Runtime.of(previousRelease);
     const old = await import(`file://${release.path}simulation.ts`);
     for (const seed of seedsFor(1)) {
       await simulate({ seed, runs: 1, maxVirtualMs: once.maxVirtualMs }, async (sim) => {

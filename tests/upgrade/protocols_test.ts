@@ -12,10 +12,7 @@ const rules = 'see "Changing a protocol" in CONTRIBUTING.md';
  * What was added since the previous release: `<service>@<version>` or `command <kind>`, each with the
  * test file that shows it unused while a member of that release is in the cluster.
  */
-const additions: Readonly<Record<string, string>> = {
-  "mycnet.coordination@4": "tests/simulation/backups/numbers_test.ts",
-  "command raise": "tests/simulation/backups/numbers_test.ts",
-};
+const additions: Readonly<Record<string, string>> = {};
 
 /** Optional input fields that the previous release ignores, by `<service>.<method>`. */
 const optionalInputs: Readonly<Record<string, string[]>> = {};

@@ -1,14 +1,15 @@
-// Queues in a cluster with older nodes. Release 3 has none, so they wait for the finalization.
+// Queues in a cluster with nodes of the previous release.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { type Child, startMycnet } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
-import { hasWork, previousRelease, type Release } from "./releases.ts";
+import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
-async function upgradeHosts(release: Release): Promise<void> {
-  await using old = await Runtime.of(release);
-  const [hosts, others] = [["a", "b", "c"], ["worker", "client"]];
+Deno.test("queues run through an upgrade, with a worker and a client of the previous release", async () => {
+  await using old = await Runtime.of(previousRelease);
+  const hosts = ["a", "b", "c"];
+  const others = ["worker", "client"];
   await using cluster = await TestCluster.create([
     ...hosts.map((id) => ({ id, type: "sclerotia" as const })),
     { id: "worker", type: "rhizomorph" },
@@ -37,14 +38,8 @@ async function upgradeHosts(release: Release): Promise<void> {
   const assertRuns = async (id: string) => {
     assert.deepEqual([await ask(id, "add"), await ask(id, "stage")], [9, 16]);
   };
-  const assertRefuses = async (id: string) => {
-    for (const command of ["add", "stage"]) {
-      assert.match(await ask(id, command), /^not_finalized: A queue .*mycnet upgrade finalize/);
-    }
-  };
 
   await Promise.all([...hosts, ...others].map((id) => start(id, old)));
-  // A transaction of release 3 gives up early on shards that do not exist yet.
   for (const id of others) {
     await waitFor("the shards", () => ask(id, "balance"), (it) => `${it}` === "0");
   }
@@ -52,20 +47,15 @@ async function upgradeHosts(release: Release): Promise<void> {
   for (const id of hosts) {
     await start(id, Runtime.current);
     await transfer();
-    await (hasWork(release) ? assertRuns(id) : assertRefuses(id));
+    await assertRuns(id);
   }
 
   const where = ["--state-dir", cluster.stateDir, "--node", "a"];
   await using finalize = startMycnet(["upgrade", "finalize", ...where]);
   assert.equal((await finalize.ended()).code, 0, finalize.stderr.join("\n"));
-  for (const id of hasWork(release) ? running.keys() : hosts) await assertRuns(id);
+  for (const id of running.keys()) await assertRuns(id);
   await transfer();
   for (const id of running.keys()) {
     await waitFor(`${id} to be healthy`, () => ask(id, "health"), (it) => it.length === 0);
   }
-}
-
-for (const release of [3, previousRelease]) {
-  Deno.test(`queues run in a finalized cluster with a worker and a client of release ${release}`, () =>
-    upgradeHosts(release));
-}
+});

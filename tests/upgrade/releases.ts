@@ -1,7 +1,6 @@
 /** The releases that the current code must stay compatible with, unpacked from git history. */
-import { existsSync } from "node:fs";
 import { currentRelease } from "../../plugins/shared/node/release.ts";
-import { rootPath, type TempFolder, tempFolder } from "../harness/processes.ts";
+import { rootPath } from "../harness/processes.ts";
 
 /** A release's number. */
 export type Release = number;
@@ -23,6 +22,11 @@ export function hasSessions(release: Release): boolean {
 /** Whether a release has queues, workflows and backups. */
 export function hasWork(release: Release): boolean {
   return release >= 4;
+}
+
+/** Whether a release has indexes, and workflows with their own number of shards. */
+export function hasIndexes(release: Release): boolean {
+  return release >= 5;
 }
 
 /** Looks up a release's commit in the table of docs/operations/upgrading.md. */
@@ -56,29 +60,6 @@ export async function unpackInto(
     });
   await run("tar", ["-xf", archive], folder);
   await Deno.remove(archive);
-}
-
-/**
- * Returns a folder with a whole release, which `deno run -A <path>/mod.ts` runs. Do not change it:
- * the tests of a run share it, so that Deno transpiles the release only once.
- * @param prepare changes the folder before it is shared.
- */
-export async function sharedRelease(
-  release: Release,
-  prepare: (path: string) => Promise<void>,
-): Promise<TempFolder> {
-  const shared = Deno.env.get("MYCNET_TEST_SHARED");
-  const own = shared === undefined ? await tempFolder() : undefined;
-  const path = `${shared ?? own!.path}/release-${release}`;
-  if (!existsSync(path)) {
-    const draft = `${path}.${crypto.randomUUID()}`;
-    await unpackInto(draft, release);
-    await prepare(draft);
-    await Deno.rename(draft, path).catch((error) => {
-      if (!existsSync(path)) throw error; // Otherwise another test was faster.
-    });
-  }
-  return { path, [Symbol.asyncDispose]: async () => await own?.[Symbol.asyncDispose]() };
 }
 
 async function run(program: string, args: string[], cwd: string): Promise<void> {

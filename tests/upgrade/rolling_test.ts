@@ -1,10 +1,10 @@
-// Three processes of an earlier release are upgraded one by one under load, and then rolled back.
+// Three processes of the previous release are upgraded one by one under load, and then rolled back.
 import assert from "node:assert/strict";
 import { TestCluster } from "../harness/cluster.ts";
 import { freePort } from "../harness/ports.ts";
 import { type Child, startMycnet } from "../harness/processes.ts";
 import type { Check, LoadEvent, NodeRole } from "./programs/loaded_node.ts";
-import { hasSessions, hasWork, previousRelease, type Release } from "./releases.ts";
+import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 const ids = ["a", "b", "c"] as const;
@@ -12,16 +12,13 @@ const ids = ["a", "b", "c"] as const;
 /** The running processes of a cluster, and the logs of all that ever ran. */
 class LoadedCluster implements AsyncDisposable {
   readonly #cluster: TestCluster;
-  /** The oldest release in the cluster. */
-  readonly #release: Release;
   readonly #stack = new AsyncDisposableStack();
   readonly #running = new Map<string, { readonly label: string; readonly child: Child }>();
   readonly #labels: string[] = [];
   #step = 0;
   #manualRuns = 0;
 
-  constructor(cluster: TestCluster, release: Release) {
-    this.#release = release;
+  constructor(cluster: TestCluster) {
     this.#cluster = cluster;
   }
 
@@ -31,13 +28,7 @@ class LoadedCluster implements AsyncDisposable {
     if (old !== undefined) assert((await old.stop()).success, old.stderr.join("\n"));
     const label = `${id}.${this.#labels.length}`;
     const { folder } = this.#cluster;
-    const role: NodeRole = {
-      config: this.#cluster.configPath(id),
-      folder,
-      label,
-      withSessions: hasSessions(this.#release),
-      withWork: hasWork(this.#release),
-    };
+    const role: NodeRole = { config: this.#cluster.configPath(id), folder, label };
     const child = this.#stack.use(runtime.start("loaded_node.ts", [JSON.stringify(role)]));
     this.#labels.push(label);
     this.#running.set(id, { label, child });
@@ -88,28 +79,26 @@ class LoadedCluster implements AsyncDisposable {
   }
 }
 
-async function upgradeAndRollBack(release: Release): Promise<void> {
-  await using previous = await Runtime.of(release);
+Deno.test("a rolling upgrade and a rollback under load fail no call and lose no write", async () => {
+  await using previous = await Runtime.of(previousRelease);
   await using folder = await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" })));
   const join = ids.map(() => `127.0.0.1:${freePort()}`);
   for (const [at, id] of ids.entries()) {
     const swim = { bindAddress: join[at], join };
     await folder.declare(id, ids, { plugins: { swim, replication: {}, greeter: undefined } });
   }
-  await using cluster = new LoadedCluster(folder, release);
+  await using cluster = new LoadedCluster(folder);
   for (const id of ids) await cluster.start(id, previous);
   await cluster.check();
 
   await cluster.start("a", Runtime.current);
   await cluster.check();
   await cluster.useCommands("a");
-  // Only the previous release is supported for a whole upgrade.
-  const upgraded = release === previousRelease ? ids : ["a"];
-  for (const id of upgraded.slice(1)) {
+  for (const id of ids.slice(1)) {
     await cluster.start(id, Runtime.current);
     await cluster.check();
   }
-  for (const id of upgraded) {
+  for (const id of ids) {
     await cluster.start(id, previous);
     await cluster.check();
   }
@@ -122,15 +111,8 @@ async function upgradeAndRollBack(release: Release): Promise<void> {
     const values = cluster.values(kind).map(Number).sort((a, b) => a - b);
     assert.deepEqual(values, values.map((_, at) => at + 1), kind);
   }
-  assert.equal(cluster.values("run").length > 0, hasWork(release));
+  assert(cluster.values("run").length > 0);
   const runs = cluster.values("cron");
   assert(runs.length > 0);
   assert.equal(new Set(runs).size, runs.length, "a scheduled time ran twice");
-}
-
-for (const release of [2, 3, previousRelease]) {
-  Deno.test(
-    `a rolling upgrade from release ${release} and a rollback under load fail no call and lose no write`,
-    () => upgradeAndRollBack(release),
-  );
-}
+});

@@ -3,7 +3,8 @@ import { existsSync } from "node:fs";
 import { cp } from "node:fs/promises";
 import { nodePermissions } from "../integration/encryption/permissions.ts";
 import { type Child, type ChildOptions, rootPath, startDeno } from "../harness/processes.ts";
-import { type Release, sharedRelease } from "./releases.ts";
+import { sharedFolder } from "../harness/shared_folder.ts";
+import { type Release, unpackInto } from "./releases.ts";
 
 const programs = "tests/upgrade/programs";
 
@@ -57,9 +58,12 @@ export class Runtime implements AsyncDisposable {
     this.#folder = folder;
   }
 
-  /** A release, with the current programs copied into it. */
+  /** A release, with the current programs copied into it. Tests share it, so do not change it. */
   static async of(release: Release): Promise<Runtime> {
-    const folder = await sharedRelease(release, copyPrograms);
+    const folder = await sharedFolder(`release-${release}`, async (path) => {
+      await unpackInto(path, release);
+      await copyPrograms(path);
+    });
     return new Runtime(`${folder.path}/`, folder);
   }
 

@@ -1,6 +1,5 @@
 // Sessions, timers and a prepared transaction open after an upgrade, and after a rollback.
 import assert from "node:assert/strict";
-import { rm } from "node:fs/promises";
 import { tempFolder } from "../harness/processes.ts";
 import { waitFor } from "../harness/wait.ts";
 import { hasSessions, previousRelease, releases } from "./releases.ts";
@@ -45,9 +44,6 @@ Deno.test("the previous release refuses the shard journals of a finalized cluste
   const options = optionsFor("plain");
   await Runtime.current.run("bootstrap.ts", [folder.path], options);
   await Runtime.current.run("write_sessions.ts", [folder.path], options);
-  // It would refuse this file first, but a program's own log has none.
-  const database = `${folder.path}/state/nodes/a/sessions.db`;
-  await Deno.rename(database, `${folder.path}/sessions.db`);
   await using old = previous.start("read_sessions.ts", [folder.path], options);
   await waitFor(
     "the refusal",
@@ -55,7 +51,5 @@ Deno.test("the previous release refuses the shard journals of a finalized cluste
     (log) => /journal has format version/.test(log),
   );
   await old.kill();
-  for (const suffix of ["-wal", "-shm"]) await rm(database + suffix, { force: true });
-  await Deno.rename(`${folder.path}/sessions.db`, database);
   assert.deepEqual(await contentsOf(Runtime.current, folder.path, "plain"), expected);
 });

@@ -1,5 +1,4 @@
 // A node without all permissions shrinks the sessions.db of release 3, which can still use it.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { join } from "node:path";

@@ -10,14 +10,14 @@ import { dirname, join, relative } from "node:path";
 import { readdir } from "node:fs/promises";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { type ChildOptions, tempFolder } from "../harness/processes.ts";
-import { hasSessions, hasWork, type Release, releases } from "./releases.ts";
+import { hasIndexes, hasSessions, hasWork, type Release, releases } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 /** Whether a fixture's secrets and messages are encrypted. */
 export type Variant = "plain" | "encrypted";
 
 /** What a fixture holds. The program `write_<contents>.ts` writes it. */
-type Contents = "state" | "sessions" | "work";
+type Contents = "state" | "sessions" | "work" | "indexes";
 
 /** The files of a fixture by their relative paths: an octal mode, and gzip in base64. */
 type Archive = Record<string, { readonly mode: string; readonly gzip: string }>;
@@ -96,4 +96,5 @@ if (import.meta.main) {
   await record(release, "state");
   if (hasSessions(release)) await record(release, "sessions");
   if (hasWork(release)) await record(release, "work");
+  if (hasIndexes(release)) await record(release, "indexes");
 }

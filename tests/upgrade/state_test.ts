@@ -1,5 +1,4 @@
 // What each release stored opens with the current code, and the previous release opens what that stores.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { cp } from "node:fs/promises";
 import { formatVersions } from "../../plugins/shared/storage/formats.ts";

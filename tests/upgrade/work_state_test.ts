@@ -1,5 +1,4 @@
 // Jobs and runs in every state finish after an upgrade, a restore and a rollback.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { tempFolder } from "../harness/processes.ts";
 import { hasWork, previousRelease, releases } from "./releases.ts";

@@ -1,6 +1,7 @@
 // The journal that the logs of a host share, and their move to it.
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
+import { decodeGroup } from "../../../plugins/shared/journal/group.ts";
 import { simulate } from "../../../simulation.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { damageJournal, journalsOf } from "../damaged_disk.ts";
@@ -98,6 +99,21 @@ scenario("the only copy does not answer from a damaged parked file", once, async
   await sim.run(15_000);
   assert.match(`${x.value.health().reasons}`, /"quiet" has 2 shards out of service/);
   await world.append("busy");
+});
+
+scenario("at format 5, every file has the version that release 5 reads", once, async (sim) => {
+  const world = await ManyLogs.start(sim, { hosts: "x", logs, format: 5 });
+  await world.append("quiet");
+  await world.unhost("quiet");
+  await world.fill("busy", 10);
+  const files = (await world.files("x")).filter((it) => /^shards-.*\.(journal|parked)$/.test(it));
+  assert.ok(files.some((it) => it.endsWith(".parked")));
+  const versions = files.flatMap((file) => {
+    const bytes = world.nodes.x.disk.peek(file);
+    const group = decodeGroup(bytes, new DataView(bytes.buffer, bytes.byteOffset), 0);
+    return group?.records[0][0] ?? [];
+  });
+  assert.deepEqual(new Set(versions), new Set([3]));
 });
 
 scenario("a drop removes a log's entries from the disk, and no others", once, async (sim) => {

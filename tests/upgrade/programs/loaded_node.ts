@@ -11,6 +11,8 @@ import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { cronRecords } from "../../../plugins/shared/coordination/cron_records.ts";
 import { createNode, defineService } from "../../../mod.ts";
+import { account, hostAccounts, transfer } from "./accounts.ts";
+import { WorkLoad } from "./work_load.ts";
 import { waitFor } from "../../harness/wait.ts";
 
 /** What a process is. */
@@ -19,10 +21,6 @@ export interface NodeRole {
   readonly folder: string;
   /** `<node id>.<number of the start>`. */
   readonly label: string;
-  /** Whether all processes have sessions and transactions. */
-  readonly withSessions: boolean;
-  /** Whether all processes have queues and workflows. */
-  readonly withWork: boolean;
 }
 
 /** Asks a node to prove that every feature works between it and the other processes. */
@@ -50,7 +48,7 @@ export interface LoadEvent {
   readonly value: string | number;
 }
 
-const { config, folder, label, withSessions, withWork }: NodeRole = JSON.parse(Deno.args[0]);
+const { config, folder, label }: NodeRole = JSON.parse(Deno.args[0]);
 using file = Deno.openSync(`${folder}/${label}.log`, { create: true, append: true });
 const encoder = new TextEncoder();
 const log = (kind: LoadEvent["kind"], value: LoadEvent["value"]): void =>
@@ -88,8 +86,7 @@ const stopping = new AbortController();
 
 type Features = Readonly<Record<string, () => Promise<unknown>>>;
 
-async function sessionFeatures(): Promise<Features> {
-  const { account, hostAccounts, transfer } = await import("./accounts.ts");
+function sessionFeatures(): Features {
   hostAccounts(node);
   return {
     session: async () => log("session", await node.session(account, "counter").add(1, { timeout })),
@@ -101,22 +98,20 @@ async function sessionFeatures(): Promise<Features> {
   };
 }
 
-const work = withWork ? new (await import("./work_load.ts")).WorkLoad(node) : undefined;
+const work = new WorkLoad(node);
 
 /** Finishes the run that this node id started at a check, and that has waited through a restart. */
 async function finishRunOf(step: number): Promise<void> {
-  if (work !== undefined && step > 0) log("run", await work.finishRun(`${node.id}-${step}`));
+  if (step > 0) log("run", await work.finishRun(`${node.id}-${step}`));
 }
 
 const features: Features = {
-  ...withSessions && await sessionFeatures(),
-  ...work && {
-    job: async () => log("job", await work.runJob()),
-    async run() {
-      const id = crypto.randomUUID();
-      await work.startRun(id);
-      log("run", await work.finishRun(id));
-    },
+  ...sessionFeatures(),
+  job: async () => log("job", await work.runJob()),
+  async run() {
+    const id = crypto.randomUUID();
+    await work.startRun(id);
+    log("run", await work.finishRun(id));
   },
   call: () => client.label(null),
   stream: async () => assert.equal((await Array.fromAsync(client.repeat(5))).length, 5),
@@ -174,7 +169,7 @@ async function formed(labels: readonly string[]): Promise<void> {
 async function check({ step, labels, manualRuns }: Check): Promise<void> {
   const before = new Map(rounds);
   await finishRunOf(step - 1);
-  await work?.startRun(`${node.id}-${step}`);
+  await work.startRun(`${node.id}-${step}`);
   await presence.set(label, step);
   for (const other of labels) {
     const to = { node: other.split(".")[0] };

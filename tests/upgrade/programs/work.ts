@@ -42,7 +42,7 @@ export const runStates = {
   listening: "waiting",
   parent: "waiting",
   child: "waiting",
-  queued: "running",
+  queued: "waiting",
 } as const;
 
 async function perform(role: Role, id: string): Promise<string> {

@@ -26,6 +26,7 @@ async function startRuns(node: Node, ids: readonly string[]): Promise<void> {
 }
 
 const [folder] = Deno.args;
+Error.stackTraceLimit = 0; // Failures are stored with their stacks, which name this machine's paths.
 setClock(writtenAt);
 {
   await using node = await startNode(folder, "a");

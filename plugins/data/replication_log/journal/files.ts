@@ -14,10 +14,15 @@ import { hashText } from "@mycnet/protocols/balancing";
 import type { Store } from "../../../../core/contracts/store.ts";
 import { GroupWriter } from "../../../shared/journal/group.ts";
 import { damagedPrefix, keepDamaged } from "../../../shared/storage/damaged_files.ts";
-import { formatVersions } from "../../../shared/storage/formats.ts";
 
 /** The name of the journal that all logs of a host share. */
 export const sharedName = "shards";
+
+/**
+ * The shared journal's version in release 5, which introduced it. Markers and parked files keep it,
+ * so that they never prevent a rollback: the journal itself shuts a release out.
+ */
+export const firstSharedVersion = 3;
 
 /** File names have no capitals, so the hash keeps "Cart" and "cart" apart. */
 export function journalName(log: string, generation: number): string {
@@ -37,7 +42,7 @@ export function parkedFile(name: string): string {
 
 /** Durably creates a log's marker. After a failure it may exist. */
 export function writeMarker(store: Store, name: string): Promise<void> {
-  const group = new GroupWriter().add(Uint8Array.of(formatVersions["shard journal"]));
+  const group = new GroupWriter().add(Uint8Array.of(firstSharedVersion));
   return store.write(markerFile(name), group.finish(0n, 0));
 }
 

@@ -318,6 +318,8 @@ export class LogDisk implements AsyncDisposable {
       this.#shared.leave(this.#name);
       throw error;
     }
+    // Before the first entry. This may wait for disk space. If it fails, so does the next write.
+    if (this.#format !== undefined) this.#sharedJournal?.useFormat(this.#format).catch(() => {});
     this.#isJoined = true;
     this.#dependencies.contents.written();
   }

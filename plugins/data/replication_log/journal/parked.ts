@@ -8,9 +8,9 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
 import { recordLabel } from "../../../shared/journal/reencode.ts";
-import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import { checkFormat } from "../../../shared/storage/formats.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
-import { parkedFile } from "./files.ts";
+import { firstSharedVersion, parkedFile } from "./files.ts";
 import { decodeSections, encodeSections } from "./sections.ts";
 
 /** What a node has stored of a log. */
@@ -38,7 +38,7 @@ export async function park(
   const log = await read();
   const kind = log.damage === undefined ? "start" : "salvage";
   const sections = [{ kind, name, writes: log.writes } as const];
-  const record = encodeSections(formatVersions["shard journal"], sections);
+  const record = encodeSections(firstSharedVersion, sections);
   const group = new GroupWriter().add(RecordCipher.of(host).encode(recordLabel, record));
   await store.write(file, group.finish(0n, 0));
 }

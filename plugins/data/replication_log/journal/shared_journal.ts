@@ -17,6 +17,7 @@ import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { orAborted } from "../../../../core/kit/timeout.ts";
 import {
+  firstSharedVersion,
   keepDamagedJournal,
   parkedFile,
   removeDamagedJournal,
@@ -27,8 +28,6 @@ import { isParked, park, readParked, type StoredLog } from "./parked.ts";
 import { decodeSections, encodeSections, type Section } from "./sections.ts";
 import { checkpointSegments, ShardJournal } from "./shard_journal.ts";
 
-/** The journal's version in the release that introduced it. */
-const firstVersion = 3;
 /** Segments grow with the shards, so that summaries and checkpoints stay a small part of the work. */
 const segmentBytesPerShard = 8192;
 const maxSegmentBytes = 32 * 1024 * 1024;
@@ -380,7 +379,7 @@ export class SharedJournal implements AsyncDisposable {
   #openFiles(logs: Map<string, ReadLog>): Promise<ShardJournal> {
     return ShardJournal.open(this.#host, this.#store, {
       name: sharedName,
-      version: firstVersion,
+      version: firstSharedVersion,
       replay: (record, segment) => collect(logs, decodeSections(record), segment),
       summary: (version) => this.#summarize(version),
       nextSegmentBytes: () => {
