@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { benchFalsePositives } from "./false_positives.ts";
 import { benchFastDetection } from "./fast_detection.ts";

@@ -1,4 +1,3 @@
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import {
   discoveryServerTests,

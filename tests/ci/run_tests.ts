@@ -2,11 +2,13 @@
  * `deno task test` and `deno task test:all`.
  *
  * Tests run in several processes at a time. `deno test --parallel` would use threads, which share
- * environment variables, file locks and signal handlers. The weights of the running processes never
- * exceed the cores. With `--all`, simulations fill the idle time at low priority.
+ * environment variables, file locks and signal handlers. The recorded times of the files decide
+ * how many run at once. With `--all`, simulations fill the idle time at low priority.
  *
  * - `--all` adds the slow set and the examples in the documentation.
  * - `--install` first installs the programs that those need. See install.sh.
+ * - `--record` updates timings.txt for the files that pass.
+ * - `--skip-extended` leaves out the tests that CI does not run.
  * - `--skip-quick` leaves out the quick set.
  * - `--skip=<path>` leaves out the test files whose path starts so.
  * - Other arguments select test files by the start of their path.
@@ -17,21 +19,25 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { parseArgs } from "node:util";
 import { readTree, root, type SourceFile } from "../lint/tree.ts";
-import { runWeighted } from "./schedule.ts";
+import { type Batch, batchesOf } from "./batches.ts";
+import { runWeighted, type Weighted } from "./schedule.ts";
 import { resultOf, type TestCounts, warningsIn } from "./steps.ts";
-import { batchesOf, isSimulation, longTests, testSets, weightOf } from "./suites.ts";
+import { extendedTests, isSimulation, testSets } from "./suites.ts";
+import { readTimings, recordTimings, type Timing, timingsIn } from "./timings.ts";
 import { environmentWithTools, installTools } from "./tools.ts";
 
 /** One `deno test` process. */
-interface Job {
+interface Job extends Weighted {
   readonly name: string;
   readonly args: readonly string[];
-  readonly weight: number;
   readonly lowPriority?: boolean;
 }
 
 /** A process that runs longer than this is assumed to hang, and is killed. */
 const timeoutsMs = { normal: 15 * 60_000, lowPriority: 60 * 60_000 };
+
+/** The times of what has passed in this run, by the name of its file or job. */
+const measured = new Map<string, Timing>();
 
 const secondsSince = (start: number) => ((performance.now() - start) / 1000).toFixed(1);
 
@@ -65,12 +71,15 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
   const counts = resultOf(output, code === 0);
   if (counts.failed + counts.ignored + warningsIn(output).length > 0) console.log(output);
   const status = counts.failed === 0 ? "ok    " : "FAILED";
-  const cpu = [...output.matchAll(/^CPU time: (\S+) s$/gm)].at(-1)?.[1];
-  const times = `${secondsSince(start)} s${
-    cpu === undefined ? "" : `, ${(+cpu).toFixed(1)} s CPU`
-  }`;
-  console.log(`${status} ${name} (${counts.passed} passed, ${times})`);
-  return counts;
+  const { marks, total } = timingsIn(output);
+  if (counts.failed + counts.ignored === 0 && total !== undefined) {
+    for (const [path, timing] of marks) measured.set(path, timing);
+    measured.set(name, total);
+  }
+  const cpu = total === undefined ? "" : `, ${total.cpu.toFixed(1)} s CPU`;
+  const passed = Math.max(0, counts.passed - marks.size); // A mark is no test.
+  console.log(`${status} ${name} (${passed} passed, ${secondsSince(start)} s${cpu})`);
+  return { ...counts, passed };
 }
 
 const { values: options, positionals: prefixes } = parseArgs({
@@ -78,7 +87,9 @@ const { values: options, positionals: prefixes } = parseArgs({
   options: {
     "all": { type: "boolean" },
     "install": { type: "boolean" },
+    "record": { type: "boolean" },
     "skip": { type: "string", multiple: true, default: [] },
+    "skip-extended": { type: "boolean" },
     "skip-quick": { type: "boolean" },
   },
 });
@@ -86,9 +97,10 @@ if (options.install && !await installTools()) Deno.exit(1);
 const env = environmentWithTools();
 const tree = readTree();
 const { quick, slow } = testSets(tree);
+const skipped = [...options.skip, ...options["skip-extended"] ? extendedTests : []];
 const files = [...options.all ? slow : [], ...options["skip-quick"] ? [] : quick]
   .filter((path) => prefixes.length === 0 || prefixes.some((it) => path.startsWith(it)))
-  .filter((path) => !options.skip.some((it) => path.startsWith(it)));
+  .filter((path) => !skipped.some((it) => path.startsWith(it)));
 if (files.length === 0) {
   console.error("No test file matches. `deno task test:all <path>` selects from all test files.");
   Deno.exit(2);
@@ -102,36 +114,44 @@ const sharedFolder = Deno.makeTempDirSync({ prefix: "mycnet-test-" });
  */
 function combine(batch: readonly SourceFile[]): string {
   const path = Deno.makeTempFileSync({ dir: sharedFolder, suffix: "_test.ts" });
-  const imports = batch.map((it) =>
-    `await import(${JSON.stringify(new URL(it.path, root).href)});\n`
-  );
-  Deno.writeTextFileSync(path, imports.join(""));
+  const specifierOf = (file: string): string => JSON.stringify(new URL(file, root).href);
+  const lines = [
+    `import { addMark } from ${specifierOf("tests/ci/cpu_time.ts")};`,
+    'addMark("loading");',
+    ...batch.flatMap((it) => [
+      `await import(${specifierOf(it.path)});`,
+      `addMark(${JSON.stringify(it.path)});`,
+    ]),
+  ];
+  Deno.writeTextFileSync(path, lines.join("\n"));
   return path;
 }
 
-const jobs: Job[] = batchesOf(tree.filter(({ path }) => files.includes(path))).map((batch) => {
-  const [first, ...others] = batch;
-  const hasProperties = batch.some(({ text }) => text.includes('"fast-check"'));
-  const preload = hasProperties ? ["--preload=./tests/ci/property_seed.ts"] : [];
+function jobOf({ files, weight, seconds }: Batch): Job {
+  const [first, ...others] = files;
+  const flags = ["--no-check"];
+  if (files.some(({ text }) => text.includes('"fast-check"'))) {
+    flags.push("--preload=./tests/ci/property_seed.ts");
+  }
   return {
     name: others.length === 0 ? first.path : `${first.path} and ${others.length} more`,
-    args: ["--no-check", ...preload, others.length === 0 ? first.path : combine(batch)],
-    weight: weightOf(first),
+    args: [...flags, others.length === 0 ? first.path : combine(files)],
+    weight,
+    seconds,
     lowPriority: options.all && isSimulation(first.path),
   };
-});
+}
+
+const jobs = batchesOf(tree.filter(({ path }) => files.includes(path)), readTimings()).map(jobOf);
 if (options.all && prefixes.length === 0) {
   const ignored = ["dist", "client/dist", ...quick, ...slow].join(",");
-  jobs.unshift({
+  jobs.push({
     name: "documentation examples",
     args: ["--doc", `--ignore=${ignored}`],
     weight: 1,
+    seconds: Number.MAX_SAFE_INTEGER, // It has no record, and is among the longest.
   });
 }
-// Heavy files first, while nothing runs that they would wait for; then the long ones.
-const rank = ({ name, weight }: Job) =>
-  weight > 1 ? Math.min(weight, 99) : +longTests.includes(name);
-jobs.sort((a, b) => rank(b) - rank(a));
 
 const start = performance.now();
 const total = { passed: 0, failed: 0, ignored: 0 };
@@ -156,6 +176,7 @@ await Promise.all([
 ]);
 
 Deno.removeSync(sharedFolder, { recursive: true });
+if (options.record) recordTimings(measured, [...quick, ...slow]);
 for (const name of failures) console.log(`Failed: ${name}`);
 console.log(
   `\n${total.failed === 0 ? "ok" : "FAILED"} | ${total.passed} passed | ${total.failed} failed | ` +

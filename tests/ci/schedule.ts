@@ -1,17 +1,23 @@
 /** Runs jobs concurrently without giving them more cores than the machine has. */
 
-/** A job that needs `weight` cores. */
+/** A job that needs `weight` cores for about `seconds`. */
 export interface Weighted {
   readonly weight: number;
+  readonly seconds: number;
 }
 
 /** The most jobs that run at once. Each has a slot, which selects its ports. */
 export const maxSlots = 16;
 
+/** Jobs of several cores go first, or lighter ones would keep them waiting. Then the longest. */
+function byUrgency(a: Weighted, b: Weighted): number {
+  const isHeavy = a.weight > 1 || b.weight > 1;
+  return isHeavy && a.weight !== b.weight ? b.weight - a.weight : b.seconds - a.seconds;
+}
+
 /**
- * Runs every job, in order, while the weights of the running ones add up to at most `cores`.
- * A job that does not fit waits, and so do those after it, so that a heavy job cannot starve.
- * A job heavier than the machine runs alone.
+ * Runs every job, while the weights of the running ones add up to at most `cores`. It always starts
+ * the most urgent job that fits. A job heavier than the machine runs alone.
  */
 export async function runWeighted<Job extends Weighted>(
   jobs: readonly Job[],
@@ -22,10 +28,14 @@ export async function runWeighted<Job extends Weighted>(
   const fits = ({ weight }: Job) =>
     running.size < maxSlots &&
     running.values().reduce((sum, it) => sum + it.weight, weight) <= cores + 1e-9;
-  for (const job of jobs) {
-    while (running.size > 0 && !fits(job)) {
+  const waiting = jobs.toSorted(byUrgency);
+  while (waiting.length > 0) {
+    const next = running.size === 0 ? 0 : waiting.findIndex(fits);
+    if (next === -1) {
       await Promise.race(running.values().map((it) => it.done));
+      continue;
     }
+    const [job] = waiting.splice(next, 1);
     let slot = 0;
     while (running.has(slot)) slot++;
     const done = run(job, slot).finally(() => running.delete(slot));

@@ -34,56 +34,29 @@ export const quickSample: readonly string[] = [
   "tests/upgrade/surface_test.ts",
 ];
 
-/** The files that take longest. They start first, so that no core is idle at the end of a run. */
-export const longTests: readonly string[] = [
-  "tests/deployment/package/npm_test.ts",
+/** The slowest tests, which CI leaves out. Each comment names what CI runs of that component. */
+export const extendedTests: readonly string[] = [
+  // npm_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
+  "tests/deployment/package/deno_test.ts",
   "tests/deployment/package/npm_clone_test.ts",
   "tests/deployment/package/plugins_test.ts",
-  "tests/integration/services/failure_test.ts",
-  "tests/deployment/compose/cluster_test.ts",
-  "tests/integration/delivery/kill_test.ts",
+  // ipv6_test.ts and join_test.ts
   "tests/deployment/kubernetes/cluster_test.ts",
-  "tests/upgrade/examples_test.ts",
-  "tests/upgrade/finalize_test.ts",
-  "tests/upgrade/rolling_test.ts",
-  "tests/upgrade/state_test.ts",
-  "tests/upgrade/surface_test.ts",
-  "tests/integration/memory/vm_test.ts",
+  "tests/deployment/kubernetes/manifest_test.ts",
+  // vm_test.ts
+  "tests/integration/memory/vm_bridge_test.ts",
+  // serf_test.ts
+  "tests/interop/serf_survival_test.ts",
+  // demo_test.ts
+  "tests/integration/cli/demo_drills_test.ts",
+  "tests/integration/cli/demo_interrupt_test.ts",
+  // membership_test.ts, and the type check of every benchmark
+  "bench/bench_test.ts",
 ];
 
-/**
- * The cores that a test file needs. Default 1. A line `// Test weight: 0.25` sets it for a file
- * that mostly waits, 2 for one that keeps several processes busy, and `all` for one that must run
- * alone, for example because it uses a fixed port.
- */
-export function weightOf({ path, text }: SourceFile): number {
-  const given = /^\/\/ Test weight: (\S+)/m.exec(text)?.[1] ?? "1";
-  const weight = given === "all" ? Infinity : Number(given);
-  if (weight > 0) return weight;
-  throw new Error(`${path}: the test weight must be a number of cores or "all", got "${given}"`);
-}
-
-/** The most files that share a process. */
-const maxBatch = 16;
-
-/** A file that does one of these, or has a weight, gets a process of its own. */
-const needsOwnProcess = /Deno\.(env\.(set|delete)|chdir)\(|assertSnapshot|^\/\/ Test weight:/m;
-
-/**
- * Divides test files between processes. Unit tests and simulations share one with their neighbours,
- * because loading and optimizing the runtime is half of their cost.
- */
-export function batchesOf(files: readonly SourceFile[]): SourceFile[][] {
-  const groups = Map.groupBy(files, ({ path, text }) => {
-    if (needsOwnProcess.test(text) || systemHarness.test(text)) return path;
-    const depth = isSimulation(path) ? 3 : unitTest.test(path) ? 2 : Infinity;
-    const folder = path.split("/").slice(0, -1).slice(0, depth).join("/");
-    return depth === Infinity ? path : folder;
-  });
-  return [...groups.values()].flatMap((group) => {
-    const count = Math.ceil(group.length / maxBatch);
-    return [...Map.groupBy(group, (_, at) => Math.floor(at * count / group.length)).values()];
-  });
+/** Whether a test is next to its source, and needs no server, browser or root. */
+export function isUnitTest({ path, text }: SourceFile): boolean {
+  return unitTest.test(path) && !systemHarness.test(text);
 }
 
 /** Whether a file runs in virtual time only, so that a lack of CPU time cannot change its result. */
@@ -100,9 +73,9 @@ export function isTestFile(path: string): boolean {
 export function testSets(files: readonly SourceFile[]): TestSets {
   const quick: string[] = [];
   const slow: string[] = [];
-  for (const { path, text } of files.filter((it) => isTestFile(it.path))) {
-    const isQuick = quickSample.includes(path) || unitTest.test(path) && !systemHarness.test(text);
-    (isQuick ? quick : slow).push(path);
+  for (const file of files.filter((it) => isTestFile(it.path))) {
+    const isQuick = quickSample.includes(file.path) || isUnitTest(file);
+    (isQuick ? quick : slow).push(file.path);
   }
   return { quick, slow };
 }

@@ -1,4 +1,5 @@
 // The API reference: the examples that it must have, and the pages of `deno task docs`.
+// The runner's "documentation examples" type-checks and runs those examples.
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { type DocComment, publicModules } from "../../packaging/public_api.ts";
@@ -13,7 +14,6 @@ interface Documented {
   readonly name: string;
   /** The text of a use of it. */
   readonly call: string;
-  readonly file: string;
   readonly comment: DocComment | undefined;
 }
 
@@ -26,14 +26,13 @@ function defineFunctions(): Documented[] {
   return [...byName].filter(([name]) => /^define[A-Z]/.test(name)).map(([name, declaration]) => ({
     name,
     call: `${name}(`,
-    file: declaration.location.filename,
     comment: declaration.jsDoc,
   }));
 }
 
 /** The methods of a class that programs call. */
 function methodsOf(className: string): Documented[] {
-  const [{ def, location }] = symbols.find(({ name }) => name === className)!.declarations;
+  const [{ def }] = symbols.find(({ name }) => name === className)!.declarations;
   // The last of the overloads is the implementation, whose comment the reference shows.
   const byName = new Map(def!.methods!.map((method) => [method.name, method]));
   return [...byName.values()]
@@ -43,7 +42,6 @@ function methodsOf(className: string): Documented[] {
     .map(({ name, jsDoc }) => ({
       name: `${className}.prototype.${name}`,
       call: name === "[Symbol.asyncDispose]" ? "await using node" : `node.${name}(`,
-      file: location.filename,
       comment: jsDoc,
     }));
 }
@@ -65,10 +63,6 @@ Deno.test("each define function and each method of Node has an example", () => {
   }
   const missing = documented.filter((it) => !hasExample(it)).map(({ name }) => name);
   assert.deepEqual(missing, [], `add an @example that imports from "@mycnet/runtime": ${missing}`);
-});
-
-Deno.test("the examples type-check", async () => {
-  await deno("test", "--doc", "--no-run", ...new Set(documented.map(({ file }) => file)));
 });
 
 Deno.test("deno task docs writes the reference", async (test) => {

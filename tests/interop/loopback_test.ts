@@ -1,5 +1,4 @@
 /** Nodes that gossip over real sockets on loopback, encrypted, their memory on disk. */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { codeOf, type NodeEvent } from "../../mod.ts";
 import { tempFolder } from "../harness/processes.ts";

@@ -1,5 +1,4 @@
 /** Nodes with `interop: "memberlist"` in one cluster with programs built on HashiCorp's memberlist. */
-// Test weight: 0.5
 import { decodeTags } from "@mycnet/protocols/serf";
 import assert from "node:assert/strict";
 import type { Node } from "../../mod.ts";

@@ -1,5 +1,4 @@
 /** A real Prometheus server scrapes real nodes, and promtool finds nothing to complain about. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, type Node } from "../../mod.ts";

@@ -3,7 +3,6 @@
  * by `mycnet init`: whichever two are killed, the other four agree on who is dead,
  * speak with each other, and take them back. The command line lists both kinds.
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { readEvents } from "../../cli/admin_client.ts";
 import { ask, type RunningProcess, TestCluster } from "../harness/cluster.ts";

@@ -2,7 +2,6 @@
  * Serf agents from Debian and nodes of this runtime in one cluster: each is an
  * ordinary member to the other, in both directions, in plain text and encrypted.
  */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { currentRelease } from "../../plugins/shared/node/release.ts";
 import type { GossipMessage } from "../../mod.ts";

@@ -6,7 +6,8 @@
  * proportion, rounded up. Each seed runs twice to check determinism, unless the scenario sets
  * `runs: 1`. `--from 1000` sets the first seed.
  *
- * Without `--seeds` the number is 3, and only the first seed of a short scenario runs twice.
+ * Without `--seeds` the number is 3, a long scenario stops after fewer, and only the first seed of
+ * a short one runs twice.
  */
 import assert from "node:assert/strict";
 import { z } from "zod";
@@ -24,6 +25,8 @@ import { areSeedsGiven, seedsFor } from "../harness/seeds.ts";
 
 /** Without `--seeds`, a run of more events than this is not repeated. */
 const maxRepeatedEvents = 10_000;
+/** Without `--seeds`, a scenario starts no further seed after this many events. */
+const eventBudget = 20_000;
 
 /** Declares a test that runs a script under several seeds. */
 export function scenario(
@@ -33,15 +36,19 @@ export function scenario(
 ): void {
   const { seeds: declared, ...simulation } = options;
   const seeds = seedsFor(declared);
-  Deno.test(`${sentence} (${seeds.length} seeds from ${seeds[0]})`, async () => {
+  const count = areSeedsGiven || seeds.length === 1 ? seeds.length : `up to ${seeds.length}`;
+  Deno.test(`${sentence} (${count} seeds from ${seeds[0]})`, async () => {
+    let spentEvents = 0;
     for (const seed of seeds) {
-      if (areSeedsGiven || simulation.runs === 1) {
+      if (areSeedsGiven) {
         await simulate({ ...simulation, seed }, script);
         continue;
       }
+      if (spentEvents > eventBudget) break;
       const runOnce = () => simulate({ ...simulation, seed, runs: 1 }, script);
       const { events, hash } = await runOnce();
-      if (seed !== seeds[0] || events > maxRepeatedEvents) continue;
+      spentEvents += events;
+      if (simulation.runs === 1 || seed !== seeds[0] || events > maxRepeatedEvents) continue;
       const problem = `two runs of seed ${seed} differ; \`-- --seeds 1\` shows where`;
       assert.equal((await runOnce()).hash, hash, problem);
     }

@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { EtcdServer, etcdTest } from "../../../tests/harness/etcd.ts";

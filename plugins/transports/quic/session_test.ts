@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { assertSameBytes, pattern } from "../../../conformance/connection_ends.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";

@@ -1,5 +1,4 @@
 // The printed manifest, applied to a real control plane, with the pods' processes running.
-// Test weight: 1.25
 import assert from "node:assert/strict";
 import { type Json, kubeTest } from "../../harness/kube_apiserver.ts";
 import { PodCluster, podsMissing, zones } from "../../harness/pods.ts";

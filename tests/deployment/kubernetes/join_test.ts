@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";

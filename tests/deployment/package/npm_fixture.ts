@@ -2,13 +2,26 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { rootPath } from "../../harness/processes.ts";
-import { configure, greeterApp, type Shell } from "./fixture.ts";
+import { sharedFolder } from "../../harness/shared_folder.ts";
+import { cleanClone, configure, greeterApp, nodeOnlyShell, type Shell } from "./fixture.ts";
 
 export const { version } = JSON.parse(Deno.readTextFileSync(`${rootPath}deno.json`));
 export const npx = ["npx", "mycnet"];
 export const hello = ["call", "greeter/hello", '"Ada"'];
 /** The command without `npx` in between, which is slow to start and passes on no signal. */
 export const commandOf = (project: string) => [join(project, "node_modules/.bin/mycnet")];
+
+export const tarballName = `mycnet-runtime-${version}.tgz`;
+
+/** Builds the runtime once for all tests. The folder has the tarball, `clone` and `deno-cache`. */
+export function sharedBuild() {
+  return sharedFolder("package", async (path) => {
+    const shell = await nodeOnlyShell(path);
+    const clone = await cleanClone(join(path, "clone"));
+    await shell.run(["npm", "install"], clone);
+    await shell.run(["npm", "pack", "--ignore-scripts", "--pack-destination", path], clone);
+  });
+}
 
 /** Creates an npm project with these packages. */
 export async function emptyProject(shell: Shell, path: string, ...packages: string[]) {

@@ -8,7 +8,6 @@ import { DatabaseSync } from "node:sqlite";
 import { started, tempFolder } from "../../harness/processes.ts";
 import { storedRows } from "../../harness/session_rows.ts";
 import {
-  cleanClone,
   configure,
   editJson,
   execStart,
@@ -18,7 +17,15 @@ import {
   Shell,
   wordPlugin,
 } from "./fixture.ts";
-import { commandOf, emptyProject, hello, npx, runsANode, version } from "./npm_fixture.ts";
+import {
+  commandOf,
+  emptyProject,
+  hello,
+  npx,
+  runsANode,
+  sharedBuild,
+  tarballName,
+} from "./npm_fixture.ts";
 import { canFollowTutorial, followTutorial } from "./tutorial.ts";
 
 const denoOf = (project: string) => [join(project, "node_modules/deno/deno")];
@@ -71,11 +78,12 @@ async function connectsAScript(shell: Shell, project: string) {
 Deno.test("the npm packages work in projects outside the repository", async (t) => {
   await using temp = await tempFolder();
   const at = (name: string) => join(temp.path, name);
-  const shell = await nodeOnlyShell(temp.path);
-  const clone = await cleanClone(at("clone"));
-  await shell.run(["npm", "install"], clone);
-  await shell.run(["npm", "pack", "--ignore-scripts", "--pack-destination", temp.path], clone);
-  const tarball = at(`mycnet-runtime-${version}.tgz`);
+  await using build = await sharedBuild();
+  const cache = join(build.path, "deno-cache");
+  const shell = new Shell({ ...(await nodeOnlyShell(temp.path)).env, DENO_DIR: cache });
+  const clone = join(build.path, "clone");
+  const tarball = at(tarballName);
+  await cp(join(build.path, tarballName), tarball);
   const plain = await emptyProject(shell, at("plain"), tarball);
   const shop = at("my shop");
 
@@ -91,8 +99,8 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
   await t.step("neither building nor installing fetches a test-only dependency", () => {
     const installed = readdirSync(join(plain, "node_modules")).filter((it) => it[0] !== ".");
     assert.deepEqual(installed.sort(), ["@deno", "@mycnet", "@opentelemetry", "deno", "zod"]);
-    const [registry] = readdirSync(at("deno-cache/npm"));
-    const cached = readdirSync(at(`deno-cache/npm/${registry}`));
+    const [registry] = readdirSync(join(cache, "npm"));
+    const cached = readdirSync(join(cache, "npm", registry));
     assert.ok(cached.includes("hono"));
     assert.deepEqual(cached.filter((it) => /playwright|axe-core|fast-check/.test(it)), []);
   });
@@ -316,7 +324,7 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
     await Deno.writeTextFile(at("fresh/where.js"), "console.log(Deno.execPath()); Deno.exit();");
     const deno = await shell.run([command, "node", "where.js"], at("fresh"));
     assert.match(deno, /fresh\/node_modules\//, "a project runs on its own Deno");
-    assert.ok(existsSync(at(`fresh/vendor/mycnet-runtime-${version}.tgz`)));
+    assert.ok(existsSync(at(`fresh/vendor/${tarballName}`)));
     await shell.run(["npm", "test", "--", "--no-check"], at("fresh"));
   });
 

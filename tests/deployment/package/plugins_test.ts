@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { rootPath, tempFolder } from "../../harness/processes.ts";
-import { cleanClone, configure, nodeOnlyShell, Shell } from "./fixture.ts";
-import { commandOf, emptyProject, version } from "./npm_fixture.ts";
+import { configure, nodeOnlyShell, Shell } from "./fixture.ts";
+import { commandOf, emptyProject, sharedBuild, tarballName } from "./npm_fixture.ts";
 
 const kinds = ["transport", "discovery", "balancer", "spore-exchange", "memory-exchange"];
 
@@ -11,8 +11,8 @@ Deno.test("a new plugin of each kind passes its suite, and works in another proj
   await using temp = await tempFolder();
   const at = (name: string) => join(temp.path, name);
   const shell = await nodeOnlyShell(temp.path);
-  await shell.run(["npm", "pack", "--pack-destination", temp.path], await cleanClone(at("clone")));
-  const app = await emptyProject(shell, at("app"), at(`mycnet-runtime-${version}.tgz`));
+  await using build = await sharedBuild();
+  const app = await emptyProject(shell, at("app"), join(build.path, tarballName));
   const plugins = { swim: false };
   for (const kind of kinds) {
     const folder = at(`my-${kind}`);

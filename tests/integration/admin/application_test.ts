@@ -1,5 +1,4 @@
 // The application as an operator sees it on real nodes, in the terminal and in the dashboard.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { publicGateway } from "../../../core/contracts/gateway.ts";

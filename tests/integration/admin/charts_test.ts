@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { type Views, views } from "../../../core/contracts/views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";

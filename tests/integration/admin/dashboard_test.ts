@@ -1,5 +1,4 @@
 // With `-- --pictures <folder>` it leaves pictures of the pages there, as docs/pictures has them.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { services } from "../../../core/contracts/services.ts";

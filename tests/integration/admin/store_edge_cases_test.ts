@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import type { Browser } from "playwright-core";
 import { z } from "zod";

@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { views } from "../../../core/contracts/views.ts";

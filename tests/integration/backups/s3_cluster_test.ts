@@ -1,5 +1,4 @@
 // Backups of real nodes in a real S3-compatible store, by command and on a schedule.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { z } from "zod";

@@ -1,5 +1,4 @@
 // The S3 client against a real store, directly and through a proxy that breaks connections.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
 import { downloadObject } from "../../../plugins/shared/backup/s3/download.ts";

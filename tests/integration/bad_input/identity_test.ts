@@ -1,6 +1,5 @@
 // Certificates and names that do not fit, over real mutual TLS: each side learns
 // why, the node goes on, and the link to its friend does not notice.
-// Test weight: 0.25
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes, noFields } from "@mycnet/protocols/frame";
 import { encodeSpore, sporeStatement } from "@mycnet/protocols/spore";

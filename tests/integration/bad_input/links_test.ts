@@ -1,7 +1,6 @@
 // What a node bears at its port: garbage, lies, silence, floods, and peers that
 // do not read. Each is told why where it can be told, the node goes on, and the
 // link to its friend does not notice.
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { headerBytes, messageTypes, writeHeader } from "@mycnet/protocols/frame";
 import { clusterTest } from "../../harness/leaks.ts";

@@ -1,5 +1,4 @@
 /** `mycnet cp -r` between nodes over mutual TLS: what arrives, what must not, and what goes on. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { FakeIo } from "../../../cli/fakes.ts";

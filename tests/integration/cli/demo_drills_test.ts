@@ -1,5 +1,4 @@
 // Each drill of the demo runs to its end, and leaves nothing behind.
-// Test weight: 1.25
 import assert from "node:assert/strict";
 import { startMycnet, tempFolder } from "../../harness/processes.ts";
 import { assertNothingLeft } from "./demo_fixture.ts";

@@ -1,5 +1,4 @@
 // The demo leaves nothing behind, whenever and however it is interrupted.
-// Test weight: 1.25
 import assert from "node:assert/strict";
 import {
   Child,

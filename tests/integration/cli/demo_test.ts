@@ -1,5 +1,4 @@
 // The demo as its user runs it, to its end.
-// Test weight: 2
 import assert from "node:assert/strict";
 import type { Verdict } from "../../../cli/demo/timeline.ts";
 import { startMycnet, tempFolder } from "../../harness/processes.ts";

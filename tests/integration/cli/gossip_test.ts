@@ -1,5 +1,4 @@
 /** The commands about membership, against two nodes that gossip on loopback. */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import type { Node } from "../../../mod.ts";
 import { cli, type CliResult, type FakeIo, FakeIo as Terminal } from "../../../cli/fakes.ts";

@@ -1,5 +1,4 @@
 /** `mycnet node` with an application whose own HTTP server has connections that never end. */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";

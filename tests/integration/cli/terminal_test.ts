@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { event } from "../../../plugins/shared/http/event_stream.ts";
 import { draw } from "../../../cli/commands/top.ts";

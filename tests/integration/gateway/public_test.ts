@@ -1,4 +1,3 @@
-// Test weight: 0.5
 import { type CallError, client, type ClientOptions } from "@mycnet/client";
 import { exportJWK, generateKeyPair, SignJWT, UnsecuredJWT } from "jose";
 import assert from "node:assert/strict";

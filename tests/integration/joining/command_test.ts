@@ -1,5 +1,5 @@
 /** `mycnet join` as a command, beside a node in the same process. */
-// Test weight: all (uses the default port)
+// Runs alone: it uses the default port.
 import { formatToken, parseToken, tokenLimits } from "@mycnet/protocols/joining";
 import assert from "node:assert/strict";
 import { join } from "node:path";

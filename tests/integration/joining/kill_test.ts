@@ -1,5 +1,5 @@
 /** Machines that join while either side is killed: the token is not lost, and nobody joins twice. */
-// Test weight: all (uses the default port)
+// Runs alone: it uses the default port.
 import assert from "node:assert/strict";
 import type { Invitation } from "../../../core/contracts/identity.ts";
 import { ask, logged, TestCluster } from "../../harness/cluster.ts";

@@ -2,7 +2,6 @@
  * "Join machines" in docs/operations/clustering.md, command by command, on three machines that share
  * neither names nor files: nothing is carried from one to another but tokens.
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { logged } from "../../harness/cluster.ts";
 import { Namespaces, namespacesMissing } from "../../harness/namespaces.ts";

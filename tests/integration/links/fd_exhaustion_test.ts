@@ -1,5 +1,4 @@
 /** A node that runs out of file descriptors: strangers take them all, and members come in all the same. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { connect, type Socket } from "node:net";
 import { clusterTest } from "../../harness/leaks.ts";

@@ -1,5 +1,4 @@
 /** The plugin `partition`, between two whole nodes that link and gossip. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { createNode, type Node } from "../../../mod.ts";
 import { clusterTest } from "../../harness/leaks.ts";

@@ -1,5 +1,4 @@
 /** Nodes with real sockets and keys: `ada` and `cyd` listen nowhere, and both are linked to `bob`. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { messageTypes } from "@mycnet/protocols/frame";

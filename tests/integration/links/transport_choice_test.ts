@@ -1,5 +1,4 @@
 // Real nodes choose between QUIC and TLS by their profiles, and fall back where UDP is blocked.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode, defineService, type Node, type NodeOptions } from "../../../mod.ts";

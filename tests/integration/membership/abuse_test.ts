@@ -2,7 +2,6 @@
  * The same harm over real sockets: two nodes gossip under a key while a stranger
  * floods one of them with packets, and holds as many streams open as he may.
  */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { GossipKeyring } from "@mycnet/protocols/swim";
 import type { Node } from "../../../mod.ts";

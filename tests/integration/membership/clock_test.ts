@@ -3,7 +3,6 @@
  * Everything that membership times runs on monotonic time, so nobody may notice; and
  * who starts anew with its clock set back must still come back as the newer one.
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { SteppedClock, steppedClockMissing } from "../../harness/clock.ts";
 import { freePort } from "../../harness/ports.ts";

@@ -6,7 +6,6 @@
  * left to confirm one, and three would be needed. Clocks that jump are in
  * clock_test.ts, and in the simulator (tests/simulation/membership/clocks_test.ts).
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Member } from "../../../core/contracts/membership.ts";

@@ -8,7 +8,6 @@
  * project's quicker default did in a quarter of them, because three seconds of
  * suspicion are not always enough for a refutation to get through.
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { lossMissing, Namespaces } from "../../harness/namespaces.ts";
 import { pluginPath, type RunningProcess, TestCluster } from "../../harness/cluster.ts";

@@ -1,5 +1,4 @@
 // Nodes at ports of the system's choosing, where nothing can be guessed: a link tells where each gossips.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { createNode, type Node } from "../../../mod.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";

@@ -1,5 +1,4 @@
 /** Joining gossip while the network of the advertised addresses is down, with real sockets. */
-// Test weight: 0.25
 import { fileURLToPath } from "node:url";
 import { Program } from "../../../bench/lib/program.ts";
 import { lossMissing } from "../../harness/namespaces.ts";

@@ -1,5 +1,4 @@
 // Runs bridged.ts in a network namespace.
-// Test weight: 1.25
 import { namespacesMissing } from "../../harness/namespaces.ts";
 import { rootPath } from "../../harness/processes.ts";
 import { besideBridge, guestTest } from "./vm_fixture.ts";

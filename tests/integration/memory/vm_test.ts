@@ -1,5 +1,4 @@
 /** `mycnet vm` with Debian's QEMU and a real guest. */
-// Test weight: 1.5
 import assert from "node:assert/strict";
 import { freePort } from "../../harness/ports.ts";
 import { waitFor } from "../../harness/wait.ts";

@@ -6,8 +6,6 @@ import { rootPath, startDeno, taskPermissions } from "../../harness/processes.ts
 import { waitFor } from "../../harness/wait.ts";
 import { renders } from "./blocking_program.ts";
 
-// Test weight: 0.25
-
 Deno.test("handlers that block run once each, however many a worker gets together", async () => {
   await using cluster = await TestCluster.create([
     { id: "a", type: "sclerotia" },

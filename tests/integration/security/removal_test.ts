@@ -1,5 +1,4 @@
 /** Nodes that are removed from a cluster, on real sockets, and what they and their friends try. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { sign, X509Certificate } from "node:crypto";
 import { z } from "zod";

@@ -1,5 +1,4 @@
 /** `mycnet remove` on real processes that gossip: what it says, what it does, and what a kill changes of it. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
 import { mycnetAt } from "../../harness/cluster_cli.ts";

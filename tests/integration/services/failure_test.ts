@@ -6,7 +6,6 @@
  * The timeout of a health check grows with the round trip, and so with the machine's load. This test
  * therefore asserts the order of events, and protocols/link tests their times.
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
 import {

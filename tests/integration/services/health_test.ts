@@ -2,7 +2,6 @@
  * What a client makes of a server that is slow or stands still: processes of their own over mutual
  * TLS, and between the client and one server a line that this test makes slow.
  */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import type { NetworkHealth } from "../../../plugins/operations/admin/summaries.ts";
 import type { RouteExplanation } from "../../../core/contracts/services.ts";

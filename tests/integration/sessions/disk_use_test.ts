@@ -1,5 +1,4 @@
 // The files of session hosts shrink after deletions and after a drop, without further traffic.
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { z } from "zod";

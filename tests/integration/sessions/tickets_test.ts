@@ -1,5 +1,4 @@
 // examples/tickets on three processes, through a deploy and a rollback under load, and its page.
-// Test weight: 0.75
 import assert from "node:assert/strict";
 import { client, sessions } from "../../../client/mod.ts";
 import type { shop as shopService, show } from "../../../examples/tickets/v1.ts";

@@ -1,5 +1,4 @@
 /** What spores are good for, with real certificates, sockets and files. */
-// Test weight: 0.25
 import { encode } from "@mycnet/protocols/codec";
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";

@@ -1,5 +1,4 @@
 /** `mycnet transactions` against real nodes, on both coordination engines. */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { branchXid, formatGlobalXid, transactionId, xidTag } from "@mycnet/protocols/transactions";
 import { cli } from "../../../cli/fakes.ts";

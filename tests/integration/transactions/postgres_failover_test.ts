@@ -1,5 +1,4 @@
 /** A PostgreSQL server that fails over to a standby that is a moment behind. */
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { transactions } from "../../../core/contracts/transactions.ts";

@@ -1,5 +1,4 @@
 /** Poolers, deadlocks across participants, and a PostgreSQL server that does not respond. */
-// Test weight: 0.25
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession, type TransactionContext } from "../../../mod.ts";

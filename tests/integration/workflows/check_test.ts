@@ -1,5 +1,4 @@
 // `checkWorkflows` reads a backup from a file and from S3, with and without a state key.
-// Test weight: 0.5
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { z } from "zod";

@@ -1,0 +1,47 @@
+import assert from "node:assert/strict";
+import { readTree } from "../lint/tree.ts";
+import { batchesOf } from "./batches.ts";
+import { isTestFile } from "./suites.ts";
+import { readTimings, timingsIn } from "./timings.ts";
+
+/** Batches files that are given as `[path, cpu, wall, text]`. */
+function batch(...rows) {
+  const timings = new Map(rows.map(([path, cpu, wall]) => [path, { cpu, wall }]));
+  return batchesOf(rows.map(([path, , , text = ""]) => ({ path, text })), timings);
+}
+
+Deno.test("a file gets the cores that it has used, and a new file gets one", () => {
+  const weights = [1, 3, 6, 11, 16].map((cpu) => batch(["a_test.ts", cpu, 10])[0].weight);
+  assert.deepEqual(weights, [0.25, 0.5, 0.75, 1, 1.5]);
+  assert.equal(batchesOf([{ path: "a_test.ts", text: "" }], new Map())[0].weight, 1);
+  assert.equal(batch(["a_test.ts", 0, 0])[0].weight, 1);
+  assert.equal(batch(["tests/simulation/a_test.ts", 1, 10])[0].weight, 1);
+  assert.equal(batch(["a_test.ts", 1, 10, "// Runs alone: a port."])[0].weight, Infinity);
+});
+
+Deno.test("files of one kind and weight share a process, up to a duration", () => {
+  const batches = batch(
+    ["tests/integration/a", 25, 25],
+    ["tests/integration/b", 1, 5],
+    ["tests/integration/c", 1, 1, "Deno.env" + '.set("A", "1")'],
+    ["tests/integration/d", 1, 1, "// Own process: it measures the heap."],
+    ["plugins/e", 1, 1],
+    ["tests/integration/f", 25, 25],
+    ["tests/integration/g", 25, 25],
+  );
+  const names = batches.map(({ files }) => files.map(({ path }) => path.at(-1)).join(""));
+  assert.deepEqual(names.sort(), ["af", "b", "c", "d", "e", "g"]);
+});
+
+Deno.test("every test file of the repository is in exactly one batch", () => {
+  const files = readTree().filter(({ path }) => isTestFile(path));
+  const batched = batchesOf(files, readTimings()).flatMap((it) => it.files);
+  assert.deepEqual(batched.map((it) => it.path).sort(), files.map((it) => it.path).sort());
+});
+
+Deno.test("a file's time is that between two marks", () => {
+  const output = "Times after loading: 1 1\nok\nTimes after a: 3 6\nTimes after all: 4 7\n";
+  const { marks, total } = timingsIn(output);
+  assert.deepEqual(marks.get("a"), { cpu: 2, wall: 5 });
+  assert.deepEqual(total, { cpu: 4, wall: 7 });
+});

@@ -1,0 +1,61 @@
+/** The recorded time of each test file, by which the runner batches and schedules. */
+
+/** What a file or a process took, in seconds. */
+export interface Timing {
+  /** With that of its child processes. */
+  readonly cpu: number;
+  readonly wall: number;
+}
+
+/** Timings by the path of the test file. */
+export type Timings = ReadonlyMap<string, Timing>;
+
+/** A file without a record is assumed to keep one core busy. */
+const unknown: Timing = { cpu: 5, wall: 5 };
+const recordUrl = new URL("./timings.txt", import.meta.url);
+const header = "# CPU seconds, wall seconds, file. `deno task test:all --record` writes this.";
+
+/** Reads the record. */
+export function readTimings(): Timings {
+  const lines = Deno.readTextFileSync(recordUrl).matchAll(/^([\d.]+) ([\d.]+) (.+)$/gm);
+  return new Map(
+    lines.map(([, cpu, wall, path]) => [path, { cpu: Number(cpu), wall: Number(wall) }]),
+  );
+}
+
+/** Adds timings to the record, and removes those of files that are not in `existing`. */
+export function recordTimings(measured: Timings, existing: readonly string[]): void {
+  const timings = new Map([...readTimings(), ...measured]);
+  const lines = existing.toSorted().flatMap((path) => {
+    const timing = timings.get(path);
+    return timing === undefined ? [] : `${timing.cpu.toFixed(1)} ${timing.wall.toFixed(1)} ${path}`;
+  });
+  Deno.writeTextFileSync(recordUrl, [header, ...lines, ""].join("\n"));
+}
+
+/** Returns the time that a file is expected to take. */
+export function expectedTiming(timings: Timings, path: string): Timing {
+  return timings.get(path) ?? unknown;
+}
+
+/** What a test process has printed through cpu_time.ts. */
+export interface PrintedTimings {
+  /** The time from each mark back to the one before it, by label. */
+  readonly marks: Timings;
+  /** Absent if the process crashed. */
+  readonly total: Timing | undefined;
+}
+
+/** Reads the times in the output of a test process. */
+export function timingsIn(output: string): PrintedTimings {
+  const marks = new Map<string, Timing>();
+  let total: Timing | undefined;
+  let before: Timing = { cpu: 0, wall: 0 };
+  for (const [, label, cpu, wall] of output.matchAll(/^Times after (.+): (\S+) (\S+)$/gm)) {
+    const now = { cpu: Number(cpu), wall: Number(wall) };
+    if (label === "all") total = now;
+    else marks.set(label, { cpu: now.cpu - before.cpu, wall: now.wall - before.wall });
+    before = now;
+  }
+  return { marks, total };
+}
