@@ -1,3 +1,4 @@
+// Own process: it needs one that has made no call yet.
 import assert from "node:assert/strict";
 import {
   currentCall,

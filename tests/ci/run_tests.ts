@@ -3,7 +3,7 @@
  *
  * Tests run in several processes at a time. `deno test --parallel` would use threads, which share
  * environment variables, file locks and signal handlers. The recorded times of the files decide
- * how many run at once. With `--all`, simulations fill the idle time at low priority.
+ * how many run at once. Simulations fill the idle time at low priority.
  *
  * - `--all` adds the slow set and the examples in the documentation.
  * - `--install` first installs the programs that those need. See install.sh.
@@ -138,7 +138,7 @@ function jobOf({ files, weight, seconds }: Batch): Job {
     args: [...flags, others.length === 0 ? first.path : combine(files)],
     weight,
     seconds,
-    lowPriority: options.all && isSimulation(first.path),
+    lowPriority: isSimulation(first.path),
   };
 }
 
