@@ -36,9 +36,10 @@ export const quickSample: readonly string[] = [
 
 /** The slowest tests, which CI leaves out. Each comment names what CI runs of that component. */
 export const extendedTests: readonly string[] = [
-  // npm_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
+  // tutorial_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
   "tests/deployment/package/deno_test.ts",
   "tests/deployment/package/npm_clone_test.ts",
+  "tests/deployment/package/npm_test.ts",
   "tests/deployment/package/plugins_test.ts",
   // ipv6_test.ts and join_test.ts
   "tests/deployment/kubernetes/cluster_test.ts",
@@ -47,6 +48,10 @@ export const extendedTests: readonly string[] = [
   "tests/integration/memory/vm_bridge_test.ts",
   // serf_test.ts
   "tests/interop/serf_survival_test.ts",
+  // tests/simulation/poison/, and the kill tests of queues and sessions
+  "tests/integration/poison/out_of_memory_test.ts",
+  // the documentation examples
+  "tests/docs/contributing_test.ts",
   // demo_test.ts
   "tests/integration/cli/demo_drills_test.ts",
   "tests/integration/cli/demo_interrupt_test.ts",

@@ -59,8 +59,8 @@ async function unpackProject(release: Release): Promise<TempFolder> {
   await unpackInto(folder.path, release, "examples", "deno.json");
   const read = (path: string) => JSON.parse(Deno.readTextFileSync(`${path}deno.json`));
   const { permissions, unstable } = read(`${folder.path}/`);
-  const { zod, hono } = read(rootPath).imports;
-  const imports: Record<string, string> = { zod, hono };
+  const { zod, hono, jose } = read(rootPath).imports;
+  const imports: Record<string, string> = { zod, hono, jose };
   for (const member of [rootPath, `${rootPath}client/`, `${rootPath}protocols/`]) {
     const { name, exports } = read(member);
     for (const [entry, file] of Object.entries<string>(exports)) {

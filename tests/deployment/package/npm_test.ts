@@ -26,7 +26,6 @@ import {
   sharedBuild,
   tarballName,
 } from "./npm_fixture.ts";
-import { canFollowTutorial, followTutorial } from "./tutorial.ts";
 
 const denoOf = (project: string) => [join(project, "node_modules/deno/deno")];
 const pidIn = (answer: string) => Number(/ xxx (\d+)/.exec(answer)![1]);
@@ -326,11 +325,5 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
     assert.match(deno, /fresh\/node_modules\//, "a project runs on its own Deno");
     assert.ok(existsSync(at(`fresh/vendor/${tarballName}`)));
     await shell.run(["npm", "test", "--", "--no-check"], at("fresh"));
-  });
-
-  await t.step({
-    name: "the tutorial works as printed",
-    ignore: !canFollowTutorial(),
-    fn: () => followTutorial(shell, tarball, at("global")),
   });
 });

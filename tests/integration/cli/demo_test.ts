@@ -1,35 +1,7 @@
 // The demo as its user runs it, to its end.
 import assert from "node:assert/strict";
-import type { Verdict } from "../../../cli/demo/timeline.ts";
 import { startMycnet, tempFolder } from "../../harness/processes.ts";
 import { assertNothingLeft } from "./demo_fixture.ts";
-
-Deno.test("a rack dies in the demo, three servers at once: every call is answered, and all return", async () => {
-  await using folder = await tempFolder();
-  await using demo = startMycnet(["demo", "--rack", "--json"], {
-    env: { TMPDIR: folder.path },
-    patienceMs: 240_000,
-  });
-  const verdict = await demo.event<Verdict>("verdict");
-  const { ok, problems, killed, made, answered, failed, timeline } = verdict;
-  assert.deepEqual(problems, []);
-  assert.equal(ok, true);
-  assert.deepEqual(killed, ["fern", "moss", "reed"]);
-  assert.ok(made > 0);
-  assert.equal(answered, made);
-  assert.equal(failed, 0);
-  assert.deepEqual(timeline.map((it) => it.moment), [
-    "kill",
-    "noticed",
-    "rerouted",
-    "suspected",
-    "dead",
-    "restarted",
-    "back",
-  ]);
-  assert.equal((await demo.ended()).code, 0);
-  await assertNothingLeft(folder.path);
-});
 
 Deno.test("a demo that is kept answers at the address it shows, and ends well on Ctrl-C", async () => {
   await using folder = await tempFolder();

@@ -4,6 +4,7 @@ import { admin } from "../../../core/contracts/admin.ts";
 import { backups } from "../../../core/contracts/backups.ts";
 import { NonRetryableError } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
+import { assertHeals } from "../liveness.ts";
 import { Cluster, hostOrders, once, queueOf } from "../queues/fixture.ts";
 import { flow, throwing, workflowOf } from "../workflows/fixture.ts";
 
@@ -49,6 +50,7 @@ scenario("without a quorum, the status says in time what it cannot read", once, 
   const cluster = await Cluster.start(sim, "abc", (node) => node.host(flow, giveUp), plugins);
   const { node } = cluster;
   await node.queue(mails).add(null);
+  await assertHeals(sim, cluster.hosts); // A new shard with its only copy on a needs no quorum.
   sim.crash("b");
   sim.crash("c");
   await sim.run(3000);
