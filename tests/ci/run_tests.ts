@@ -82,7 +82,7 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
   return { ...counts, passed };
 }
 
-const { values: options, positionals: prefixes } = parseArgs({
+const { values: options, positionals } = parseArgs({
   allowPositionals: true,
   options: {
     "all": { type: "boolean" },
@@ -93,6 +93,7 @@ const { values: options, positionals: prefixes } = parseArgs({
     "skip-quick": { type: "boolean" },
   },
 });
+const prefixes = positionals.map((it) => it.replace(/^\.\//, ""));
 if (options.install && !await installTools()) Deno.exit(1);
 const env = environmentWithTools();
 const tree = readTree();
