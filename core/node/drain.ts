@@ -6,7 +6,7 @@ import type { Kernel } from "../kernel/kernel.ts";
 import type { Program } from "./program.ts";
 
 /** The default time for work in flight, in ms. */
-const usualDrainMs = 5000;
+export const usualDrainMs = 5000;
 /** How long a node that leaves the cluster waits for its data to reach other nodes, in ms. */
 const leaveDrainMs = 90_000;
 
@@ -37,6 +37,10 @@ export async function drainNode(
   const needed = Promise.allSettled([...kernel.live(stayHooks)].map((hook) => hook(workMs, moved)));
   const hooks = [...kernel.live(drainHooks)];
   resolve(Promise.allSettled(hooks.map((hook) => hook(hookMs, reason === "restart", workMs))));
+  // A plugin that a reload restarts must not take work again. It has none to wait for.
+  kernel.live(drainHooks).each((hook) => {
+    if (!hooks.includes(hook)) void Promise.allSettled([hook(0, reason === "restart", 0)]);
+  });
   await Promise.all([program.drain(limitMs, moved, needed), moved, needed]);
   // A node that stops leaves its stored messages for the next start.
   if (reason === "drain") {

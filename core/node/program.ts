@@ -188,7 +188,8 @@ export class Program {
       });
       this.#layers = needs;
       for (const registration of this.#registrations) registration.start();
-      if (!this.#isDraining) {
+      if (this.#isDraining) void this.drain(0);
+      else {
         needs.messenger.resume();
         needs.bulk.resume();
       }
