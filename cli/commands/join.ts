@@ -312,6 +312,12 @@ async function run(context: Context): Promise<number> {
   const who = `the cluster ${out.style("bold", cluster)} as ${out.style("bold", id)} (${type})`;
   out.line(before === undefined ? `Joined ${who}.` : `This machine has already joined ${who}.`);
   if (reached !== undefined) out.line(`Other nodes reach it at ${reached}.`);
+  if (type === "sclerotia" && before === undefined) {
+    out.line(
+      "To issue and renew certificates, it still needs an intermediate CA. It gets one from a\n" +
+        "running node that has ca.key. If that key is offline, run `mycnet certs request` here.",
+    );
+  }
   out.line("Next:");
   if (service === undefined) out.line(`  mycnet ${command.join(" ")}`);
   else out.line(`  systemctl ${service.own ? "--user " : ""}enable --now ${service.name}`);

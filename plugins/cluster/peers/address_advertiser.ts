@@ -87,6 +87,7 @@ export class AddressAdvertiser implements Disposable {
   #interfaces: readonly LocalAddress[] = [];
   #timer: Timer | undefined;
   #emitted = "";
+  #unused = "";
   #ended = false;
 
   constructor(setup: AddressAdvertiserSetup) {
@@ -103,7 +104,27 @@ export class AddressAdvertiser implements Disposable {
         else for (const it of this.#hosts()) found.add(`${scheme}://${formatHostPort(it, port)}`);
       }
     }
+    this.#warnOfUnused(found);
     return [...found];
+  }
+
+  /** Names the listed IP addresses that no transport advertises, once for each change. */
+  #warnOfUnused(advertised: ReadonlySet<string>): void {
+    const listed = this.#setup.listed?.().filter((it) => isIP(it) !== 0) ?? [];
+    if (listed.length === 0 || advertised.size === 0) return;
+    const hosts = [...advertised].map((it) => plainHost(parseAddress(it).target));
+    const unused = listed.filter((it) => !hosts.includes(it)).join(", ");
+    if (unused === this.#unused) return;
+    this.#unused = unused;
+    if (unused === "") return;
+    this.#setup.host.log.warn(
+      "Some of plugins.peers.paths.addresses are not advertised, so links cannot fail over to them.",
+      {
+        addresses: unused,
+        remedy: "Listen on all interfaces. Remove advertiseAddress, or write each address with " +
+          "its scheme and port, such as tls://10.0.0.5:7000.",
+      },
+    );
   }
 
   /** See `Peers.literalAddress`. */

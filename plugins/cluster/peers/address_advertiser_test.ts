@@ -105,3 +105,17 @@ Deno.test("what is configured is told as it stands; gossip gets its literal addr
   await assert.rejects(literal("0.0.0.0:7946"), invalid);
   here[Symbol.dispose]();
 });
+
+Deno.test("a listed address that advertiseAddress hides is reported once", () => {
+  const warned = [];
+  using here = new AddressAdvertiser({
+    host: { log: { warn: (_message, fields) => warned.push(fields.addresses) } },
+    transports: () => [{ scheme: "tls", addresses: ["tls://10.0.0.5:7000"] }],
+    interfaces: () => [],
+    listed: () => ["10.0.0.5", "10.1.0.5", "tls://10.2.0.5:7000"],
+  });
+  for (const _ of [1, 2]) {
+    assert.deepEqual(here.addresses, ["tls://10.2.0.5:7000", "tls://10.0.0.5:7000"]);
+  }
+  assert.deepEqual(warned, ["10.1.0.5"]);
+});
