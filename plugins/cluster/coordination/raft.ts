@@ -25,7 +25,7 @@ import {
   healthSources,
   metricsSources,
 } from "../../../core/contracts/telemetry.ts";
-import { duration } from "../../../core/kernel/config.ts";
+import { duration, liveConfig } from "../../../core/kernel/config.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
 import { KeptLease } from "../../shared/coordination/kept_lease.ts";
 import { coordinationRoutes } from "./routes.ts";
@@ -72,7 +72,8 @@ const plugin: Plugin<Coordination> = definePlugin({
       .describe("How long a Raft member may be unreachable before another full node replaces it."),
   }).meta({ "x-remote": ["voters", "bootstrap", "found", "replaceAfter"] }),
   async setup(scope) {
-    const { id, config, needs, host, own, contribute } = scope;
+    const { id, needs, host, own, contribute } = scope;
+    const config = liveConfig(scope);
     const { identity, messenger, peers, services, settings, store } = needs;
     const isLinked = (node: string) => peers.link(node) !== undefined;
     // `link` returns no unhealthy link, so the node answers.
@@ -115,13 +116,19 @@ const plugin: Plugin<Coordination> = definePlugin({
         store,
         client,
         hears,
-        bootstraps: (config.bootstrap ?? config.found) || isMarked,
+        get bootstraps() {
+          return (config.bootstrap ?? config.found) || isMarked;
+        },
         isRestart: await wasMember(store).catch(() => false), // The member reports disk errors.
         onJoined: async () => {
           if (isMarked) await writeFileAtomic(mark, "", publicMode, host.id());
         },
-        voters: config.voters,
-        replaceAfterMs: config.replaceAfter,
+        get voters() {
+          return config.voters;
+        },
+        get replaceAfterMs() {
+          return config.replaceAfter;
+        },
       }),
     );
     contribute(adminRoutes, stateRoutes(supervisor, cipher));
@@ -134,6 +141,7 @@ const plugin: Plugin<Coordination> = definePlugin({
     own(sweepExpiredKeys({ host, engine: client, owner: node }));
     contribute(healthSources, () => supervisor.health());
     contribute(healthSources, () => quorum.health());
+    contribute(healthSources, () => supervisor.voterHealth());
     return client;
   },
 });

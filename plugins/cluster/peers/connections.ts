@@ -29,6 +29,7 @@ import {
   nodesRemoved,
   type Policy,
 } from "../../../core/contracts/identity.ts";
+import { settingsChanged } from "../../../core/contracts/node.ts";
 import type { MessageHandler } from "../../../core/contracts/peers.ts";
 import type { Connection, NetworkFault } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
@@ -46,6 +47,7 @@ import { LatencyMeter } from "../../shared/network/latency.ts";
 import { type CompressionCounters, newCompressionCounters } from "./links/compression.ts";
 import { Link, type LinkEvents } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
+import { LinkTerms } from "./link_terms.ts";
 import type { LinkBounds } from "./config.ts";
 import type { ErrorCounts, NetworkMeasures } from "./metrics.ts";
 import type { Paths } from "./paths/paths.ts";
@@ -136,6 +138,7 @@ export class Connections {
   /** The number of links that came up and are not closed yet. */
   #established = 0;
   #turnedAway = 0;
+  readonly #terms: LinkTerms;
   /** Set when the node is closing: the reason given to new connections. */
   #closing: string | undefined;
   #count = 0;
@@ -150,6 +153,10 @@ export class Connections {
     this.#dials = new PendingHandshakes(host, maxHandshakes);
     this.#stop.use(host.on(resourcesExhausted, () => strangers.evictTo(strangers.size >> 1)));
     this.#stop.use(host.on(nodesRemoved, () => this.#cut()));
+    this.#terms = new LinkTerms(setup);
+    this.#stop.use(host.on(settingsChanged, () => {
+      for (const link of [...this.#links]) this.#terms.drainIfOutdated(link);
+    }));
   }
 
   /** Every link whose connection is not closed yet. */
@@ -353,6 +360,7 @@ export class Connections {
       events: this.#events(known, resumable, nonce),
     });
     this.#links.add(link);
+    this.#terms.record(link);
     return link;
   }
 
@@ -378,6 +386,7 @@ export class Connections {
         if (resumable !== undefined && !isPrivate) paths.up(link, resumable, hello, nonce);
         events.up(link, hello);
         if (isPrivate && link.direction === "accepted") this.#bound(link);
+        this.#terms.drainIfOutdated(link);
       },
       draining: events.draining,
       health: events.health,

@@ -156,7 +156,9 @@ export class NodePeers implements Peers, AsyncDisposable {
       get capabilities() {
         return setup.capabilities;
       },
-      profiles: setup.profiles,
+      get profiles() {
+        return setup.profiles;
+      },
       policy: setup.policy,
       identity: setup.identity,
       removals: setup.removals ?? new Removals(),
@@ -234,7 +236,9 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#choice = new TransportChoice({
       host,
       self,
-      profiles: setup.profiles,
+      get profiles() {
+        return setup.profiles;
+      },
       transports,
       addresses: (peer) => this.#book.addressesOf(peer.id, peer.announced),
       dial: (peer, addresses) => this.#dialler.round(addresses, peer.id, freeSlot(peer) ?? 0),
@@ -243,7 +247,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#removedSeeds = new RemovedSeeds(host, setup.identity?.dir);
     this.#seedReconnector = new SeedReconnector({
       host,
-      isRemoved: (id) => this.#isRemoved(id),
+      isGone: (id) => this.#isRemoved(id) || setup.stateOf?.(id) === "left",
       removedSeeds: this.#removedSeeds,
       isFull: self.type === "sclerotia",
       book: this.#book,

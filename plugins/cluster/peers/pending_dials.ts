@@ -218,8 +218,8 @@ interface SeedReconnectorSetup {
   unreachable(id: string): void;
   /** Called when a seed is reached or lost, or a dial to one fails. */
   changed(): void;
-  /** True for a node that was removed from the cluster. */
-  isRemoved(id: string): boolean;
+  /** True for a node that has left the cluster, or was removed from it. */
+  isGone(id: string): boolean;
   readonly removedSeeds: RemovedSeeds;
   /** True on a full node, which can work without any other node. */
   readonly isFull: boolean;
@@ -329,15 +329,15 @@ export class SeedReconnector {
   }
 
   /**
-   * Returns one sentence per seed problem. A removed seed is still dialled, because its address may
-   * be reused, but is a problem only for a worker or client that has no link.
+   * Returns one sentence per seed problem. A seed that is gone is still dialled, because its address
+   * may be reused, but is a problem only for a worker or client that has no link.
    */
   troubles(): string[] {
     const { isFull, alone } = this.#setup;
     const troubles: string[] = [];
     for (const { trouble, hint } of this.#kept) {
       if (trouble === undefined) continue;
-      if (!this.#isRemoved(hint) || !isFull && alone()) troubles.push(trouble);
+      if (!this.#isGone(hint) || !isFull && alone()) troubles.push(trouble);
     }
     if (troubles.length > 0 || !this.#setup.alone()) return troubles;
     for (const { leadsHere, hint } of this.#kept) {
@@ -350,10 +350,10 @@ export class SeedReconnector {
     return troubles;
   }
 
-  #isRemoved(hint: BookEntry): boolean {
-    const { book, isRemoved, removedSeeds } = this.#setup;
+  #isGone(hint: BookEntry): boolean {
+    const { book, isGone, removedSeeds } = this.#setup;
     const id = book.idOf(hint);
-    return id === undefined ? removedSeeds.has(hint.addresses[0]) : isRemoved(id);
+    return removedSeeds.has(hint.addresses[0]) || id !== undefined && isGone(id);
   }
 
   async #run(kept: Seed): Promise<void> {
@@ -457,10 +457,10 @@ export class SeedReconnector {
     const message = textOf(error);
     const name = id === undefined ? addresses[0] : `"${id}" (${addresses[0]})`;
     kept.trouble = `seed ${name} is unreachable: ${message}`;
-    const isRemoved = this.#isRemoved(kept.hint);
-    if (isRemoved && kept.hint.id === undefined) this.#setup.removedSeeds.set(addresses[0], true);
+    const isGone = this.#isGone(kept.hint);
+    if (isGone) this.#setup.removedSeeds.set(addresses[0], true);
     // A refusal is logged elsewhere, with its remedy.
-    if (known || isRemoved || refusalOf(error) !== undefined) return;
+    if (known || isGone || refusalOf(error) !== undefined) return;
     this.#setup.host.log.warn("Seed is unreachable; retrying indefinitely.", {
       addresses,
       source,

@@ -109,7 +109,10 @@ const plugin: Plugin<Peers> = definePlugin({
     scope.own(scope.needs.authenticators.each(({ id }) => ({
       [Symbol.dispose]: () => void left.set(id, host.now()),
     })));
-    warnOfUnknownTransports({ host, profiles: settings.profiles, transports: () => transports });
+    const checkTransports = () =>
+      warnOfUnknownTransports({ host, profiles: settings.profiles, transports: () => transports });
+    checkTransports();
+    scope.own(host.on(settingsChanged, checkTransports));
     const node = new NodePeers({
       host,
       self,
@@ -124,7 +127,9 @@ const plugin: Plugin<Peers> = definePlugin({
           transports: [...new Set([...transports].map(({ scheme }) => scheme))],
         };
       },
-      profiles: settings.profiles,
+      get profiles() {
+        return settings.profiles;
+      },
       policy: scope.needs.policy,
       identity,
       removals: identity.removals,

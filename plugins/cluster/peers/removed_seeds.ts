@@ -1,5 +1,5 @@
 /**
- * Remembers the seed addresses at which a removed node answered last.
+ * Remembers the seed addresses whose last node was removed, or has left.
  *
  * A seed is mostly configured by its address alone. After a restart, nothing else could tell that
  * the node behind an address that does not answer was removed on purpose.

@@ -53,15 +53,33 @@ interface SelfLinkSetup {
   ack(link: PeerLink, payload: Uint8Array): void;
 }
 
-/** Creates the loopback link, with the profile that two nodes like this one would negotiate. */
+/** The settings from which the loopback link gets its profile. */
+type ProfileSettings = Pick<NodePeersSetup, "self" | "capabilities" | "profiles">;
+
+/** Creates the loopback link, whose profile follows reloads. */
 export function selfLink(
-  { host, self, capabilities, profiles }: Pick<
-    NodePeersSetup,
-    "host" | "self" | "capabilities" | "profiles"
-  >,
+  setup: ProfileSettings & Pick<NodePeersSetup, "host">,
   handlers: SelfLinkSetup["handlers"],
   ack: SelfLinkSetup["ack"],
 ): SelfLink {
+  const { host, self } = setup;
+  let overrides = setup.profiles;
+  let profile = ownProfile(setup);
+  return new SelfLink({
+    host,
+    self,
+    get profile() {
+      if (overrides !== setup.profiles) profile = ownProfile(setup);
+      overrides = setup.profiles;
+      return profile;
+    },
+    handlers,
+    ack,
+  });
+}
+
+/** Returns the profile that two nodes like this one would negotiate. */
+function ownProfile({ self, capabilities, profiles }: ProfileSettings): SelfLinkSetup["profile"] {
   const hello = {
     version: protocolVersion,
     minVersion: minProtocolVersion,
@@ -76,7 +94,7 @@ export function selfLink(
   // No byte leaves the process, which satisfies any encryption requirement.
   const outcome = negotiate(hello, hello, "high");
   if (!outcome.ok) throw new MycnetError("internal", outcome.message);
-  return new SelfLink({ host, self, profile: outcome.profile, handlers, ack });
+  return outcome.profile;
 }
 
 /** An in-process link from a node to itself, with the ordering and flow control of a real link. */

@@ -23,7 +23,7 @@ import { advertiseField, bindField } from "../../../core/kit/address.ts";
 import { minMemoryLimitBytes, parseByteSize } from "../../../core/kit/byte_size.ts";
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
 import { jsonFields } from "../../../core/kit/parsing.ts";
-import { blockCodecNames, loadBlockCodec } from "../../shared/encoding/block_codecs.ts";
+import { blockCodec, blockCodecNames, loadBlockCodec } from "../../shared/encoding/block_codecs.ts";
 import { keyPermissions } from "../../shared/storage/sealing.ts";
 import {
   clusterPaths,
@@ -107,15 +107,36 @@ function warnOfUnknownCompressions(profiles: ProfileOverrides, log: Logger): voi
   }
 }
 
+function namedCodecs(profiles: ProfileOverrides): string[] {
+  const named = Object.values(profiles).flatMap((it) => it?.compressions ?? []);
+  return blockCodecNames.filter((it) => named.includes(it));
+}
+
 /** Loads the compression libraries that the profiles name. One that fails is not offered. */
 async function loadCompressions(profiles: ProfileOverrides, log: Logger): Promise<void> {
-  for (const algorithm of blockCodecNames) {
-    if (!Object.values(profiles).some((it) => it?.compressions?.includes(algorithm))) continue;
+  for (const algorithm of namedCodecs(profiles)) {
     await loadBlockCodec(algorithm).catch((error) => {
       const fields = { algorithm, ...errorFields(error) };
       log.warn("Failed to load a compression library; links will not use it.", fields);
     });
   }
+}
+
+/** Returns a function that changes the profiles: at once, or when their libraries have loaded. */
+function profileSetter(
+  settings: { profiles: ProfileOverrides },
+  host: Host,
+): (profiles: ProfileOverrides) => Promise<void> {
+  let latest = settings.profiles;
+  return async (profiles) => {
+    latest = profiles;
+    warnOfUnknownCompressions(profiles, host.log);
+    const isLoaded = namedCodecs(profiles).every((it) => blockCodec(it) !== undefined);
+    if (!isLoaded) await loadCompressions(profiles, host.log);
+    if (latest !== profiles) return;
+    settings.profiles = profiles;
+    if (!isLoaded) host.emit(settingsChanged, undefined);
+  };
 }
 
 const name = z.string().refine(isNodeId, "must be 1 to 63 characters from a-z 0-9 . _ -");
@@ -354,9 +375,11 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
       baseDir,
       profiles,
     };
+    const setProfiles = profileSetter(settings, scope.host);
     scope.onReconfigure((next) => {
       if (unchangeable(next) !== unchangeable(scope.config)) return false;
       Object.assign(settings, changeableOf(next.node));
+      void setProfiles(next.profiles);
       const limitBytes = memoryLimitOf(next.node.memoryLimit, scope.host);
       if (limitBytes !== settings.memoryLimitBytes) {
         settings.memoryLimitBytes = limitBytes;
@@ -401,7 +424,7 @@ function changeableOf(
 }
 
 /** Serializes the settings whose change needs a restart, for comparison. */
-function unchangeable({ node, ...others }: z.output<typeof settingsConfig>): string {
+function unchangeable({ node, profiles: _, ...others }: z.output<typeof settingsConfig>): string {
   const rest = Object.entries(node).filter(([key]) =>
     key !== "memoryLimit" && !(changeable as readonly string[]).includes(key)
   );

@@ -82,6 +82,26 @@ scenario("it stops when a new index cannot hold the sessions", once, async (sim)
   });
 });
 
+scenario("an absent voter does not excuse broken code on the Raft leader", once, async (sim) => {
+  let indexes = {};
+  let user;
+  const plugins = { static: { seeds: ["a:7000"] }, raft: true };
+  const nodes = await start(sim, (node) => void (user = hostUsers(node, indexes)));
+  for (const name of "de") await sim.node(name, simulatedNode({ plugins }));
+  for (let at = 0; at < 60; at++) {
+    await nodes[0].value.session(user, `u${at}`).setEmail(`${at}`.repeat(2000));
+  }
+  await sim.run(15_000);
+  await sim.stop("e");
+  await sim.run(10_000);
+  assert.match(`${nodes[0].value.health().reasons}`, /voters are unreachable/);
+  indexes = { byEmail: { on: ["email"], unique: true } };
+  const options = { only: ["a", "c"], delay: "30s", timeout: "45s" };
+  await assert.rejects(nodes[1].value.cluster.rollingRestart(options), {
+    message: /"a" to be healthy.*cannot hold a session/,
+  });
+});
+
 scenario("it stops at other shards, also on a node that was degraded", once, async (sim) => {
   let shards = 6;
   const indexes = {};

@@ -57,6 +57,8 @@ const checkIntervalMs = 2000;
 const groupLookupMs = 1000;
 /** How long a node looks for its group before health says that there is none, in ms. */
 const searchMs = 5000;
+/** How long a voter may be silent before health names it, in ms. */
+const absentMs = 5000;
 /** How long a stopping leader waits for its successor, in ms. */
 const leaderTransferMs = 1000;
 /** How long a backup waits for this member to catch up, in ms. */
@@ -108,6 +110,8 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   readonly #handlers: ReturnType<typeof coordinationHandlers>;
   /** This node is leaving the cluster, so it does not offer itself to the group. */
   #isLeaving = false;
+  /** The leader has dropped this node. It sends nothing more, so the member may never learn that. */
+  #hasLeft = false;
 
   /** Starts the member immediately. */
   constructor(setup: RaftSupervisorDependencies) {
@@ -213,6 +217,20 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     await this.#work;
   }
 
+  /** On the leader, names the voters that are down. Other members need no link to each other. */
+  voterHealth(): HealthReport {
+    const member = this.#member;
+    if (member?.raft.role !== "leader") return { status: "healthy" };
+    const absent = this.#placement.placed(member)
+      .filter((it) => it.votes && !it.isGone && it.silentMs >= absentMs)
+      .filter((it) => !this.#setup.hears(it.node));
+    if (absent.length === 0) return { status: "healthy" };
+    const names = absent.map((it) => `"${it.node}"`).join(", ");
+    const reason = `Raft voters are unreachable (${names}), so stopping another may lose the ` +
+      "quorum; start them, or run `mycnet remove` for those that are gone for good";
+    return { status: "degraded", reason, allowsDeploy: true };
+  }
+
   /** The node ids of the voters, as far as this node knows. */
   get voters(): readonly string[] {
     const members = this.#member?.raft.membership.members ?? [];
@@ -256,9 +274,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       const votes = this.#member !== undefined && rolesOf(this.#member, node).includes("voter");
       return votes ? await this.#handover.release(node, timeoutMs) : undefined;
     }
+    if (this.#hasLeft) return undefined;
     this.#isLeaving = true;
     const reason = await this.#handover.release(node, timeoutMs);
-    this.#isLeaving = reason === undefined;
+    this.#hasLeft = reason === undefined;
+    this.#isLeaving = this.#hasLeft;
     await this.#updateService();
     return reason;
   }
@@ -552,8 +572,9 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   /** Serves the coordination service while this node is a member. */
   async #updateService(): Promise<void> {
     const { services } = this.#setup;
-    if (this.#isMember === (this.#serving !== undefined)) return;
-    this.#setup.client.offered(this.#setup.identity.self.id, this.#isMember);
+    const serves = this.#isMember && !this.#hasLeft;
+    if (serves === (this.#serving !== undefined)) return;
+    this.#setup.client.offered(this.#setup.identity.self.id, serves);
     if (this.#serving !== undefined) {
       const serving = this.#serving;
       this.#serving = undefined;

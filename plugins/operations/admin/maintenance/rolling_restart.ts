@@ -77,8 +77,10 @@ function missing(
   if (now.blocksDeploy) return `to be healthy: ${reasons}`;
   if (now.state !== "ready") return "to be ready";
   if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
-  if (!isWorse(now, before) || now.allowsDeploy) return now.owes;
-  return `to be ${before.status}: ${reasons}`;
+  // A harmless problem before the restart must not excuse a harmful one after it.
+  const status = before.allowsDeploy ? "healthy" : before.status;
+  if (!isWorse(now, { ...before, status }) || now.allowsDeploy) return now.owes;
+  return `to be ${status}: ${reasons}`;
 }
 
 /** The nodes to restart. @throws `usage` for none, or for an unknown name. */
