@@ -174,6 +174,10 @@ export interface NodeReport {
   readonly owes?: string | undefined;
   /** The node's first stop blocker, if any. See `stopBlockers`. */
   readonly stopBlocker?: string | undefined;
+  /** What the node is doing in order to leave, such as `handing over 3 shards of "cart"`. */
+  readonly leaveProgress?: string | undefined;
+  /** Why the node is still here after it was last asked to leave. */
+  readonly leaveRefusal?: string | undefined;
 }
 
 /**

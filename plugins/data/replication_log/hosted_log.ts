@@ -17,7 +17,7 @@ import type {
   ShardState,
 } from "../../../core/contracts/replication_log.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
@@ -45,6 +45,8 @@ const stopMs = 3000;
 const closeMs = 5000;
 /** The end of a drain's time, which is kept for the handover, in ms. */
 const handOverMs = 250;
+/** How long a node that leaves waits for each step of removing itself from the hosts, in ms. */
+const unregisterMs = 1000;
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
 /** Even a shard at rest gets a step once in so many ticks. */
@@ -69,6 +71,10 @@ export interface LogHostDependencies {
   readonly flusher: Flusher;
   readonly budgets: EntryBudgets;
   readonly monitor: HostMonitor;
+  /** See `PlacementContext.handoverWorkMs`. */
+  readonly handoverWorkMs: () => number | undefined;
+  /** True once this node stops in order to leave the cluster. */
+  readonly isLeavingCluster: () => boolean;
   /** Returns the number of logs that this node hosts. */
   readonly hostedLogs: () => number;
   /** Returns the number of their shards. */
@@ -221,9 +227,20 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** The number of shards that would stop answering without this node, even after a drain. */
   get dependentShards(): number {
-    const hasDrained = this.#intent === "leaving";
+    // A leave waits for the copies that a drain has given up on.
+    const hasDrained = this.#intent === "leaving" && this.handoverWorkMs === undefined;
     return this.placers.filter(({ dependence }) =>
       dependence === "irreplaceable" || (hasDrained && dependence === "replaceable")
+    ).length;
+  }
+
+  /** The number of shards whose records count on this node's copy. Without the records, all. */
+  get heldShards(): number {
+    const { records, placers } = this;
+    if (!records.isLoaded) return placers.length;
+    const { node } = this.#dependencies.self;
+    return placers.filter(({ shard }) =>
+      records.get(shard.number)?.members.some((it) => it.node === node && !it.lost)
     ).length;
   }
 
@@ -235,6 +252,10 @@ export class LogHost implements HostedLog, PlacementContext {
     if (waitMs === 0 || hosts.length >= config.copies) return 0;
     const isMissing = (node: string) => !hosts.some((it) => it.node === node);
     return channel.possibleHosts().some(isMissing) ? waitMs : 0;
+  }
+
+  get handoverWorkMs(): number | undefined {
+    return this.#dependencies.handoverWorkMs();
   }
 
   get hostedShards(): number {
@@ -377,6 +398,7 @@ export class LogHost implements HostedLog, PlacementContext {
     await this.leave(closeMs, true);
     const waitedFor = this.placers.filter((it) => it.moveWait.wasPostponed);
     if (waitedFor.length > 0) await Promise.all(waitedFor.map((it) => it.finishWork()));
+    if (this.#dependencies.isLeavingCluster()) await this.#unregister();
     this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
     this.#following[Symbol.dispose]();
     this.#announce();
@@ -387,6 +409,7 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** A host that is held down looks like one that restarts: it keeps its place and its data. */
   get #offer(): OwnState {
+    if (this.#intent === "up" && this.handoverWorkMs !== undefined) return "leaving";
     return this.#intent === "up" && this.#holdDown.reason !== undefined ? "stopping" : this.#intent;
   }
 
@@ -661,6 +684,15 @@ export class LogHost implements HostedLog, PlacementContext {
       // The watch needs a moment to show the change.
       .then(() => this.host.sleep(reopenMs, this.signal)).catch(() => {})
       .then(() => this.#isRegistering = false);
+  }
+
+  /** The other hosts remove only a host that ranks high for some shard, since they watch no others. */
+  async #unregister(): Promise<void> {
+    if (!this.#isRegistered || !this.#isCurrent) return;
+    await this.#until(() => this.heldShards === 0, unregisterMs);
+    if (this.heldShards > 0) return;
+    const removal = this.records.setHost(this.#dependencies.self.node, undefined, this.signal);
+    await raceTimeout(this.host, unregisterMs, removal, () => {}).catch((it) => this.failed(it));
   }
 
   #holdsCopy(node: string): boolean {

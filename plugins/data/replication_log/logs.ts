@@ -64,6 +64,7 @@ const definitionRules: OptionRules<LogDefinition> = {
 /** The dependencies of {@linkcode Logs}. */
 export interface LogsDependencies {
   readonly host: Host;
+  readonly control?: { readonly leaving: boolean } | undefined;
   readonly config: LogConfig;
   readonly identity: Identity;
   readonly policy: Policy;
@@ -99,6 +100,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #sweeper: Sweeper;
   #hostedShards = 0;
   #isClosing = false;
+  #handoverWorkMs: number | undefined;
   /** The settings that placement depends on, as of the last tick. */
   #settings = "";
   /** The state of the shared journal at the last tick. */
@@ -248,6 +250,19 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     await Promise.all([...this.hosted.values()].map((it) => it.leave(timeoutMs, returns, workMs)));
   }
 
+  /** See `Holder.handOver`. */
+  handOver(workMs: number): Disposable {
+    const set = (handoverWorkMs: number | undefined): void => {
+      this.#handoverWorkMs = handoverWorkMs;
+      for (const log of this.hosted.values()) {
+        for (const { moveWait } of log.placers) moveWait.reset();
+        log.planLater();
+      }
+    };
+    set(workMs);
+    return { [Symbol.dispose]: () => set(undefined) };
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isClosing = true;
     await Promise.all([...this.hosted.values()].map((it) => it[Symbol.asyncDispose]()));
@@ -274,6 +289,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         flusher: this.#flusher,
         budgets: this.#budgets,
         monitor: this.#monitor,
+        handoverWorkMs: () => this.#handoverWorkMs,
+        isLeavingCluster: () => this.#dependencies.control?.leaving === true,
         hostedLogs: () => this.hosted.size,
         hostedShards: () => this.#hostedShards,
         chooseGeneration,

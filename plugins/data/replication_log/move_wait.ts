@@ -32,10 +32,10 @@ export class MoveWait {
    */
   isPostponed(isAwaited = false): boolean {
     if (this.#shard.primary === undefined) return false;
-    const { host, moveByMs } = this.#context;
+    const { host, moveByMs, handoverWorkMs } = this.#context;
     const nowMs = host.now();
     this.#sinceMs ??= nowMs;
-    const leftMs = (moveByMs ?? this.#sinceMs + maxPostponeMs) - nowMs;
+    const leftMs = (moveByMs ?? this.#sinceMs + (handoverWorkMs ?? maxPostponeMs)) - nowMs;
     if (leftMs <= 0) return false;
     const isBusy = this.#shard.state.postponeMove?.({
       isUrgent: isAwaited || moveByMs !== undefined || leftMs <= urgentMs,

@@ -23,6 +23,8 @@ export interface PlacementContext {
   readonly signal: AbortSignal;
   /** Set in a drain: the time at which its shards move, whatever their work. */
   readonly moveByMs: number | undefined;
+  /** Set while this node hands its copies over, but may yet stay: how long work may delay a move. */
+  readonly handoverWorkMs: number | undefined;
   /** How long a new log should wait for further hosts to register, in ms. */
   readonly awaitHostsMs: number;
   /** The shards of all logs that this node hosts. */

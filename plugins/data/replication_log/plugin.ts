@@ -9,6 +9,7 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import {
   drainHooks,
+  nodeControl,
   restartBlockers,
   settings,
   stayHooks,
@@ -20,10 +21,19 @@ import { store } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { holders } from "../../shared/node/holders.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { config } from "./config.ts";
 import { Logs } from "./logs.ts";
-import { logBlocker, logFamilies, logHealth, logRoutes, logStopBlocker } from "./reports.ts";
+import {
+  logBlocker,
+  logFamilies,
+  logHealth,
+  logHoldings,
+  logObstacle,
+  logRoutes,
+  logStopBlocker,
+} from "./reports.ts";
 
 /** Provides sharded primary-backup logs. */
 const plugin: Plugin<ReplicationLog> = definePlugin({
@@ -37,6 +47,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
     coordination,
     store: maybe(store),
     settings: maybe(settings),
+    control: maybe(nodeControl),
     work: live(runningWork),
   },
   config,
@@ -49,6 +60,11 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
     contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
     contribute(restartBlockers, () => logBlocker(logs));
     contribute(stopBlockers, () => logStopBlocker(logs));
+    contribute(holders, {
+      holdings: () => logHoldings(logs),
+      obstacle: () => logObstacle(logs),
+      handOver: (workMs) => logs.handOver(workMs),
+    });
     contribute(healthSources, () => logHealth(logs, config));
     contribute(adminRoutes, logRoutes(logs));
     for (const family of logFamilies(logs)) contribute(metricFamilies, family);

@@ -90,10 +90,9 @@ function singleCopyProblem(logs: Logs): string[] {
     shards += single;
   }
   if (names.length === 0) return [];
-  const remedy = "or accept that with plugins.replication-log.copies set to 1";
   if (names.length === 1) {
     return [
-      `${names[0]} has only one copy of ${count(shards)}; host it on another node, ${remedy}`,
+      `${names[0]} has only one copy of ${count(shards)}; in production, host it on more nodes`,
     ];
   }
   const more = names.length > maxReasons ? ` and ${names.length - maxReasons} more` : "";
@@ -101,7 +100,7 @@ function singleCopyProblem(logs: Logs): string[] {
   return [
     `this node has only one copy of ${
       count(shards)
-    } (${list}); host them on another node, ${remedy}`,
+    } (${list}); in production, host them on more nodes`,
   ];
 }
 
@@ -137,6 +136,23 @@ export function logStopBlocker(logs: Logs): string | undefined {
     return `${count(dependentShards)} of "${name}" would have too few copies to answer; ` +
       "host it on another node, or lower plugins.replication-log.minCopies " +
       "(or minDatacenters) on all hosts";
+  }
+  return undefined;
+}
+
+/** Names the copies that this node holds. */
+export function logHoldings(logs: Logs): string[] {
+  return [...logs.hosted].flatMap(([name, { heldShards }]) =>
+    heldShards === 0 ? [] : `${count(heldShards)} of "${name}"`
+  );
+}
+
+/** Returns why a log that has copies here cannot move them. */
+export function logObstacle(logs: Logs): string | undefined {
+  for (const [name, log] of logs.hosted) {
+    if (log.heldShards === 0) continue;
+    const isStuck = log.problem !== undefined || log.placers.some((it) => isUnavailable(log, it));
+    if (isStuck) return problemsOf(name, log).join("; ");
   }
   return undefined;
 }

@@ -70,6 +70,7 @@ scenario("a single node says once that it has only one copy", once, async (sim) 
   });
   await sim.run(10_000);
   assert.equal(cluster.reasons.match(/has only one copy/g).length, 1);
+  assert.doesNotMatch(cluster.reasons, /plugins\./, "a setting would reach production too");
   for (const name of ["order", "flow", "other"]) assert(cluster.reasons.includes(`"${name}"`));
   assert(logged(sim).length <= 1, logged(sim).join("\n"));
 });

@@ -23,7 +23,6 @@ import { type Messenger, messenger } from "../../../../core/contracts/messenger.
 import {
   drained,
   type DrainOptions,
-  type HandoverHook,
   handoverHooks,
   type Maintenance,
   maintenance,
@@ -39,10 +38,14 @@ import { type Services, services } from "../../../../core/contracts/services.ts"
 import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { errorFields, type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
-import { handOver, leaveHandoverMs } from "../../../../core/node/handover.ts";
+import { usualDrainMs } from "../../../../core/node/drain.ts";
+import { leaveHandoverMs } from "../../../../core/node/handover.ts";
+import { coordination } from "../../../../core/contracts/coordination.ts";
+import { holders } from "../../../shared/node/holders.ts";
+import { Departure, type DepartureDependencies } from "./departure.ts";
 import { ownChannel } from "./rolling_restart.ts";
 import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
 import { route, routeGroup } from "../../../shared/http/router.ts";
@@ -52,8 +55,11 @@ import { decodeAs } from "../../../shared/encoding/decoding.ts";
 const name = "node.upkeep";
 /** How long another node has to answer, in ms. */
 const answerMs = 3000;
+/** A request to leave is answered after this long, in ms, even if the handover goes on. */
+const leaveAnswerMs = leaveHandoverMs + 1000;
 /** The maximum duration of a lease that is not renewed, in ms. */
 const longestTurnMs = 60_000;
+const rejoinRemedy = "A node that has left rejoins when it is started again.";
 
 const timeout = z.union([z.string().max(20), z.number()]).optional();
 const turn = z.string().min(1).max(64);
@@ -65,6 +71,7 @@ const requestSchema = z.lazy(() =>
     z.object({ do: z.literal("drain"), timeout }),
     z.object({ do: z.literal("restart"), turn: turn.optional() }),
     z.object({ do: z.literal("leave"), force: z.boolean() }),
+    z.object({ do: z.literal("stay") }),
     z.object({ do: z.literal("hold"), turn, ms }),
   ])
 );
@@ -85,6 +92,8 @@ const reportSchema = z.lazy(() =>
     services: texts,
     owes: z.string().max(4096).optional(),
     stopBlocker: z.string().max(4096).optional(),
+    leaveProgress: z.string().max(4096).optional(),
+    leaveRefusal: z.string().max(4096).optional(),
   })
 );
 
@@ -103,10 +112,13 @@ const plugin: Plugin<Maintenance> = definePlugin({
     duties: live(restartBlockers),
     blockers: live(stopBlockers),
     hooks: live(handoverHooks),
+    holders: live(holders),
+    engines: live(coordination),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup({ needs, host, own, contribute, signal }): Maintenance {
-    const node = new NodeMaintenance({ ...needs, self: needs.identity.self, host });
+  setup({ needs, host, own, contribute, signal, lasting }): Maintenance {
+    const departures = lasting("departures", () => ({}));
+    const node = new NodeMaintenance({ ...needs, departures, self: needs.identity.self, host });
     own(host.on(drained, () => void (node.isDrained = true)));
     own(needs.peers.handle(messageTypes[name], {
       request: (exchange, _fields, body) => {
@@ -138,7 +150,8 @@ const plugin: Plugin<Maintenance> = definePlugin({
 
 export default plugin;
 
-interface MaintenanceDependencies {
+interface MaintenanceDependencies
+  extends Pick<DepartureDependencies, "engines" | "holders" | "hooks"> {
   readonly host: Host;
   readonly control: NodeControl;
   readonly self: Principal & { readonly generation: number };
@@ -146,9 +159,10 @@ interface MaintenanceDependencies {
   readonly peers: Peers;
   readonly messenger: Messenger;
   readonly services: Services;
+  /** The latest unforced leave. A reload ends it, and the report must still say so. */
+  readonly departures: { latest?: Departure | undefined };
   readonly duties: Iterable<() => string | undefined>;
   readonly blockers: Iterable<() => string | undefined>;
-  readonly hooks: Iterable<HandoverHook>;
 }
 
 /** Drains, restarts and stops this node, and asks other nodes to do the same. */
@@ -192,20 +206,36 @@ class NodeMaintenance implements Maintenance {
     await this.#dispatch(id, { do: "restart", turn });
   }
 
-  /** Makes a node leave. Resolves after its handover, before it has stopped. */
+  /** Makes a node leave. A long handover goes on after this resolves: see its report. */
   async leave(id: string, force: boolean): Promise<void> {
+    await this.requestLeave(id, force);
+  }
+
+  /** Like `leave`, but returns the report with which the node has answered. */
+  async requestLeave(id: string, force: boolean): Promise<NodeReport> {
     const asked = { do: "leave", force } as const;
-    if (id === this.#deps.self.id) return void await this.#leave(force, id);
-    await this.#ask(id, asked, answerMs + leaveHandoverMs).catch((cause) => {
+    if (id === this.#deps.self.id) return await this.#leave(force, id);
+    return await this.#ask(id, asked, answerMs + leaveHandoverMs).then(readReport).catch(
+      (cause) => {
+        if (codeOf(cause) !== "invalid_argument") throw cause;
+        throw new MycnetError(
+          "unhandled",
+          `"${id}" runs an earlier release that does not support leave requests`,
+          {
+            cause,
+            remedy: `Upgrade it first, or use \`mycnet remove ${id}\` and then stop it.`,
+          },
+        );
+      },
+    );
+  }
+
+  /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
+  async cancelLeave(id: string): Promise<void> {
+    await this.#dispatch(id, { do: "stay" }).catch((cause) => {
       if (codeOf(cause) !== "invalid_argument") throw cause;
-      throw new MycnetError(
-        "unhandled",
-        `"${id}" runs an earlier release that does not support leave requests`,
-        {
-          cause,
-          remedy: `Upgrade it first, or use \`mycnet remove ${id}\` and then stop it.`,
-        },
-      );
+      const message = `"${id}" runs an earlier release, which cannot cancel a leave`;
+      throw new MycnetError("unhandled", message, { cause, remedy: rejoinRemedy });
     });
   }
 
@@ -255,24 +285,31 @@ class NodeMaintenance implements Maintenance {
     return await this.#deps.messenger.request(id, name, encode(defined(asked)), { timeout });
   }
 
-  /** @throws `no_quorum`, and the node stays, if the handover fails and `force` is false. */
+  /** @throws the reason why the node stays, if that is known within {@linkcode leaveAnswerMs}. */
   async #leave(force: boolean, by: string): Promise<NodeReport> {
-    const { host, hooks, blockers, self: { id } } = this.#deps;
-    const blocker = force ? undefined : firstBlocker(blockers);
-    if (blocker !== undefined) {
-      throw new MycnetError("unavailable", `"${id}" cannot leave: ${blocker}`, {
-        details: { reason: "leave_blocked" },
-      });
+    const { host, blockers, departures, self: { id } } = this.#deps;
+    const stop = () => this.#execute({ do: "leave", force }, by);
+    if (force) {
+      departures.latest?.cancel("a forced leave has taken over");
+      departures.latest = undefined;
+      return stop();
     }
-    const reason = force ? undefined : await handOver(host, hooks, id, leaveHandoverMs);
-    if (reason === undefined) return this.#execute({ do: "leave", force }, by);
-    throw new MycnetError(
-      "no_quorum",
-      `"${id}" cannot leave without losing the quorum: ${reason}`,
-      {
-        remedy: "Start the missing voters or another full node first, or use --force.",
-      },
-    );
+    if (departures.latest === undefined || departures.latest.hasFailed) {
+      host.log.info("Handing over before leaving the cluster", { by });
+      const stopBlocker = () => firstBlocker(blockers);
+      const workMs = this.#deps.services.drainTimeoutMs ?? usualDrainMs;
+      departures.latest = new Departure({ ...this.#deps, id, workMs, stopBlocker, stop });
+    }
+    await raceTimeout(host, leaveAnswerMs, departures.latest.outcome, () => {});
+    return this.#report();
+  }
+
+  #stay(by: string): void {
+    const { control, departures, self: { id } } = this.#deps;
+    const departure = departures.latest?.hasFailed ? undefined : departures.latest;
+    if (!control.leaving && departure?.cancel(`the leave was cancelled through "${by}"`)) return;
+    const state = control.leaving || departure !== undefined ? "has almost left" : "is not leaving";
+    throw new MycnetError("conflict", `"${id}" ${state}`, { remedy: rejoinRemedy });
   }
 
   /** Carries out a request on this node. */
@@ -288,6 +325,7 @@ class NodeMaintenance implements Maintenance {
     } else if (asked.do === "leave") {
       begin("leave", () => control.leave(`leaving, requested by ${by}`));
     } else if (asked.do === "hold") this.#hold(asked.turn, asked.ms);
+    else if (asked.do === "stay") this.#stay(by);
     else if (asked.do === "restart") {
       this.#check(asked.turn);
       if (!control.supervised) {
@@ -341,6 +379,7 @@ class NodeMaintenance implements Maintenance {
       allowsDeploy: allowsDeploy || undefined,
       blocksDeploy: problems.some((it) => it.blocksDeploy) || undefined,
       services: names,
+      ...this.#deps.departures.latest?.report,
     };
     const { duties, blockers } = this.#deps;
     return defined({ ...report, owes: firstBlocker(duties), stopBlocker: firstBlocker(blockers) });
@@ -363,6 +402,7 @@ const node = z.string().max(100).optional();
 const drainBody = z.strictObject({ id: node, timeout });
 const restartBody = z.strictObject({ id: node, turn: turn.optional() });
 const leaveBody = z.strictObject({ id: node, force: z.boolean().optional() });
+const cancelBody = z.strictObject({ id: node });
 const holdBody = z.strictObject({ turn, ms });
 
 function routesOf(node: NodeMaintenance, self: string): AdminRoutes {
@@ -391,7 +431,14 @@ function routesOf(node: NodeMaintenance, self: string): AdminRoutes {
       summary: "Makes a node leave the cluster.",
       body: leaveBody,
       handler: ({ body: { id = self, force = false } }) =>
-        node.leave(id, force).then(() => json({ self }, 202)),
+        node.requestLeave(id, force).then(({ leaveProgress }) =>
+          json({ self, leaveProgress }, 202)
+        ),
+    }),
+    route("POST", `${path}/cancel-leave`, {
+      summary: "Cancels a node's leave while it hands over its data.",
+      body: cancelBody,
+      handler: ({ body: { id = self } }) => node.cancelLeave(id).then(accepted),
     }),
     route("POST", `${path}/hold`, {
       summary: "Acquires or renews the rolling restart lock.",

@@ -1,0 +1,181 @@
+// A leave moves a node's shards first, however long that takes, and leaves nothing behind.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { maintenance } from "../../../core/contracts/node.ts";
+import { defineService, defineSession } from "../../../mod.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+import { LogWorld } from "../shards/fixture.ts";
+
+const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
+
+/** x is leaving, and the copy to its replacement z takes two minutes. */
+async function slowLeave(sim) {
+  const options = { voters: "v", definition: { shards: 1 }, snapshotMiB: 22 };
+  const world = await LogWorld.start(sim, "xy", options);
+  await world.appendToAll();
+  world.beforeLoad = () => sim.run(5000);
+  await world.add("z");
+  await sim.run(3000);
+  const operator = world.nodes.v.value.get(maintenance);
+  await operator.leave("x", false);
+  return { world, operator };
+}
+
+async function awaitStop({ sim, nodes }: LogWorld, name: string): Promise<void> {
+  await nodes[name].value.closed;
+  await sim.stop(name);
+}
+
+scenario("a node serves until its slow copy has ended, and then leaves", once, async (sim) => {
+  const { world, operator } = await slowLeave(sim);
+  await sim.run(95_000);
+  const { state, leaveProgress } = await operator.report("x");
+  assert.deepEqual([state, leaveProgress], ["ready", 'handing over 1 shard of "numbers"']);
+  await world.appendToAll();
+  await awaitStop(world, "x");
+  await world.assertIntact();
+  assert.deepEqual((await world.status()).hosts, ["y", "z"]);
+});
+
+const interruptions = {
+  "is cancelled": [/cancelled through "v"/, ({ operator }) => operator.cancelLeave("x")],
+  "loses its replacement": [/too few copies/, ({ world }) => world.nodes.z.crash()],
+  "loses the quorum": [/quorum/, ({ world }) => world.nodes.v.pause(50_000)],
+  "meets a reload": [
+    /reloaded its configuration/,
+    ({ world }) => world.nodes.x.value.reconfigure({ node: { connectionTimeout: 4321 } }),
+  ],
+};
+for (const [name, [reason, interrupt]] of Object.entries(interruptions)) {
+  scenario(`a leave that ${name} says so, and can be repeated`, once, async (sim) => {
+    const { world, operator } = await slowLeave(sim);
+    await interrupt({ world, operator });
+    await sim.run(55_000);
+    assert.match((await operator.report("x")).leaveRefusal, reason);
+    await assert.rejects(operator.cancelLeave("x"), { message: /is not leaving/ });
+
+    world.beforeLoad = undefined;
+    if (world.nodes.z.state !== "running") await world.nodes.z.start();
+    await sim.run(20_000);
+    assert.equal((await world.status()).shards[0].copies.length, 3);
+    await operator.leave("x", false);
+    await awaitStop(world, "x");
+    await world.assertIntact();
+  });
+}
+
+scenario(
+  "of two leaves at once, the one that would stop the shards is refused",
+  once,
+  async (sim) => {
+    const world = await LogWorld.start(sim, "abc");
+    const operator = world.nodes.a.value.get(maintenance);
+    const leave = (id) =>
+      operator.leave(id, false).then(() => awaitStop(world, id), (it) => it.code);
+    assert.deepEqual((await Promise.all([leave("b"), leave("c")])).sort(), [
+      "unavailable",
+      undefined,
+    ]);
+    await world.assertIntact();
+  },
+);
+
+scenario(
+  "a voter that has left still sees changes while it drains",
+  { ...once, seeds: 20 },
+  async (sim) => {
+    const { nodes: { a, c } } = await LogWorld.start(sim, "abc");
+    const methods = { write: { input: z.void(), output: z.void() } };
+    const reports = defineService("reports", { version: 1, methods });
+    c.value.serve(reports, { write: () => sim.run(4000) });
+    c.disk.delayMs = 2;
+    let seen;
+    void (async () => {
+      for await (const { value } of c.value.store("notes", z.int()).watch("count")) seen = value;
+    })().catch(() => {});
+    const report = a.value.client(reports).write();
+    await sim.run(500);
+    const notes = a.value.store("notes", z.int());
+    for (let count = 0; count < 20; count++) {
+      void sim.run(15 * count).then(() => notes.set("count", count));
+    }
+    await sim.run(100 + sim.random.below(30));
+    const left = c.value.cluster.leave();
+    await sim.run(1500);
+    assert.equal(seen, 19);
+    await Promise.all([report, left]);
+  },
+);
+
+scenario("a leave goes on through a drain", once, async (sim) => {
+  const { world } = await slowLeave(sim);
+  await world.nodes.x.value.drain();
+  await awaitStop(world, "x");
+  await world.assertIntact();
+});
+
+scenario("a node that cannot host its only copies says why it stays", once, async (sim) => {
+  const world = await LogWorld.start(sim, "xy", { voters: "v", config: { copies: 1 } });
+  await sim.stop("x");
+  world.options.definition = { durability: "memory" };
+  await sim.restart("x");
+  await sim.run(3000);
+  const operator = world.nodes.v.value.get(maintenance);
+  await operator.leave("x", false);
+  await sim.run(30_000);
+  assert.match((await operator.report("x")).leaveRefusal, /cannot host "numbers"/);
+});
+
+scenario("handlers that always overlap do not hold up a leave", once, async (sim) => {
+  const { nodes } = await LogWorld.start(sim, "abc");
+  const methods = { work: { input: z.void(), output: z.void(), timeout: "30s" } };
+  const busy = defineSession("busy", { version: 1, shards: 3, state: z.null(), methods });
+  for (const { value } of Object.values(nodes)) {
+    value.host(busy, { create: () => null, work: () => sim.run(4000) });
+  }
+  await sim.run(5000);
+  const load = Array.from({ length: 24 }, async (_, key) => {
+    await sim.run(key * 150);
+    for (let call = 0; call < 6; call++) await nodes.a.value.session(busy, `${key}`).work();
+  });
+  await sim.run(4000);
+  const sinceMs = sim.now;
+  await nodes.a.value.get(maintenance).leave("c", false);
+  await nodes.c.value.closed;
+  assert.ok(sim.now - sinceMs < 12_000, `${sim.now - sinceMs} ms`);
+  await Promise.all(load);
+});
+
+async function seededByA(sim) {
+  const plugins = { raft: true, swim: { insecure: true }, static: { seeds: ["a:7000"] } };
+  for (const name of "abcd") await sim.node(name, simulatedNode({ plugins }));
+  await sim.run(10_000);
+  return () =>
+    sim.nodes.filter((it) => it.state === "running").flatMap((it) => it.value.health().reasons);
+}
+
+scenario("a seed that has left is no problem, but one that has crashed is", once, async (sim) => {
+  const reasons = await seededByA(sim);
+  await sim.nodes[0].value.cluster.leave();
+  await sim.stop("a");
+  await sim.run(30_000);
+  assert.deepEqual(reasons(), []);
+  await sim.restart("a");
+  await sim.run(60_000);
+  sim.crash("a");
+  await sim.run(30_000);
+  assert.match(reasons().join(), /seed "a" .* is unreachable/);
+});
+
+scenario("health names a stopped voter until it is back", once, async (sim) => {
+  const reasons = await seededByA(sim);
+  const { voters } = await sim.nodes[0].value.get(coordination).status();
+  const name = voters.find((it) => it !== "a");
+  await sim.stop(name);
+  await sim.run(6000);
+  assert.match(reasons().join(), new RegExp(`voters are unreachable \\("${name}"\\)`));
+  await sim.restart(name);
+  await sim.until(() => reasons().length === 0, 10_000);
+});
