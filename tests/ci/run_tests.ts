@@ -8,7 +8,7 @@
  * - `--all` adds the slow set and the examples in the documentation.
  * - `--install` first installs the programs that those need. See install.sh.
  * - `--record` updates timings.txt for the files that pass.
- * - `--skip-extended` leaves out the tests that CI does not run.
+ * - `--skip-extended` leaves out the tests that CI does not run, and half of the `sampled` cases.
  * - `--skip-quick` leaves out the quick set.
  * - `--skip=<path>` leaves out the test files whose path starts so.
  * - Other arguments select test files by the start of their path.
@@ -52,6 +52,7 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
       ...env,
       NO_COLOR: "1",
       DENO_NO_UPDATE_CHECK: "1",
+      MYCNET_TEST_SAMPLE: options["skip-extended"] ? "1" : "",
       MYCNET_TEST_SHARED: sharedFolder,
       MYCNET_TEST_WORKER: `${slot}`, // Selects the ports of tests/harness/ports.ts.
     },

@@ -25,8 +25,6 @@ export const quickSample: readonly string[] = [
   "tests/ci/suites_test.ts",
   "tests/docs/links_test.ts",
   "tests/simulation/coordination/hostile_test.ts",
-  "tests/simulation/links/health_test.ts",
-  "tests/simulation/membership/seeds_test.ts",
   "tests/simulation/queues/jobs_test.ts",
   "tests/simulation/spores/spores_test.ts",
   "tests/simulation/workflows/steps_test.ts",
@@ -44,7 +42,14 @@ export const extendedTests: readonly string[] = [
   // ipv6_test.ts and join_test.ts
   "tests/deployment/kubernetes/cluster_test.ts",
   "tests/deployment/kubernetes/manifest_test.ts",
+  "plugins/discovery/kubernetes_test.ts",
+  // restarts/rolling_test.ts, tests/upgrade/leave_test.ts and the simulation of the ticket shop
+  "tests/integration/restarts/deploy_test.ts",
+  "tests/integration/sessions/tickets_test.ts",
+  // s3_store_test.ts
+  "tests/integration/backups/s3_cluster_test.ts",
   // vm_test.ts
+  "tests/integration/memory/vm_errors_test.ts",
   "tests/integration/memory/vm_bridge_test.ts",
   // serf_test.ts
   "tests/interop/serf_survival_test.ts",

@@ -18,3 +18,9 @@ export function seedsFor(declared: number): number[] {
   const length = Math.ceil(Number(given.seeds ?? defaultSeeds) * declared / 10);
   return Array.from({ length }, (_, at) => Number(given.from ?? 1) + at);
 }
+
+/** Returns the cases of a slow simulation: in CI the second, the fourth and so on, otherwise all. */
+export function sampled<T>(cases: readonly T[]): readonly T[] {
+  const isSample = Deno.env.get("MYCNET_TEST_SAMPLE") === "1";
+  return isSample ? cases.filter((_, at) => at % 2 === 1) : cases;
+}

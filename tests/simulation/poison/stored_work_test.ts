@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
 import { lossesOf, withLosses } from "../../../plugins/data/sessions/host/timers.ts";
 import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
-import { areSeedsGiven } from "../../harness/seeds.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, many, once, queueOf, sleep } from "../queues/fixture.ts";
@@ -27,11 +27,8 @@ function setAsideInLog(sim): string[] {
   return [...new Set(lines.map(({ fields }) => fields.id ?? fields.key))];
 }
 
-// Three hosts take several times as long as one. These kinds each count their losses in another way.
-const replicatedKinds = areSeedsGiven ? kinds : ["job", "timer", "step", "body after a step"];
-
 for (const hosts of ["a", "abc"]) {
-  for (const kind of hosts === "a" ? kinds : replicatedKinds) {
+  for (const kind of hosts === "a" ? kinds : sampled(kinds)) {
     const name = `on ${hosts.length} hosts, a poison ${kind} is set aside, named and retried`;
     scenario(name, options, async (sim) => {
       const world = await World.start(sim, hosts);

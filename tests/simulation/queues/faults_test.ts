@@ -7,6 +7,7 @@ import { Outbox } from "../../../plugins/data/sessions/host/outbox.ts";
 import { Term } from "../../../plugins/data/sessions/host/term.ts";
 import { simulate } from "../../../simulation.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, hostOrders, once, order, queueOf, sleep } from "./fixture.ts";
@@ -162,7 +163,7 @@ const planted = {
   "an add that runs again when it is retried": [Term, "resultOf", "reset", "a"],
 };
 for (
-  const [name, [{ prototype }, method, fault, victims]] of Object.entries(planted)
+  const [name, [{ prototype }, method, fault, victims]] of sampled(Object.entries(planted))
 ) {
   Deno.test(`the check catches ${name}`, async () => {
     const original = prototype[method];

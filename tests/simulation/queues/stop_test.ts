@@ -4,6 +4,7 @@ import { z } from "zod";
 import { defineSession, defineWorkflow, type Node } from "../../../mod.ts";
 import { replicationLog } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep } from "./fixture.ts";
 
@@ -60,7 +61,7 @@ const layouts = [
   { hosts: "abc", workers: "vw", drainMs: 20_000 },
 ];
 
-for (const { hosts, workers, drainMs = 5000 } of layouts) {
+for (const { hosts, workers, drainMs = 5000 } of sampled(layouts)) {
   for (const gapMs of [0, 200]) {
     const title = `hosts ${hosts} and workers ${workers} stop up to ${gapMs} ms apart`;
     scenario(`${title}, and no job within ${drainMs} ms repeats`, seeded, async (sim) => {

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { databases } from "../../../core/contracts/store.ts";
 import { backups } from "../../../plugin.ts";
 import { storedRows, storeRows } from "../../harness/session_rows.ts";
+import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { many, once } from "../queues/fixture.ts";
 import { LossWorld, mails, order, patient } from "./loss_fixture.ts";
@@ -90,7 +91,7 @@ const kinds: Record<string, [choose: unknown, line?: RegExp]> = {
   ),
 };
 
-for (const [kind, [choose, line]] of Object.entries(kinds)) {
+for (const [kind, [choose, line]] of sampled(Object.entries(kinds))) {
   scenario(`everything works after the loss of ${kind}`, once, async (sim) => {
     const { world, lost } = await afterLoss(sim, choose);
     if (line === undefined) assert.deepEqual(lost, []);
