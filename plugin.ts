@@ -112,6 +112,7 @@ export * from "./core/contracts/locks.ts";
 export * from "./core/contracts/membership.ts";
 export * from "./core/contracts/memory.ts";
 export * from "./core/contracts/messenger.ts";
+export * from "./core/contracts/holders.ts";
 export * from "./core/contracts/node.ts";
 export * from "./core/contracts/peers.ts";
 export * from "./core/contracts/queues.ts";

@@ -86,6 +86,12 @@ function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): stri
   ].filter(Boolean).join(", ");
 }
 
+/** The row for a leave in progress, or else for what depends on the node. */
+function holdingRows(report: NodeReport | undefined): [string, string][] {
+  if (report?.leaveProgress !== undefined) return [["leaving", printable(report.leaveProgress)]];
+  return report?.holdings === undefined ? [] : [["holds", printable(report.holdings)]];
+}
+
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
   usage: ["status [options]"],
@@ -107,10 +113,11 @@ export const status: Command = defineCommand({
     // Older nodes lack the route.
     const report = await client.get<NodeReport>(`/api/v1/network/upkeep/${stats.node}`, 2000)
       .catch(() => undefined);
-    const waitingFor = report?.owes;
+    const { owes: waitingFor, holdings, leaveProgress } = report ?? {};
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {
-      out.value({ admin: client.address, health, stats, upgrade, waitingFor, application });
+      const maintenance = { waitingFor, holdings, leaveProgress };
+      out.value({ admin: client.address, health, stats, upgrade, ...maintenance, application });
       return code;
     }
     const { links } = stats;
@@ -120,6 +127,7 @@ export const status: Command = defineCommand({
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
       ["status", statusText(out, health.status, waitingFor)],
       ["ready", health.node.ready ? "yes" : "no"],
+      ...holdingRows(report),
       ["uptime", formatTimeSpan(stats.uptimeMs)],
       ["version", stats.version],
       ["release", releaseText(stats, upgrade)],

@@ -53,8 +53,8 @@ export interface Holder {
    */
   holdings(absence: Absence): readonly Holding[];
   /**
-   * Starts to move the holdings. A stop or a drain waits for the promise, which must settle within
-   * `timeoutMs`. A rejection refuses a leave.
+   * Starts to move the holdings. The operation waits for the promise, which must settle within
+   * `timeoutMs`. A rejection refuses a leave. A leave calls it again when the node drains and stops.
    */
   handOver?(handover: Handover): Promise<void> | void;
   /**

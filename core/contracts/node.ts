@@ -123,8 +123,8 @@ export interface NodeControl {
   drain(options?: DrainOptions): Promise<void>;
   /** Drains and stops so that a supervisor can restart the node. See `Node.restart`. */
   restart(reason: string): Promise<void>;
-  /** Drains and stops the node, as the admin `leave` does. */
-  leave(reason: string): Promise<void>;
+  /** Leaves as `node.cluster.leave` does. With `force`, its data gets at most 90 s to move. */
+  leave(reason: string, options?: { readonly force?: boolean }): Promise<void>;
 }
 
 /** Options for draining a node. */
@@ -170,10 +170,12 @@ export interface NodeReport {
   readonly blocksDeploy?: true | undefined;
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
-  /** The node's first restart blocker, if any. See `restartBlockers`. */
+  /** What a restart of the node waits for, if anything. See `Holding.waitingFor`. */
   readonly owes?: string | undefined;
-  /** The node's first stop blocker, if any. See `stopBlockers`. */
+  /** Why the node cannot go for good, if it cannot. See `Holding.blocker`. */
   readonly stopBlocker?: string | undefined;
+  /** What the node holds for the cluster, such as `3 shards of "cart"`. */
+  readonly holdings?: string | undefined;
   /** What the node is doing in order to leave, such as `handing over 3 shards of "cart"`. */
   readonly leaveProgress?: string | undefined;
   /** Why the node is still here after it was last asked to leave. */
@@ -183,12 +185,14 @@ export interface NodeReport {
 /**
  * The slot for restart blockers. Each returns what the node must still do before it can stop
  * without loss, e.g. `'to back up "orders"'`, or undefined. A rolling restart waits for them.
+ * @deprecated Use `holders`, with a holding for a `short` absence.
  */
 export const restartBlockers: Slot<() => string | undefined> = slot("upkeep.duties");
 
 /**
  * The slot for stop blockers. Each returns what stops working while this node is down, even after a
  * drain, or undefined. `mycnet leave` refuses while there is one, and `mycnet drain` warns.
+ * @deprecated Use `holders`, with a holding that has a `blocker`.
  */
 export const stopBlockers: Slot<() => string | undefined> = slot("upkeep.stop_blockers");
 
@@ -199,13 +203,17 @@ export const stopBlockers: Slot<() => string | undefined> = slot("upkeep.stop_bl
  */
 export type HandoverHook = (node: string, timeoutMs: number) => Promise<string | undefined>;
 
-/** Where plugins register a {@linkcode HandoverHook}. */
+/**
+ * Where plugins register a {@linkcode HandoverHook}.
+ * @deprecated Use `holders`, with `handOver` and `release`.
+ */
 export const handoverHooks: Slot<HandoverHook> = slot("upkeep.handover");
 
 /**
  * The slot for work that precedes a drain, such as moving shards to other nodes. Each function gets
  * the time that it may take in ms, whether the node is only stopping and expected back, and the time
  * that calls in flight have to finish.
+ * @deprecated Use `holders`, with `handOver`.
  */
 export const drainHooks: Slot<
   (timeoutMs: number, returns: boolean, workMs?: number) => Promise<void>
@@ -215,8 +223,8 @@ export const drainHooks: Slot<
 
 /**
  * The slot for keeping a draining node in service while work in the cluster needs it. Each function
- * gets the time that work has to finish in ms, and a promise of the end of all {@linkcode drainHooks}.
- * It is called before those, and must limit its own wait.
+ * gets the time that work has to finish in ms, and a promise of the end of the data's handover.
+ * It is called before that begins, and must limit its own wait.
  */
 export const stayHooks: Slot<(workMs: number, moved: Promise<unknown>) => Promise<void>> = slot(
   "mycnet.stay",

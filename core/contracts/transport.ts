@@ -84,6 +84,8 @@ export interface Transport {
    * Empty if the node only dials.
    */
   readonly addresses: readonly string[];
+  /** Where it listens, whatever it advertises. Multi-homing needs it beside an advertised host. */
+  readonly bound?: { readonly host: string; readonly port: number } | undefined;
   /**
    * Connects and completes the transport's own handshake.
    * @param address `host:port`, without the scheme.

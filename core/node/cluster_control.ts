@@ -56,9 +56,9 @@ export interface ClusterControl {
    */
   rollingRestart(options?: RollingRestartOptions): Promise<RollingRestartResult>;
   /**
-   * Leaves the cluster: hands over Raft leadership and its vote, notifies peers, drains and stops.
-   * If the handover takes more than 5 s, the node logs why and stops anyway. To keep the vote for a
-   * restart, use {@linkcode Node.stop}.
+   * Leaves the cluster: hands over its vote, drains, waits as long as its data takes to move, and
+   * stops. Unlike `mycnet leave` it is never refused: the node logs what cannot move. For a restart,
+   * or to end the wait, use {@linkcode Node.stop}.
    */
   leave(reason?: string): Promise<void>;
 }

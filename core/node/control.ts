@@ -3,9 +3,11 @@
  *
  * Health is the worst report of all plugins, and metrics of the same name are summed.
  */
+import { defined } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { type NodeControl, nodeControl, privatePaths, restartBlockers } from "../contracts/node.ts";
+import { holders } from "../contracts/holders.ts";
+import { type NodeControl, nodeControl, privatePaths } from "../contracts/node.ts";
 import {
   type HealthReport,
   type HealthSource,
@@ -17,6 +19,8 @@ import {
 } from "../contracts/telemetry.ts";
 import { errorFields } from "../kernel/host.ts";
 import { definePlugin, live, type LiveList, type Plugin } from "../kernel/plugin.ts";
+import { adaptDeprecatedSlots, deprecatedSlots } from "./deprecated_slots.ts";
+import { restartCondition } from "./handover.ts";
 import { type Recorder, recorders } from "./recorder.ts";
 
 const severity: readonly HealthStatus[] = ["healthy", "degraded", "unhealthy"];
@@ -55,19 +59,6 @@ function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
   return { status, reasons, reports: Object.fromEntries(reports) };
 }
 
-/** Returns the first restart blocker. One that throws counts, because it cannot rule out a loss. */
-function firstBlocker(blockers: Iterable<() => string | undefined>): { waitingFor?: string } {
-  for (const blocker of blockers) {
-    try {
-      const waitingFor = blocker();
-      if (waitingFor !== undefined) return { waitingFor };
-    } catch (error) {
-      return { waitingFor: `to pass a check that fails: ${textOf(error)}` };
-    }
-  }
-  return {};
-}
-
 /** Sums metrics by category and name. A source that throws is skipped and passed to `failed`. */
 function aggregateMetrics(
   sources: Iterable<MetricsSource>,
@@ -93,10 +84,12 @@ export type ControlDependencies =
   & {
     readonly isReloading: () => boolean;
     /** Returns the node. It is available once the boot has finished. */
-    readonly node: () => Pick<
-      NodeControl,
-      "ready" | "draining" | "leaving" | "supervised" | "drain" | "restart"
-    >;
+    readonly node: () =>
+      & { readonly id: string }
+      & Pick<
+        NodeControl,
+        "ready" | "draining" | "leaving" | "supervised" | "drain" | "restart"
+      >;
     /** The progress of the application's start. */
     readonly startup?: Pick<NodeControl, "starting" | "booting">;
     /** The node's recent events, logs and configuration changes. */
@@ -115,7 +108,8 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
     provides: nodeControl,
     needs: {
       health: live(healthSources),
-      blockers: live(restartBlockers),
+      holders: live(holders),
+      ...deprecatedSlots,
       metrics: live(metricsSources),
     },
     config: z.strictObject({}),
@@ -127,6 +121,7 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
           () => facts.isFileRefused?.() ? refusedFile : { status: "healthy" },
         );
       }
+      adaptDeprecatedSlots({ needs, contribute }, () => facts.node().id);
       if (facts.recorder !== undefined) contribute(recorders, facts.recorder);
       return {
         runtimeVersion: facts.runtimeVersion,
@@ -149,7 +144,11 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
         get leaving() {
           return facts.node().leaving;
         },
-        health: () => ({ ...aggregateHealth(needs.health), ...firstBlocker(needs.blockers) }),
+        health: () =>
+          defined({
+            ...aggregateHealth(needs.health),
+            waitingFor: restartCondition(needs.holders),
+          }),
         metrics: () =>
           aggregateMetrics(needs.metrics, (error, category) => {
             host.log.warn("A metrics source failed", { category, ...errorFields(error) });

@@ -162,7 +162,10 @@ export async function createNodeWith(
     node: () => running,
     plugins: () => kernel.running(),
     join: (seeds) => joiner.join(seeds),
-    leave: (reason) => running.cluster.leave(reason),
+    leave(reason, options) {
+      const left = running.cluster.leave(reason);
+      return options?.force ? running.stop(reason) : left;
+    },
   };
   const control = controlPlugin(facts);
   const { adapt = (entries) => entries, alone = true, standalone = alone } = options;

@@ -1,14 +1,19 @@
 /** Drains a node: moves its work to other nodes, and waits for the work in flight. */
-import { delivery } from "../contracts/messenger.ts";
-import { drained, drainHooks, stayHooks } from "../contracts/node.ts";
+import { type Handover, type Holder, holders } from "../contracts/holders.ts";
+import { drained, stayHooks } from "../contracts/node.ts";
 import { type Host, raceTimeout } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
+import { type Stage, stageOf, tryHandOver } from "./handover.ts";
 import type { Program } from "./program.ts";
 
 /** The default time for work in flight, in ms. */
 export const usualDrainMs = 5000;
 /** How long a node that leaves the cluster waits for its data to reach other nodes, in ms. */
 const leaveDrainMs = 90_000;
+/** How long a drain still waits for a holder that has passed its timeout, in ms. */
+const overrunMs = 10_000;
+/** The time that the stages after the work get, even if that has used up the timeout, in ms. */
+const lastStagesMs = 1000;
 
 /** The parts of a node that a drain uses. */
 export interface DrainedNode {
@@ -31,23 +36,47 @@ export async function drainNode(
 ): Promise<void> {
   const sinceMs = host.now();
   const workMs = limitMs ?? program.running?.services.drainTimeoutMs ?? usualDrainMs;
-  const hookMs = limitMs ?? Math.max(workMs, reason === "leave" ? leaveDrainMs : usualDrainMs);
+  const timeoutMs = limitMs ?? Math.max(workMs, reason === "leave" ? leaveDrainMs : usualDrainMs);
+  const operation = reason === "restart" ? "stop" : "drain";
+  const { signal } = new AbortController();
+  const handover: Handover = { operation, timeoutMs, workMs, signal };
   const { promise: moved, resolve } = Promise.withResolvers<unknown>();
   // First, so that they see the work on shards that are about to move.
   const needed = Promise.allSettled([...kernel.live(stayHooks)].map((hook) => hook(workMs, moved)));
-  const hooks = [...kernel.live(drainHooks)];
-  resolve(Promise.allSettled(hooks.map((hook) => hook(hookMs, reason === "restart", workMs))));
-  // A plugin that a reload restarts must not take work again. It has none to wait for.
-  kernel.live(drainHooks).each((hook) => {
-    if (!hooks.includes(hook)) void Promise.allSettled([hook(0, reason === "restart", 0)]);
-  });
+  resolve(runStage(host, kernel, "data", handover));
   await Promise.all([program.drain(limitMs, moved, needed), moved, needed]);
-  // A node that stops leaves its stored messages for the next start.
+
+  const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (host.now() - sinceMs));
   if (reason === "drain") {
-    const leftMs = () => Math.max(0, (limitMs ?? usualDrainMs) - (host.now() - sinceMs));
-    const deliveries = kernel.get(delivery);
     await raceTimeout(host, leftMs(), Promise.all([...withdrawals].map((it) => it())), () => []);
-    await deliveries.delivered(leftMs());
+  }
+  for (const stage of ["output", "vote"] as const) {
+    const stageMs = limitMs === undefined ? Math.max(leftMs(), lastStagesMs) : leftMs();
+    await runStage(host, kernel, stage, { ...handover, timeoutMs: stageMs });
   }
   host.emit(drained, undefined);
+}
+
+/** Has the holders of a stage hand over. A failure is logged, and stops nothing. */
+async function runStage(
+  host: Host,
+  kernel: Kernel,
+  stage: Stage,
+  handover: Handover,
+): Promise<void> {
+  const limitMs = handover.timeoutMs + overrunMs;
+  const late = () => `it took longer than ${Math.round(limitMs)} ms`;
+  const run = async (holder: Holder, plugin: string, request: Handover): Promise<void> => {
+    const reason = await raceTimeout(host, limitMs, tryHandOver(holder, request), late);
+    if (reason !== undefined) host.log.warn("A plugin's handover failed", { plugin, reason });
+  };
+  const present = new Set(kernel.live(holders));
+  const running: Promise<void>[] = [];
+  kernel.live(holders).each((holder, plugin) => {
+    if (stageOf(holder) !== stage) return;
+    if (present.has(holder)) running.push(run(holder, plugin, handover));
+    // A plugin that a reload restarts must not take work again. It has none to wait for.
+    else void run(holder, plugin, { ...handover, timeoutMs: 0, workMs: 0 });
+  });
+  await Promise.all(running);
 }

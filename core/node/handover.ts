@@ -1,26 +1,111 @@
-/** Runs the handovers of all plugins for a node that leaves the cluster or is removed from it. */
+/** Asks a node's holders what depends on it, and has them hand that over. */
 import { textOf } from "@mycnet/protocols/text";
-import type { HandoverHook } from "../contracts/node.ts";
+import type { Absence, Handover, Holder, Holding } from "../contracts/holders.ts";
 import { type Host, raceTimeout } from "../kernel/host.ts";
 
-/** How long a node that leaves has for its handover, in ms. */
+/** How long a node that leaves has to hand over its vote, in ms. */
 export const leaveHandoverMs = 5000;
 /** How long a removal waits for the handover, in ms. The node may be hostile. */
 export const removalHandoverMs = 2000;
-/** The part of the timeout that is reserved for a hook to report why it failed, in ms. */
+/** The time between two looks at what a node holds, in ms. */
+export const holdingsCheckMs = 200;
+/** The part of the timeout that is reserved for a holder to report why it failed, in ms. */
 const graceMs = 600;
+/** The most holdings that a message names. */
+const maxNamed = 5;
+
+/** See {@linkcode Holder.stage}. */
+export type Stage = NonNullable<Holder["stage"]>;
+
+/** Returns the stage in which a holder hands over. */
+export function stageOf(holder: Holder): Stage {
+  return holder.stage ?? "data";
+}
+
+/** Returns the holders of the given stages. */
+export function inStage(holders: Iterable<Holder>, ...stages: Stage[]): Holder[] {
+  return [...holders].filter((it) => stages.includes(stageOf(it)));
+}
+
+/** Lists what an absence would harm. A holder that throws counts: it cannot rule out a loss. */
+export function holdingsOf(holders: Iterable<Holder>, absence: Absence): Holding[] {
+  return [...holders].flatMap((holder) => {
+    try {
+      return [...holder.holdings(absence)];
+    } catch (error) {
+      return {
+        name: "a plugin's data",
+        waitingFor: `to pass a check that fails: ${textOf(error)}`,
+        obstacle: `a plugin cannot list what it holds: ${textOf(error)}`,
+      };
+    }
+  });
+}
+
+/** Returns what the node must still do before it can restart without harm. */
+export function restartCondition(holders: Iterable<Holder>): string | undefined {
+  const [first] = holdingsOf(holders, "short");
+  return first && (first.waitingFor ?? `to hand over ${first.name}`);
+}
+
+/** Returns why the node cannot go for good until an operator acts. */
+export function firstBlocker(holders: Iterable<Holder>): string | undefined {
+  return holdingsOf(holders, "permanent").find((it) => it.blocker !== undefined)?.blocker;
+}
+
+/** Returns why a holding does not move. */
+export function obstacleOf({ obstacle, blocker }: Holding): string | undefined {
+  return obstacle ?? blocker;
+}
+
+/** Lists the first few holdings by name. */
+export function describeHoldings(holdings: readonly Holding[]): string {
+  const names = holdings.slice(0, maxNamed).map((it) => it.name).join(", ");
+  return holdings.length > maxNamed ? `${names} and ${holdings.length - maxNamed} more` : names;
+}
+
+/** Runs one holder's handover. @returns the reason if it fails. */
+export async function tryHandOver(holder: Holder, handover: Handover): Promise<string | undefined> {
+  try {
+    await holder.handOver?.(handover);
+    return undefined;
+  } catch (error) {
+    return textOf(error);
+  }
+}
 
 /**
- * Hands over what the cluster needs of a node. It takes at most `timeoutMs`, and never rejects.
+ * Runs the last stage of this node's leave.
  * @returns the reason if the cluster still depends on the node.
  */
-export async function handOver(
+export function handOverVote(host: Host, holders: Iterable<Holder>): Promise<string | undefined> {
+  const { signal } = new AbortController();
+  const timeoutMs = leaveHandoverMs - graceMs;
+  const handover: Handover = { operation: "leave", timeoutMs, workMs: 0, signal };
+  const attempts = inStage(holders, "vote").map((it) => tryHandOver(it, handover));
+  return firstReason(host, attempts, leaveHandoverMs);
+}
+
+/**
+ * Takes what the cluster needs from another node. It takes at most `timeoutMs`, and never rejects.
+ * @returns the reason if the cluster still depends on that node.
+ */
+export function releaseNode(
   host: Host,
-  hooks: Iterable<HandoverHook>,
+  holders: Iterable<Holder>,
   node: string,
   timeoutMs: number,
 ): Promise<string | undefined> {
-  const all = Promise.all([...hooks].map((hook) => hook(node, timeoutMs - graceMs).catch(textOf)));
+  const release = async (holder: Holder) => await holder.release?.(node, timeoutMs - graceMs);
+  return firstReason(host, [...holders].map((it) => release(it).catch(textOf)), timeoutMs);
+}
+
+async function firstReason(
+  host: Host,
+  attempts: readonly Promise<string | undefined>[],
+  timeoutMs: number,
+): Promise<string | undefined> {
   const late = () => [`the handover took longer than ${timeoutMs} ms`];
-  return (await raceTimeout(host, timeoutMs, all, late)).find((it) => it !== undefined);
+  const reasons = await raceTimeout(host, timeoutMs, Promise.all(attempts), late);
+  return reasons.find((it) => it !== undefined);
 }

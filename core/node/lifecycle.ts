@@ -1,9 +1,17 @@
 /** The states of a node from boot to stop, and the order of the steps that stop it. */
-import { handoverHooks } from "../contracts/node.ts";
+import { holders } from "../contracts/holders.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
 import { drainNode } from "./drain.ts";
-import { handOver, leaveHandoverMs } from "./handover.ts";
+import {
+  describeHoldings,
+  handOverVote,
+  holdingsCheckMs,
+  holdingsOf,
+  inStage,
+  obstacleOf,
+  tryHandOver,
+} from "./handover.ts";
 import type { Program } from "./program.ts";
 
 /** The dependencies of {@linkcode NodeLifecycle}. */
@@ -11,7 +19,6 @@ export interface LifecycleDependencies {
   readonly host: Host;
   readonly kernel: Kernel;
   readonly program: Program;
-  readonly node: { readonly id: string };
   /** Disposed of when the node stops, before its plugins. */
   readonly owned: AsyncDisposable;
   /** Ends the program's streams of messages and events, after the plugins have stopped. */
@@ -31,6 +38,8 @@ export class NodeLifecycle {
 
   readonly #parts: LifecycleDependencies;
   readonly #closed = Promise.withResolvers<void>();
+  /** True while a leave may outlast its drain. */
+  #awaitsHandover = false;
   #draining: Promise<void> | undefined;
   #stopping: Promise<void> | undefined;
 
@@ -62,21 +71,53 @@ export class NodeLifecycle {
 
   /** Drains and stops the node. Repeated calls return the same promise. */
   stop(reason: string): Promise<void> {
+    this.#awaitsHandover = false;
     return this.#stopping ??= this.#stop(reason);
   }
 
+  /** Stops the node for good. Until {@linkcode stop} is called, it waits while its data moves. */
+  leave(reason: string): Promise<void> {
+    this.leaving = true;
+    if (!this.stopStarted) this.#awaitsHandover = true;
+    return this.#stopping ??= this.#stop(reason);
+  }
+
+  async #handOverAll(): Promise<void> {
+    const { host, kernel } = this.#parts;
+    const all = kernel.live(holders);
+    if (inStage(all, "vote").length > 0) {
+      const reason = await handOverVote(host, all);
+      if (reason !== undefined) host.log.warn("Leaving the cluster without a handover", { reason });
+    }
+    await this.drain("leave");
+    const rest = inStage(all, "data", "output");
+    const { signal } = new AbortController();
+    for (const holder of rest) {
+      void tryHandOver(holder, { operation: "leave", timeoutMs: Infinity, workMs: 0, signal })
+        .then((failure) => this.#awaitsHandover &&= failure === undefined);
+    }
+    while (this.#awaitsHandover) {
+      const moving = holdingsOf(rest, "permanent").filter((it) => obstacleOf(it) === undefined);
+      if (moving.length === 0) return;
+      await host.sleep(holdingsCheckMs);
+    }
+  }
+
+  #logHoldings(): void {
+    const { host, kernel } = this.#parts;
+    const holdings = holdingsOf(kernel.live(holders), "permanent");
+    if (holdings.length === 0) return;
+    const fields = { holdings: describeHoldings(holdings) };
+    if (this.leaving) host.log.warn("The node leaves without handing everything over", fields);
+    else host.log.info("The cluster still counts on this node to return", fields);
+  }
+
   async #stop(reason: string): Promise<void> {
-    const { host, kernel, node, owned } = this.#parts;
+    const { host, kernel, owned } = this.#parts;
     if (this.started) {
       host.log.info("The node is stopping", { reason });
-      const hooks = kernel.live(handoverHooks);
-      if (this.leaving && hooks.size > 0) {
-        const problem = await handOver(host, hooks, node.id, leaveHandoverMs);
-        if (problem !== undefined) {
-          host.log.warn("Leaving the cluster without a handover", { reason: problem });
-        }
-      }
-      await this.drain(this.leaving ? "leave" : "restart");
+      await (this.leaving ? this.#handOverAll() : this.drain("restart"));
+      this.#logHoldings();
     }
     this.started = false;
     try {

@@ -185,14 +185,16 @@ export class Node extends NodeMessages implements AsyncDisposable {
       this.endMessages();
       this.#events[Symbol.dispose]();
     };
-    const lifecycle = new NodeLifecycle({ host, kernel, program, node: this, owned, endStreams });
+    const lifecycle = new NodeLifecycle({ host, kernel, program, owned, endStreams });
     this.#lifecycle = lifecycle;
     const isDraining = () => lifecycle.drainStarted || lifecycle.stopStarted;
     this.#context = { catalog, host, kernel, program, lifecycle, node: this, isDraining };
-    this.cluster = clusterControl(this, parts.host, parts.joiner, (reason) => {
-      this.#lifecycle.leaving = true;
-      return this.stop(reason);
-    });
+    this.cluster = clusterControl(
+      this,
+      parts.host,
+      parts.joiner,
+      (reason) => lifecycle.leave(reason),
+    );
     this.#membership = programMembership(parts.program, parts.host, () => this.get(membership));
   }
 

@@ -7,6 +7,7 @@ import { type MessageFields, messageTypes, noFields } from "@mycnet/protocols/fr
 import type { NodeType } from "@mycnet/protocols/identity";
 import { type HeldSpore, SporeGossip, type SporeOutcome } from "@mycnet/protocols/spore";
 import { z } from "zod";
+import { holders } from "../../core/contracts/holders.ts";
 import { type Identity, identity, selfChanged } from "../../core/contracts/identity.ts";
 import { type NodeControl, nodeControl } from "../../core/contracts/node.ts";
 import {
@@ -47,6 +48,7 @@ import { ownNames } from "../shared/node/removed_nodes.ts";
 import { Announcements } from "./announcements.ts";
 import type { NodeEntry } from "./kinds.ts";
 import { OldDirectoryPeers } from "./old_directory.ts";
+import { LatentHolder } from "./latent_holder.ts";
 
 /**
  * A frame type of the class `service`, which clients may send too. Write permission is checked per
@@ -91,6 +93,12 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     );
     scope.contribute(healthSources, () => exchange.oldPeers.health());
     scope.contribute(sporeExchange, exchange);
+    const { signal } = scope;
+    const { synchronize } = exchange;
+    scope.contribute(
+      holders,
+      own(new LatentHolder({ host, self, spores, peers, signal, synchronize })),
+    );
     const tell = () => publishNodeEntry(spores, identity, peers.addresses);
     own(host.on(addressesChanged, tell));
     own(host.on(selfChanged, tell));
@@ -224,15 +232,27 @@ export class LinkExchange implements LatentExchange, Disposable {
 
   async exchange(signal: AbortSignal): Promise<SporeExchangeResult> {
     signal.throwIfAborted();
-    const { host, peers } = this.#dependencies;
+    const { peers } = this.#dependencies;
     const gossip = this.#gossip;
     const [link] = peers.links().toSorted((a, b) => gossip.faults(a) - gossip.faults(b));
     if (link === undefined) {
       throw new MycnetError("unavailable", "this node is not connected to any other node");
     }
+    return await this.#exchangeWith(link, signal);
+  }
+
+  /** Resolves once a peer has received every spore that it lacked. */
+  async synchronize(link: PeerLink, signal: AbortSignal): Promise<void> {
+    // A session that is under way may have passed the latest changes.
+    await this.#exchangeWith(link, signal);
+    await this.#exchangeWith(link, signal);
+  }
+
+  async #exchangeWith(link: PeerLink, signal: AbortSignal): Promise<SporeExchangeResult> {
+    const { host } = this.#dependencies;
     const session = this.#sessions.get(link) ?? Promise.withResolvers();
     this.#sessions.set(link, session);
-    gossip.exchange(link);
+    this.#gossip.exchange(link);
     const partner = link.peer.id;
     const limit = { host, ms: sessionMs, what: partner, signal };
     const outcome = await withTimeout(limit, (late) => orAborted(session.promise, late));

@@ -101,6 +101,7 @@ const quicTransport: Plugin<Transport> = definePlugin({
     return {
       id,
       scheme: "quic",
+      bound: listener?.bound,
       get addresses() {
         if (listener === undefined) return [];
         const advertise = bindingOf(config, settings)?.advertise;

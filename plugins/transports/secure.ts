@@ -65,6 +65,7 @@ export async function secureTransport(
   }
   const { scheme } = network;
   const endpoint = new TlsEndpoint(scope);
+  let listening: Transport["bound"];
   const addresses: string[] = [];
   if (config.bindAddress !== undefined) {
     const { host: name, port } = parseHostPort(config.bindAddress, "bindAddress");
@@ -79,6 +80,7 @@ export async function secureTransport(
       throw asListenError(error, config.bindAddress);
     }
     const { advertise } = bindingOf(config, settings)!;
+    listening = bound;
     addresses.push(`${scheme}://${announcedAddress({ bound, advertise })}`);
   }
   // Last, so that connections close before a listener waits for them.
@@ -87,6 +89,7 @@ export async function secureTransport(
     id,
     scheme,
     addresses,
+    bound: listening,
     accept: (handler) => endpoint.queue.accept(handler),
     dial: (to, options) =>
       attempt<Connection>({ host, address: `${scheme}://${to}`, ...options }, (it) => {

@@ -68,6 +68,7 @@ const tcpTransport: Plugin<Transport> = definePlugin({
     return {
       id,
       scheme: "tcp",
+      bound,
       get addresses() {
         return addresses();
       },

@@ -199,6 +199,10 @@ class TlsTransport implements Transport, AsyncDisposable {
     this.#context = makeContext(credentials, this.#policy);
   }
 
+  get bound(): Transport["bound"] {
+    return this.#bound;
+  }
+
   get addresses(): readonly string[] {
     const bound = this.#bound;
     if (bound === undefined) return [];

@@ -207,3 +207,21 @@ function rebalanced(members: readonly PlacedMember[]): PlacedMember[] | undefine
   }
   return undefined;
 }
+
+/**
+ * Swaps a voter that is stopping for a caught-up learner.
+ * @returns the new list, or undefined if there is no such learner or the new voters have no quorum.
+ */
+export function membersWithSubstitute(
+  node: string,
+  members: readonly PlacedMember[],
+): readonly PlacedMember[] | undefined {
+  const voter = members.find((it) => it.node === node && it.votes);
+  const staying = members.filter((it) => it.votes && it !== voter);
+  const learners = members.filter((it) => !it.votes && it.isCaughtUp && !it.isGone);
+  const learner = leastCrowded(learners.filter((it) => it.node !== node), staying);
+  if (voter === undefined || learner === undefined) return undefined;
+  const voters = [...staying, learner];
+  if (voters.filter((it) => it.isCaughtUp).length * 2 <= voters.length) return undefined;
+  return members.map((it) => ({ ...it, votes: voters.includes(it) }));
+}

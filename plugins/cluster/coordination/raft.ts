@@ -14,9 +14,10 @@ import {
   coordination,
   quorumChanged,
 } from "../../../core/contracts/coordination.ts";
+import { holders } from "../../../core/contracts/holders.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
-import { handoverHooks, restartBlockers, settings } from "../../../core/contracts/node.ts";
+import { settings } from "../../../core/contracts/node.ts";
 import { peerDown, peerHealth, type Peers, peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { store } from "../../../core/contracts/store.ts";
@@ -49,6 +50,7 @@ import { wasMember } from "./raft/repair.ts";
 import { RaftSupervisor } from "./raft/supervisor.ts";
 import { uploadOf } from "../../shared/http/body.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
+import { voteHolder } from "./raft/vote_holder.ts";
 
 /** Provides coordination through the built-in Raft group. */
 const plugin: Plugin<Coordination> = definePlugin({
@@ -133,10 +135,10 @@ const plugin: Plugin<Coordination> = definePlugin({
     );
     contribute(adminRoutes, stateRoutes(supervisor, cipher));
     contribute(raftParticipants, supervisor);
-    contribute(handoverHooks, (node, timeoutMs) => supervisor.handOver(node, timeoutMs));
-    contribute(restartBlockers, () => supervisor.restartBlocker());
     const missing = () => supervisor.voters.filter((it) => !hears(it));
     const quorum = own(new QuorumMonitor(host, missing));
+    const quorumProblem = () => quorum.health().reason;
+    contribute(holders, voteHolder({ node, supervisor, peers, quorumProblem }));
     own(new KeptLease(host, client, (isHeld) => quorum.changed(isHeld)));
     own(sweepExpiredKeys({ host, engine: client, owner: node }));
     contribute(healthSources, () => supervisor.health());

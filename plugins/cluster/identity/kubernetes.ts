@@ -29,14 +29,14 @@ const plugin: Plugin<object> = definePlugin({
     };
   },
   async setup(scope) {
-    const { config, needs: { settings: { id, baseDir }, groups, hooks }, host, own } = scope;
+    const { config, needs: { settings: { id, baseDir }, groups, holders }, host, own } = scope;
     const api = own(new JoinApi(host, config.api, baseDir));
     await serveEnrolment(scope, {
       source: new KubernetesSource(host, api, config, baseDir),
       installation: `${await apiNamespace(config.api, baseDir)}/${config.service}`,
       intervalMs: config.interval,
       isRootOffline: config.offlineRoot,
-      sweeper: (roster) => new Departures({ host, api, self: id, roster, groups, hooks }),
+      sweeper: (roster) => new Departures({ host, api, self: id, roster, groups, holders }),
     });
     return {};
   },

@@ -45,7 +45,7 @@ import {
 } from "../../../core/contracts/identity.ts";
 import { type GossipKeys, gossipKeys } from "../../../core/contracts/membership.ts";
 import { type Messenger, messenger } from "../../../core/contracts/messenger.ts";
-import { type HandoverHook, handoverHooks } from "../../../core/contracts/node.ts";
+import { type Holder, holders } from "../../../core/contracts/holders.ts";
 import { linkDown, linkUp, type Peers, peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
@@ -57,7 +57,7 @@ import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { nodePathsIn } from "../../shared/storage/state_files.ts";
 import { fingerprint, namesIn } from "../../shared/certificates/chain.ts";
-import { handOver, removalHandoverMs } from "../../../core/node/handover.ts";
+import { releaseNode, removalHandoverMs } from "../../../core/node/handover.ts";
 import {
   type KeptRemovals,
   ownNames,
@@ -116,7 +116,7 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
     messenger,
     services: live(services),
     keys: live(gossipKeys),
-    hooks: live(handoverHooks),
+    holders: live(holders),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   async setup({ needs, host, own, contribute }): Promise<NodeRemoval> {
@@ -129,7 +129,7 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
         peers,
         messenger,
         issuer,
-        hooks: needs.hooks,
+        holders: needs.holders,
         path,
         kept: path === undefined ? { removed: [], keyEpoch: 0 } : await readRemoved(path, host),
         keys: () => [...needs.keys][0],
@@ -150,7 +150,7 @@ interface RemovalDependencies {
   readonly issuer: Issuer;
   readonly peers: Peers;
   readonly messenger: Messenger;
-  readonly hooks: Iterable<HandoverHook>;
+  readonly holders: Iterable<Holder>;
   /** The file that stores the set, or undefined if it is not persisted. */
   readonly path: string | undefined;
   /** The contents of that file at startup. */
@@ -234,7 +234,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   async remove(id: string, options: RemoveOptions = {}): Promise<RemovalResult> {
-    const { host, hooks, identity: { self, removals } } = this.#dependencies;
+    const { host, holders, identity: { self, removals } } = this.#dependencies;
     if (!isNodeId(id)) throw new MycnetError("invalid_argument", idProblem("id", id));
     if (self.type !== "sclerotia") {
       const message = `"${self.id}" is a ${self.type}; only full nodes can remove nodes`;
@@ -252,7 +252,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
     const { certified = false, unknown = false } = options;
     if (plan.type === undefined && !plan.isRemoved && !unknown) throw this.#unknown(id);
     if (!plan.isRemoved && plan.type === "sclerotia") {
-      const reason = await handOver(host, hooks, id, removalHandoverMs);
+      const reason = await releaseNode(host, holders, id, removalHandoverMs);
       if (reason !== undefined) {
         host.log.warn("Removing a node without a handover", { node: id, reason });
       }

@@ -60,7 +60,7 @@ interface End {
 
 interface AddressAdvertiserSetup {
   readonly host: Host;
-  transports(): Iterable<Pick<Transport, "scheme" | "addresses">>;
+  transports(): Iterable<Pick<Transport, "scheme" | "addresses" | "bound">>;
   /** This machine's current addresses. Read only if something listens on all interfaces. */
   interfaces(): readonly LocalAddress[];
   /** The configured addresses, which replace the detected ones: IPs, or `scheme://host:port`. */
@@ -97,20 +97,30 @@ export class AddressAdvertiser implements Disposable {
   /** See `Peers.addresses`. */
   get addresses(): readonly string[] {
     const found = new Set(this.#setup.listed?.().filter((it) => isIP(it) === 0));
-    for (const { scheme, addresses } of this.#setup.transports()) {
+    for (const { scheme, addresses, bound } of this.#setup.transports()) {
       for (const address of addresses) {
         const port = wildcardPort(parseAddress(address).target);
         if (port === undefined) found.add(address);
         else for (const it of this.#hosts()) found.add(`${scheme}://${formatHostPort(it, port)}`);
       }
+      if (bound === undefined || addresses.length === 0) continue;
+      // An advertiseAddress names only one of the networks.
+      const served = this.#listedHosts().filter((it) =>
+        isWildcard(bound.host) || it === bound.host
+      );
+      for (const it of served) found.add(`${scheme}://${formatHostPort(it, bound.port)}`);
     }
     this.#warnOfUnused(found);
     return [...found];
   }
 
+  #listedHosts(): readonly string[] {
+    return this.#setup.listed?.().filter((it) => isIP(it) !== 0) ?? [];
+  }
+
   /** Names the listed IP addresses that no transport advertises, once for each change. */
   #warnOfUnused(advertised: ReadonlySet<string>): void {
-    const listed = this.#setup.listed?.().filter((it) => isIP(it) !== 0) ?? [];
+    const listed = this.#listedHosts();
     if (listed.length === 0 || advertised.size === 0) return;
     const hosts = [...advertised].map((it) => plainHost(parseAddress(it).target));
     const unused = listed.filter((it) => !hosts.includes(it)).join(", ");
@@ -121,8 +131,7 @@ export class AddressAdvertiser implements Disposable {
       "Some of plugins.peers.paths.addresses are not advertised, so links cannot fail over to them.",
       {
         addresses: unused,
-        remedy: "Listen on all interfaces. Remove advertiseAddress, or write each address with " +
-          "its scheme and port, such as tls://10.0.0.5:7000.",
+        remedy: "Listen on all interfaces, with a bindAddress such as 0.0.0.0:7000.",
       },
     );
   }
@@ -173,7 +182,7 @@ export class AddressAdvertiser implements Disposable {
    * polling.
    */
   #hosts(): readonly string[] {
-    const listed = this.#setup.listed?.().filter((it) => isIP(it) !== 0) ?? [];
+    const listed = this.#listedHosts();
     if (listed.length > 0) return listed;
     if (this.#timer === undefined && !this.#ended) {
       this.#interfaces = this.#setup.interfaces();

@@ -106,7 +106,7 @@ Deno.test("what is configured is told as it stands; gossip gets its literal addr
   here[Symbol.dispose]();
 });
 
-Deno.test("a listed address that advertiseAddress hides is reported once", () => {
+Deno.test("a listed address on which nothing listens is reported once", () => {
   const warned = [];
   using here = new AddressAdvertiser({
     host: { log: { warn: (_message, fields) => warned.push(fields.addresses) } },
@@ -118,4 +118,17 @@ Deno.test("a listed address that advertiseAddress hides is reported once", () =>
     assert.deepEqual(here.addresses, ["tls://10.2.0.5:7000", "tls://10.0.0.5:7000"]);
   }
   assert.deepEqual(warned, ["10.1.0.5"]);
+});
+
+Deno.test("the listed networks are advertised after advertiseAddress, with the bound port", () => {
+  const bound = { host: "0.0.0.0", port: 7000 };
+  using here = new AddressAdvertiser({
+    transports: () => [{ scheme: "tls", addresses: ["tls://a.example:443"], bound }],
+    listed: () => ["10.0.0.5", "10.1.0.5"],
+  });
+  assert.deepEqual(here.addresses, [
+    "tls://a.example:443",
+    "tls://10.0.0.5:7000",
+    "tls://10.1.0.5:7000",
+  ]);
 });

@@ -285,6 +285,8 @@ export interface NodePeersSetup {
   interfaces?(): readonly LocalAddress[];
   /** A node's state according to membership. Default: only links are used. */
   stateOf?(id: string): NodeState | undefined;
+  /** True if the node runs a coordination plugin. */
+  hasCoordination?(): boolean;
   /** The phi accrual suspicion level of a node according to gossip, if known. */
   phi?(id: string): number | undefined;
   /** Called when every attempt to dial a node has failed. */

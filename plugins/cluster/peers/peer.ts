@@ -38,6 +38,8 @@ export class Peer {
   /** The ids of the seeds that its last hello named. */
   seeds: readonly string[] | undefined;
   state: NodeState = "alive";
+  /** True once it has said that it leaves for good. `state` is "left" after a stop too. */
+  hasLeft = false;
   /** The name in the certificate of its last link. */
   name: CertifiedName | undefined;
   /** Links that are up or draining. */

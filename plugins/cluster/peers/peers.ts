@@ -247,7 +247,12 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#removedSeeds = new RemovedSeeds(host, setup.identity?.dir);
     this.#seedReconnector = new SeedReconnector({
       host,
-      isGone: (id) => this.#isRemoved(id) || setup.stateOf?.(id) === "left",
+      isGone: (id) =>
+        this.#isRemoved(id) || setup.stateOf?.(id) === "left" ||
+        this.#table.get(id)?.hasLeft === true,
+      hasJoined: () =>
+        setup.hasCoordination?.() === true &&
+        this.links().some((it) => it.peer.type === "sclerotia"),
       removedSeeds: this.#removedSeeds,
       isFull: self.type === "sclerotia",
       book: this.#book,

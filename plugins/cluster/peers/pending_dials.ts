@@ -220,6 +220,8 @@ interface SeedReconnectorSetup {
   changed(): void;
   /** True for a node that has left the cluster, or was removed from it. */
   isGone(id: string): boolean;
+  /** True if a full node is linked, and coordination would report a split of the cluster. */
+  hasJoined(): boolean;
   readonly removedSeeds: RemovedSeeds;
   /** True on a full node, which can work without any other node. */
   readonly isFull: boolean;
@@ -236,6 +238,8 @@ interface Seed {
   waits: number;
   /** Why the seed is unreachable; undefined while it is reachable, or before the first dial. */
   trouble: string | undefined;
+  /** True if the last dial got no answer at all. */
+  isSilent: boolean;
   /** True if the last dial reached only this node itself. */
   leadsHere: boolean;
   /** True if the last dial was accepted, but its handshake timed out. */
@@ -293,6 +297,7 @@ export class SeedReconnector {
       abort: new AbortController(),
       waits: 0,
       trouble: undefined,
+      isSilent: false,
       leadsHere: false,
       isSlow: false,
     };
@@ -333,10 +338,12 @@ export class SeedReconnector {
    * may be reused, but is a problem only for a worker or client that has no link.
    */
   troubles(): string[] {
-    const { isFull, alone } = this.#setup;
+    const { book, isFull, alone, hasJoined } = this.#setup;
     const troubles: string[] = [];
-    for (const { trouble, hint } of this.#kept) {
+    for (const { trouble, hint, isSilent } of this.#kept) {
       if (trouble === undefined) continue;
+      // It may have left before this node came.
+      if (isSilent && book.idOf(hint) === undefined && hasJoined()) continue;
       if (!this.#isGone(hint) || !isFull && alone()) troubles.push(trouble);
     }
     if (troubles.length > 0 || !this.#setup.alone()) return troubles;
@@ -420,8 +427,8 @@ export class SeedReconnector {
         await host.sleep(askSelfMs * (1 + host.random()) / 2, signal);
         return false;
       }
-      const isUnanswered = codeOf(error) === "unreachable" || codeOf(error) === "timeout";
-      if (id !== undefined && isUnanswered) this.#setup.unreachable(id);
+      kept.isSilent = codeOf(error) === "unreachable" || codeOf(error) === "timeout";
+      if (id !== undefined && kept.isSilent) this.#setup.unreachable(id);
       this.#failed(kept, id, error);
       this.#setup.changed();
       await host.sleep(

@@ -4,13 +4,14 @@
  */
 import { defaultCapabilities, type LinkCapabilities } from "@mycnet/protocols/negotiation";
 import { textOf } from "@mycnet/protocols/text";
+import { coordination } from "../../../core/contracts/coordination.ts";
 import {
   type DiscoveredNode,
   type Discovery,
   discovery,
 } from "../../../core/contracts/discovery.ts";
 import { authenticator, identity, nodesRemoved, policy } from "../../../core/contracts/identity.ts";
-import { settings, settingsChanged } from "../../../core/contracts/node.ts";
+import { nodeControl, settings, settingsChanged } from "../../../core/contracts/node.ts";
 import { memberEvent } from "../../../core/contracts/membership.ts";
 import {
   addressesChanged,
@@ -54,6 +55,8 @@ const plugin: Plugin<Peers> = definePlugin({
     identity,
     policy,
     databases: maybe(databases),
+    control: maybe(nodeControl),
+    groups: live(coordination),
     transports: live(transport),
     sources: live(discovery),
     states: live(memberStates),
@@ -139,6 +142,7 @@ const plugin: Plugin<Peers> = definePlugin({
       connectionTimeoutMs: settings.connectionTimeoutMs,
       transports: () => transports,
       stateOf: (id) => memberState(states, id),
+      hasCoordination: () => scope.needs.groups.size > 0,
       phi: (id) => [...states][0]?.phi(id),
       doubt: (id) => {
         for (const membership of states) membership.doubt(id);
@@ -156,7 +160,10 @@ const plugin: Plugin<Peers> = definePlugin({
     scope.own({
       [Symbol.asyncDispose]: () =>
         scope.closing.aborted
-          ? node.close("shutting_down", "the node is stopping")
+          ? node.close(
+            scope.needs.control?.leaving ? "leaving" : "shutting_down",
+            "the node is stopping",
+          )
           : node.close("restarting", "the node is reloading its configuration"),
     });
     scope.own(host.on(memberEvent, ({ type, member }) => {

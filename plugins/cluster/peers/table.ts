@@ -324,6 +324,7 @@ export class PeerTable implements Disposable {
     if (link.goodbyeSaid?.by !== "peer") return;
     const state = stateAfterGoodbye(code);
     if (state !== undefined) peer.state = state;
+    peer.hasLeft ||= code === "leaving";
   }
 
   /** Destroys the links of a peer that another process replaces. */

@@ -8,7 +8,7 @@ import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
-import { drainHooks } from "../../../core/contracts/node.ts";
+import { holders } from "../../../core/contracts/holders.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import {
   type QueueClient,
@@ -93,7 +93,10 @@ const plugin: Plugin<Queues> = definePlugin({
     }
     own(connection.tracing.follow(needs.tracers));
     own({ [Symbol.asyncDispose]: () => drain(0) });
-    contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => drain(workMs));
+    contribute(holders, {
+      holdings: () => [],
+      handOver: ({ operation, workMs }) => operation === "leave" ? undefined : drain(workMs),
+    });
     contribute(runningWork, () => hosting.attempts.hasAny());
     contribute(runningWork, () => connection.isAdding);
     contribute(watchedJobs, watchedJobsOf(connection));

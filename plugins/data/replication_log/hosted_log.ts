@@ -227,11 +227,12 @@ export class LogHost implements HostedLog, PlacementContext {
 
   /** The number of shards that would stop answering without this node, even after a drain. */
   get dependentShards(): number {
-    // A leave waits for the copies that a drain has given up on.
-    const hasDrained = this.#intent === "leaving" && this.handoverWorkMs === undefined;
-    return this.placers.filter(({ dependence }) =>
-      dependence === "irreplaceable" || (hasDrained && dependence === "replaceable")
-    ).length;
+    return this.placers.filter((it) => it.dependence === "irreplaceable").length;
+  }
+
+  /** True if this node has drained, and a shard needs it until another host has a copy. */
+  get awaitsReplacement(): boolean {
+    return this.#intent === "leaving" && this.placers.some((it) => it.dependence === "replaceable");
   }
 
   /** The number of shards whose records count on this node's copy. Without the records, all. */

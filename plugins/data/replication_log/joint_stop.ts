@@ -5,7 +5,7 @@
  * voter or the host of a session that the work needs, so it stays until no work runs. A node says
  * that it is stopping before it asks the others, so two that stop together never both go first.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
+import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import type { Identity } from "../../../core/contracts/identity.ts";
 import { peerDown, type PeerLink, type Peers, peerUp } from "../../../core/contracts/peers.ts";
@@ -67,8 +67,8 @@ export class JointStop implements Disposable {
   }
 
   /** Returns the answer to another node's question. */
-  answer(): Uint8Array {
-    return encode(this.#ownReport());
+  answer(): StopReport {
+    return this.#ownReport();
   }
 
   /** See `stayHooks`. */

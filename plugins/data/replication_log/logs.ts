@@ -1,4 +1,5 @@
 /** The replication logs of a node: those that it hosts, and those whose primaries it looks up. */
+import { encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
 import {
   decodeShardMessages,
@@ -6,6 +7,7 @@ import {
   splitHostBatch,
 } from "@mycnet/protocols/replication";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
+import type { Handover } from "../../../core/contracts/holders.ts";
 import type { Identity, Policy } from "../../../core/contracts/identity.ts";
 import { linkDown, type PeerLink, type Peers, peerUp } from "../../../core/contracts/peers.ts";
 import {
@@ -25,6 +27,7 @@ import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { oneOf, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
+import { anySignal } from "../../../core/kit/timeout.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
@@ -42,6 +45,7 @@ import { LogRecords } from "./records.ts";
 import type { LogStorage } from "./replicator.ts";
 import { unplaced } from "./status.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
+import { TransferWatch } from "./transfer_watch.ts";
 
 /** The logs whose records one node follows. */
 const maxFollowed = 1024;
@@ -85,6 +89,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
 
   readonly hosted: Map<string, LogHost> = new Map();
   readonly jointStop: JointStop;
+  readonly transfers: TransferWatch;
   readonly #dependencies: LogsDependencies;
   readonly #stopped = new AbortController();
   readonly #owned = new DisposableStack();
@@ -129,7 +134,8 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     this.jointStop = this.#owned.use(
       new JointStop({ ...dependencies, channel, hosted: this.hosted }),
     );
-    const answer = () => this.jointStop.answer();
+    this.transfers = new TransferWatch({ host, peers, channel, hosted: this.hosted });
+    const answer = () => encode({ ...this.jointStop.answer(), transfers: this.transfers.own() });
     const monitor = new HostMonitor({
       host,
       policy,
@@ -157,6 +163,12 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   /** The logs that this node calls without hosting them, and of which it reaches no host. */
   get unreachable(): LogRecords[] {
     return this.#reachability.unreachable;
+  }
+
+  /** True if the cluster has no other full node or host, as in development. */
+  get isOnlyNode(): boolean {
+    return !this.#dependencies.peers.list().some((it) => it.type === "sclerotia") &&
+      this.hosted.values().every((it) => it.records.hosts.length <= 1);
   }
 
   /** See `Sweeper.unhosted`. */
@@ -245,22 +257,23 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   }
 
   /** Moves this node's shards to other hosts. */
-  async drain(timeoutMs: number, returns: boolean, workMs?: number): Promise<void> {
+  async handOver({ operation, timeoutMs, workMs, signal }: Handover): Promise<void> {
+    if (operation === "leave") {
+      signal.addEventListener("abort", () => this.#setHandover(undefined));
+      void this.transfers.follow(anySignal(signal, this.#stopped.signal));
+      return this.#setHandover(workMs);
+    }
+    const returns = operation === "stop";
     this.#drain = { returns };
     await Promise.all([...this.hosted.values()].map((it) => it.leave(timeoutMs, returns, workMs)));
   }
 
-  /** See `Holder.handOver`. */
-  handOver(workMs: number): Disposable {
-    const set = (handoverWorkMs: number | undefined): void => {
-      this.#handoverWorkMs = handoverWorkMs;
-      for (const log of this.hosted.values()) {
-        for (const { moveWait } of log.placers) moveWait.reset();
-        log.planLater();
-      }
-    };
-    set(workMs);
-    return { [Symbol.dispose]: () => set(undefined) };
+  #setHandover(workMs: number | undefined): void {
+    this.#handoverWorkMs = workMs;
+    for (const log of this.hosted.values()) {
+      for (const { moveWait } of log.placers) moveWait.reset();
+      log.planLater();
+    }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -6,34 +6,19 @@
  */
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
+import { holders } from "../../../core/contracts/holders.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
-import {
-  drainHooks,
-  nodeControl,
-  restartBlockers,
-  settings,
-  stayHooks,
-  stopBlockers,
-} from "../../../core/contracts/node.ts";
+import { nodeControl, settings, stayHooks } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { type ReplicationLog, replicationLog } from "../../../core/contracts/replication_log.ts";
 import { store } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
-import { holders } from "../../shared/node/holders.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { config } from "./config.ts";
 import { Logs } from "./logs.ts";
-import {
-  logBlocker,
-  logFamilies,
-  logHealth,
-  logHoldings,
-  logObstacle,
-  logRoutes,
-  logStopBlocker,
-} from "./reports.ts";
+import { logFamilies, logHealth, logHoldings, logRoutes } from "./reports.ts";
 
 /** Provides sharded primary-backup logs. */
 const plugin: Plugin<ReplicationLog> = definePlugin({
@@ -56,14 +41,10 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
     const config = liveConfig(scope);
     const memoryLimitBytes = needs.settings?.memoryLimitBytes;
     const logs = own(new Logs({ ...needs, host, config, memoryLimitBytes }));
-    contribute(drainHooks, logs.drain);
     contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
-    contribute(restartBlockers, () => logBlocker(logs));
-    contribute(stopBlockers, () => logStopBlocker(logs));
     contribute(holders, {
-      holdings: () => logHoldings(logs),
-      obstacle: () => logObstacle(logs),
-      handOver: (workMs) => logs.handOver(workMs),
+      holdings: (absence) => logHoldings(logs, absence),
+      handOver: logs.handOver,
     });
     contribute(healthSources, () => logHealth(logs, config));
     contribute(adminRoutes, logRoutes(logs));

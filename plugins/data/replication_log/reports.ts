@@ -1,12 +1,14 @@
-/** Health, restart blockers, metrics and admin routes of a node's replication logs. */
+/** Health, holdings, metrics and admin routes of a node's replication logs. */
 import { z } from "zod";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
+import type { Absence, Holding } from "../../../core/contracts/holders.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { LogConfig } from "./config.ts";
 import type { LogHost } from "./hosted_log.ts";
 import type { Logs } from "./logs.ts";
 import type { ShardPlacer } from "./placer.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
+import type { Transfer } from "./transfer.ts";
 
 const path = "/api/v1/shards";
 const lossSchema = z.strictObject({
@@ -21,7 +23,7 @@ const maxReasons = 8;
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
-  const singleCopy = copies > 1 ? singleCopyProblem(logs) : [];
+  const singleCopy = copies > 1 && !logs.isOnlyNode ? singleCopyProblem(logs) : [];
   reasons.push(...singleCopy);
   for (const { name, hosts } of logs.unreachable) {
     const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
@@ -80,7 +82,7 @@ function problemsOf(name: string, log: LogHost): string[] {
   return problems;
 }
 
-/** One reason for all logs, since on a single node it is true of each. */
+/** One reason for all logs, since on a single host it is true of each. */
 function singleCopyProblem(logs: Logs): string[] {
   const names: string[] = [];
   let shards = 0;
@@ -123,38 +125,47 @@ function count(shards: number): string {
   return shards === 1 ? "1 shard" : `${shards} shards`;
 }
 
-/** Returns what this node must wait for before it or another host can restart without a pause. */
-export function logBlocker(logs: Logs): string | undefined {
-  const short = [...logs.hosted].find(([, log]) => log.isCatchingUp);
-  return short && `to bring the copies of "${short[0]}" in sync`;
-}
-
-/** Returns what stops answering while this node is down. */
-export function logStopBlocker(logs: Logs): string | undefined {
-  for (const [name, { dependentShards }] of logs.hosted) {
-    if (dependentShards === 0) continue;
-    return `${count(dependentShards)} of "${name}" would have too few copies to answer; ` +
-      "host it on another node, or lower plugins.replication-log.minCopies " +
-      "(or minDatacenters) on all hosts";
+/** Lists the logs that an absence of this node would pause, or leave short of a copy. */
+export function logHoldings(logs: Logs, absence: Absence): Holding[] {
+  if (absence === "short") {
+    return [...logs.hosted].filter(([, log]) => log.isCatchingUp || log.awaitsReplacement)
+      .map(([name]) => ({
+        name: `shards of "${name}"`,
+        waitingFor: `to bring the copies of "${name}" in sync`,
+      }));
   }
-  return undefined;
+  return [...logs.hosted].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
+    const transfers = logs.transfers.of(name);
+    return {
+      name: `${count(log.heldShards)} of "${name}"${progressOf(transfers)}`,
+      obstacle: obstacleOf(name, log) ?? failureOf(transfers),
+      blocker: blockerOf(name, log),
+    };
+  });
 }
 
-/** Names the copies that this node holds. */
-export function logHoldings(logs: Logs): string[] {
-  return [...logs.hosted].flatMap(([name, { heldShards }]) =>
-    heldShards === 0 ? [] : `${count(heldShards)} of "${name}"`
-  );
+function progressOf(transfers: readonly Transfer[]): string {
+  const sentMiB = Math.floor(transfers.reduce((sum, it) => sum + it.sentBytes, 0) / 2 ** 20);
+  return sentMiB === 0 ? "" : ` (${sentMiB} MiB sent)`;
 }
 
-/** Returns why a log that has copies here cannot move them. */
-export function logObstacle(logs: Logs): string | undefined {
-  for (const [name, log] of logs.hosted) {
-    if (log.heldShards === 0) continue;
-    const isStuck = log.problem !== undefined || log.placers.some((it) => isUnavailable(log, it));
-    if (isStuck) return problemsOf(name, log).join("; ");
-  }
-  return undefined;
+function failureOf(transfers: readonly Transfer[]): string | undefined {
+  const failing = transfers.find((it) => it.isFailing);
+  if (failing === undefined) return undefined;
+  const { log, shard, to } = failing;
+  return `copying shard ${shard} of "${log}" to "${to}" keeps failing; see the logs of its hosts`;
+}
+
+function blockerOf(name: string, { dependentShards }: LogHost): string | undefined {
+  if (dependentShards === 0) return undefined;
+  return `${count(dependentShards)} of "${name}" would have too few copies to answer; ` +
+    "host it on another node, or lower plugins.replication-log.minCopies " +
+    "(or minDatacenters) on all hosts";
+}
+
+function obstacleOf(name: string, log: LogHost): string | undefined {
+  const isStuck = log.problem !== undefined || log.placers.some((it) => isUnavailable(log, it));
+  return isStuck ? problemsOf(name, log).join("; ") : undefined;
 }
 
 /** The metrics of each hosted log. */

@@ -4,13 +4,14 @@
  * One chunk is in flight at a time. A transfer that stalls is abandoned, and the primary starts again
  * by asking what the follower has. An empty state takes a single step, and waits for no other transfer.
  */
-import type { ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
+import type { FollowerProgress, ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
 import { logLimits } from "../../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { orAborted } from "../../../core/kit/timeout.ts";
 import { randomId, type Shard, type ShardOwner } from "./shard.ts";
+import type { Transfer } from "./transfer.ts";
 
 /** The transfers that one log sends at a time, besides those of empty states. */
 const maxTransfers = 4;
@@ -18,6 +19,8 @@ const maxTransfers = 4;
 const stepMs = 15_000;
 /** The pause after a failed transfer, in ms. */
 const retryMs = 500;
+/** A transfer is failing after this many attempts in a row. */
+const maxFailures = 3;
 /** The step with which a receiver refuses a transfer. Release 3 ignores it, and times out. */
 const refusedStep = 2 ** 31 - 1;
 /** The only step of the transfer of an empty state. Release 4 would refuse it. */
@@ -41,6 +44,8 @@ export class Snapshots {
   readonly #waiting = new Set<Shard>();
   /** The id and next step of the copy that each shard is loading. */
   readonly #incoming = new Map<Shard, { readonly copy: number; step: number }>();
+  /** The attempts that have failed in a row, and the most bytes that one of them has sent. */
+  readonly #failures = new WeakMap<FollowerProgress, { count: number; sentBytes: number }>();
 
   constructor(owner: ShardOwner) {
     this.#owner = owner;
@@ -56,6 +61,25 @@ export class Snapshots {
       if (!isEmpty && this.#isFull) return void this.#waiting.add(shard);
       void this.#send(shard, node, isEmpty ? emptyStep : 0);
     }
+  }
+
+  /** Lists the transfers of a shard that are running or have failed. */
+  transfersOf(shard: Shard): Transfer[] {
+    return [...shard.leader?.followers ?? []].flatMap((follower) => {
+      const failures = this.#failures.get(follower);
+      const isRetried = failures !== undefined && follower.needsSnapshot;
+      if (!isRetried && !shard.snapshots.has(follower.node)) return [];
+      const sentBytes = shard.snapshotBytes.get(follower) ?? 0;
+      const isFailing = failures !== undefined && failures.count >= maxFailures &&
+        sentBytes <= failures.sentBytes;
+      return {
+        log: this.#owner.name,
+        shard: shard.number,
+        to: follower.node,
+        sentBytes,
+        isFailing,
+      };
+    });
   }
 
   /** Abandons the transfers to a node, whose link was lost. */
@@ -131,6 +155,7 @@ export class Snapshots {
   async #send(shard: Shard, node: string, step: number): Promise<void> {
     const { host, name } = this.#owner;
     const leader = shard.leader!;
+    const follower = leader.progressOf(node)!;
     const copy = randomId(host);
     const it: Outgoing = { node, cancel: new AbortController(), step, loaded() {} };
     const signal = AbortSignal.any([it.cancel.signal, shard.term!.signal]);
@@ -138,11 +163,13 @@ export class Snapshots {
     shard.snapshots.set(node, shard.applied);
     try {
       const sequence = await this.#transfer(shard, it, copy, signal);
+      this.#failures.delete(follower);
       leader.handleInstalled(node, copy, sequence);
       // Otherwise the follower's next acknowledgement asks for a step.
       if (step !== emptyStep) this.#owner.planLater(shard);
     } catch (error) {
       if (!signal.aborted) {
+        this.#noteFailure(follower, shard.snapshotBytes.get(follower) ?? 0);
         const fields = { log: name, shard: shard.number, node, ...errorFields(error) };
         this.#log.say("warn", "Could not copy a shard to another node; retrying.", fields);
         await host.sleep(retryMs, signal).catch(() => {});
@@ -158,6 +185,13 @@ export class Snapshots {
         this.#owner.planLater(next);
       }
     }
+  }
+
+  #noteFailure(follower: FollowerProgress, sentBytes: number): void {
+    const failures = this.#failures.get(follower) ?? { count: 0, sentBytes };
+    failures.count++;
+    failures.sentBytes = Math.max(failures.sentBytes, sentBytes);
+    this.#failures.set(follower, failures);
   }
 
   /** Sends all steps, and returns the snapshot's sequence number. */

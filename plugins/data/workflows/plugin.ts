@@ -8,7 +8,8 @@ import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { type Coordination, coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
-import { drainHooks, restartBlockers, settings } from "../../../core/contracts/node.ts";
+import { holders } from "../../../core/contracts/holders.ts";
+import { settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { queues } from "../../../core/contracts/queues.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
@@ -91,8 +92,11 @@ const plugin: Plugin<Workflows> = definePlugin({
     };
     const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });
     own(parts.tracing.follow(needs.tracers));
-    contribute(drainHooks, (timeoutMs, _returns, workMs = timeoutMs) => hosting.drain(workMs));
-    contribute(restartBlockers, () => hosting.restartBlocker());
+    contribute(holders, {
+      holdings: (absence) => absence === "short" ? hosting.pending() : [],
+      handOver: ({ operation, workMs }) =>
+        operation === "leave" ? undefined : hosting.drain(workMs),
+    });
     contribute(runningWork, () => hosting.hasRunningSteps);
     contribute(applicationSources, workflowsSource(connection, needs));
     contribute(

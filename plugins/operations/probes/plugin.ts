@@ -7,7 +7,7 @@
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { discovery } from "../../../core/contracts/discovery.ts";
-import { nodeControl, restartBlockers, settings } from "../../../core/contracts/node.ts";
+import { nodeControl, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { healthSources } from "../../../core/contracts/telemetry.ts";
 import { duration } from "../../../core/kernel/config.ts";
@@ -53,7 +53,6 @@ const needs = {
   peers,
   control: nodeControl,
   coordination: maybe(coordination),
-  blockers: live(restartBlockers),
   sources: live(discovery),
 };
 type ProbesScope = Scope<z.output<typeof config>, typeof needs>;
@@ -129,7 +128,7 @@ async function observe(
   { host, needs }: ProbesScope,
   signal: AbortSignal,
 ): Promise<Omit<Observation, "isOverdue">> {
-  const { settings, peers, control, coordination, blockers, sources } = needs;
+  const { settings, peers, control, coordination, sources } = needs;
   const lookUp = <T>(ask: (signal: AbortSignal) => Promise<T> | undefined) =>
     withTimeout({ host, ms: lookupMs, what: "a lookup", signal }, async (it) => await ask(it))
       .catch(() => undefined);
@@ -140,14 +139,15 @@ async function observe(
     ? await lookUp((signal) => Promise.all([...sources].map((it) => it.discover(signal))))
     : undefined;
   const listed = lists?.flat() ?? [];
-  const problem = Object.values(control.health().reports).find((it) => it.blocksDeploy);
+  const { reports, waitingFor } = control.health();
+  const problem = Object.values(reports).find((it) => it.blocksDeploy);
   return {
     self: settings.id,
     isFull,
     runsRaft,
     raft,
     linked: peers.links().map(({ peer }) => peer).filter(({ id }) => id !== settings.id),
-    blocker: [...blockers].map((it) => it()).find((it) => it !== undefined),
+    blocker: waitingFor,
     deployProblem: problem && (problem.reason ?? problem.status),
     noneIsReady: listed.length > 0 && listed.every((it) => it.metadata?.ready === "false"),
   };

@@ -11,7 +11,7 @@ import { LogWorld } from "../shards/fixture.ts";
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 
 /** x is leaving, and the copy to its replacement z takes two minutes. */
-async function slowLeave(sim) {
+async function slowLeave(sim, leave = (operator, _x) => operator.leave("x", false)) {
   const options = { voters: "v", definition: { shards: 1 }, snapshotMiB: 22 };
   const world = await LogWorld.start(sim, "xy", options);
   await world.appendToAll();
@@ -19,7 +19,7 @@ async function slowLeave(sim) {
   await world.add("z");
   await sim.run(3000);
   const operator = world.nodes.v.value.get(maintenance);
-  await operator.leave("x", false);
+  await leave(operator, world.nodes.x.value);
   return { world, operator };
 }
 
@@ -32,11 +32,33 @@ scenario("a node serves until its slow copy has ended, and then leaves", once, a
   const { world, operator } = await slowLeave(sim);
   await sim.run(95_000);
   const { state, leaveProgress } = await operator.report("x");
-  assert.deepEqual([state, leaveProgress], ["ready", 'handing over 1 shard of "numbers"']);
+  assert.equal(state, "ready");
+  assert.match(leaveProgress, /^handing over 1 shard of "numbers" \(\d+ MiB sent\)$/);
   await world.appendToAll();
   await awaitStop(world, "x");
   await world.assertIntact();
   assert.deepEqual((await world.status()).hosts, ["y", "z"]);
+});
+
+const otherLeaves = {
+  "cluster.leave()": (_operator, x) => void x.cluster.leave(),
+  "a leave after a drain": (operator, x) => x.drain().then(() => operator.leave("x", false)),
+};
+for (const [name, leave] of Object.entries(otherLeaves)) {
+  scenario(`${name} waits for a slow copy`, once, async (sim) => {
+    const { world } = await slowLeave(sim, leave);
+    await awaitStop(world, "x");
+    const [{ copies }] = (await world.status()).shards;
+    assert.deepEqual(copies.map((it) => it.role), ["primary", "backup"]);
+    assert.deepEqual(copies.map((it) => it.node).sort(), ["y", "z"]);
+  });
+}
+
+scenario("a leave is refused if its replacement can never load the copy", once, async (sim) => {
+  const { world, operator } = await slowLeave(sim);
+  world.beforeLoad = () => Promise.reject(new Error("cannot load"));
+  await sim.run(100_000);
+  assert.match((await operator.report("x")).leaveRefusal, /to "z" keeps failing/);
 });
 
 const interruptions = {
@@ -148,9 +170,10 @@ scenario("handlers that always overlap do not hold up a leave", once, async (sim
   await Promise.all(load);
 });
 
-async function seededByA(sim) {
+async function seededByA(sim, names = "abcd", more = {}) {
   const plugins = { raft: true, swim: { insecure: true }, static: { seeds: ["a:7000"] } };
-  for (const name of "abcd") await sim.node(name, simulatedNode({ plugins }));
+  const start = simulatedNode({ plugins: { ...plugins, ...more } });
+  for (const name of names) await sim.node(name, start);
   await sim.run(10_000);
   return () =>
     sim.nodes.filter((it) => it.state === "running").flatMap((it) => it.value.health().reasons);
@@ -170,7 +193,7 @@ scenario("a seed that has left is no problem, but one that has crashed is", once
 });
 
 scenario("health names a stopped voter until it is back", once, async (sim) => {
-  const reasons = await seededByA(sim);
+  const reasons = await seededByA(sim, "abc");
   const { voters } = await sim.nodes[0].value.get(coordination).status();
   const name = voters.find((it) => it !== "a");
   await sim.stop(name);
@@ -178,4 +201,33 @@ scenario("health names a stopped voter until it is back", once, async (sim) => {
   assert.match(reasons().join(), new RegExp(`voters are unreachable \\("${name}"\\)`));
   await sim.restart(name);
   await sim.until(() => reasons().length === 0, 10_000);
+});
+
+scenario("a seed that has left degrades no later node, also without gossip", once, async (sim) => {
+  const plugins = { swim: false, static: { seeds: ["a:7000", "b:7000"] } };
+  await seededByA(sim, "abcd", plugins);
+  await sim.nodes[0].value.cluster.leave();
+  await sim.stop("a");
+  const reasons = await seededByA(sim, "e", plugins);
+  await sim.run(30_000);
+  assert.deepEqual(reasons(), []);
+});
+
+scenario("a voter that stops gives its vote to a learner", { ...once, seeds: 3 }, async (sim) => {
+  const plugins = { static: { seeds: [..."abcdef"].map((it) => `${it}:7000`) } };
+  await seededByA(sim, "abc", plugins);
+  for (const [old, added] of ["ad", "be", "cf"]) {
+    const reasons = await seededByA(sim, added, plugins);
+    assert.deepEqual(reasons(), []);
+    await sim.stop(old);
+  }
+  const { voters } = await sim.nodes[5].value.get(coordination).status();
+  assert.deepEqual(voters, ["d", "e", "f"]);
+});
+
+scenario("no vote moves when all nodes stop together", { ...once, seeds: 3 }, async (sim) => {
+  await seededByA(sim, "ab");
+  await Promise.all([sim.stop("a"), sim.stop("b")]);
+  await sim.restart("a");
+  await sim.nodes[0].value.store("notes", z.int()).set("count", 1);
 });

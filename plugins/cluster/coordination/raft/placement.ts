@@ -30,6 +30,8 @@ export class Placement {
   readonly #setup: PlacementSetup;
   /** Members whose log is lost: their node has come with another one. */
   readonly #gone = new Set<number>();
+  /** The members' nodes that have said that they stop: in which run, and when in monotonic ms. */
+  readonly #stopping = new Map<string, { generation: number | undefined; sinceMs: number }>();
 
   constructor(setup: PlacementSetup) {
     this.#setup = setup;
@@ -60,13 +62,37 @@ export class Placement {
         id,
         node,
         votes,
-        isCaughtUp,
+        isCaughtUp: isCaughtUp && (votes || !this.#isStopping(node)),
         silentMs: host.now() - heardMs,
         isGone: this.#gone.has(id) || isReplaced || isOut || isOutdated,
         leads: id === member.id,
         ...this.#placeOf(node),
       };
     });
+  }
+
+  /** Gives a node no new vote until it has restarted. @returns when that began, in monotonic ms. */
+  noteStopping({ raft }: Member, node: string): number {
+    for (const other of this.#stopping.keys()) {
+      const isMember = raft.membership.members.some((it) => it.node === other);
+      if (!isMember || !this.#isStopping(other)) this.#stopping.delete(other);
+    }
+    const { host, peers } = this.#setup;
+    const note = this.#stopping.get(node) ??
+      { generation: peers.link(node)?.peer.generation, sinceMs: host.now() };
+    this.#stopping.set(node, note);
+    return note.sinceMs;
+  }
+
+  #mayTakeVote(node: string): boolean {
+    return this.#setup.peers.link(node) !== undefined && !this.#isStopping(node);
+  }
+
+  #isStopping(node: string): boolean {
+    const note = this.#stopping.get(node);
+    if (note === undefined) return false;
+    const link = this.#setup.peers.link(node);
+    return link === undefined || link.peer.generation === note.generation;
   }
 
   #placeOf(node: string): VoterPlace {
@@ -84,7 +110,9 @@ export class Placement {
     if (node === this.#setup.identity.self.id) return false;
     for (const it of placed) if (it.node === node) this.#gone.add(it.id);
     this.#gone.delete(id); // An older copy of the node's files brings a former member back.
-    if (!hasRoom(this.placed(member), this.policy, this.#placeOf(node))) return false;
+    // A learner that is down could take no vote, so it must not keep this one out.
+    const present = this.placed(member).filter((it) => it.votes || this.#mayTakeVote(it.node));
+    if (!hasRoom(present, this.policy, this.#placeOf(node))) return false;
     const { members } = member.raft.membership;
     return typeof member.changeMembers([...members, { id, node, votes: false }]) === "object";
   }
@@ -92,7 +120,11 @@ export class Placement {
   /** Makes the next change of membership that placement asks for. */
   regroup(member: Member): void {
     const next = nextMembers(this.placed(member), this.policy);
-    if (next === undefined) return;
+    if (next !== undefined) this.change(member, next);
+  }
+
+  /** Starts a change of membership, unless one is under way. */
+  change(member: Member, next: readonly PlacedMember[]): void {
     const changed = member.changeMembers(next.map(({ id, node, votes }) => ({ id, node, votes })));
     if (typeof changed === "string") return; // The next check retries.
     this.#setup.host.log.info("Changing Raft group membership", {

@@ -46,6 +46,7 @@ import { OtherGroups } from "./other_groups.ts";
 import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
 import { coordinationHandlers, coordinationService, offeredService } from "./service.ts";
+import { StepDown } from "./step_down.ts";
 
 /** The name of the messages between Raft members. */
 const messageName = "consensus.message/coordination";
@@ -106,6 +107,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   readonly #placement: Placement;
   readonly #otherGroups: OtherGroups;
   readonly #handover: Handover;
+  readonly #stepDown: StepDown;
   readonly #repair: Repair;
   readonly #handlers: ReturnType<typeof coordinationHandlers>;
   /** This node is leaving the cluster, so it does not offer itself to the group. */
@@ -144,13 +146,17 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     const forwarding = setup.client.route.forwarding = this.#owned.use(
       new Forwarding({ host, identity, policy, messenger, handlers, member, hears }),
     );
+    const common = {
+      host,
+      messenger,
+      self: identity.self.id,
+      signal: this.#closing.signal,
+      member,
+    };
+    this.#stepDown = this.#owned.use(new StepDown({ ...common, placement }));
     this.#handover = this.#owned.use(
       new Handover({
-        host,
-        messenger,
-        self: identity.self.id,
-        signal: this.#closing.signal,
-        member,
+        ...common,
         placed: (member) => placement.placed(member),
         policy: () => placement.policy,
         hasOtherFullNodes: () => setup.peers.links().some(({ peer }) => peer.type === "sclerotia"),
@@ -194,13 +200,12 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   }
 
   /**
-   * The restart blocker. A node is ready before its member has read its log. If another voter stops
+   * A node is ready before its member has read its log. If another voter stops
    * then, the group has no leader until this member has given up waiting for that voter's term.
    */
-  restartBlocker(): string | undefined {
+  get isCatchingUp(): boolean {
     const isLoading = this.#setup.isRestart && this.#problem === undefined;
-    const isCatchingUp = this.#member?.isCatchingUp ?? isLoading;
-    return isCatchingUp ? "to catch up with the Raft log" : undefined;
+    return this.#member?.isCatchingUp ?? isLoading;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -235,6 +240,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   get voters(): readonly string[] {
     const members = this.#member?.raft.membership.members ?? [];
     return members.filter((it) => it.votes).map((it) => it.node).sort();
+  }
+
+  /** True if this node is a voter. */
+  get votes(): boolean {
+    return !this.#hasLeft && this.voters.includes(this.#setup.identity.self.id);
   }
 
   membership(): MembershipView {
@@ -281,6 +291,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     this.#isLeaving = this.#hasLeft;
     await this.#updateService();
     return reason;
+  }
+
+  /** Gives this node's vote to a learner, if one is ready. */
+  async stepDown(timeoutMs: number): Promise<void> {
+    if (this.#handsOver && this.#isMember && !this.#hasLeft) await this.#stepDown.run(timeoutMs);
   }
 
   skipHandover(): void {

@@ -3,7 +3,8 @@ import { textOf } from "@mycnet/protocols/text";
 import { coordination } from "../../../../core/contracts/coordination.ts";
 import { identity, invitations, issuer } from "../../../../core/contracts/identity.ts";
 import { gossipKeys, type Membership, membership } from "../../../../core/contracts/membership.ts";
-import { handoverHooks, settings } from "../../../../core/contracts/node.ts";
+import { holders } from "../../../../core/contracts/holders.ts";
+import { settings } from "../../../../core/contracts/node.ts";
 import { memberStates, peers } from "../../../../core/contracts/peers.ts";
 import { healthSources } from "../../../../core/contracts/telemetry.ts";
 import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
@@ -35,7 +36,7 @@ export const enrolmentNeeds = {
   memberships: live(membership),
   keys: live(gossipKeys),
   groups: live(coordination),
-  hooks: live(handoverHooks),
+  holders: live(holders),
   records: live(enrolmentRecords),
   audit: live(auditLogs),
 };

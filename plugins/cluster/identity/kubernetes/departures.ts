@@ -6,10 +6,10 @@
  * sweep. A sclerotium must also be beyond the replicas of the StatefulSet, or it will be recreated.
  */
 import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import type { HandoverHook } from "../../../../core/contracts/node.ts";
+import type { Holder } from "../../../../core/contracts/holders.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { handOver, leaveHandoverMs } from "../../../../core/node/handover.ts";
+import { leaveHandoverMs, releaseNode } from "../../../../core/node/handover.ts";
 import type { Roster } from "../enrolment/roster.ts";
 import type { JoinApi, Pod } from "./api.ts";
 
@@ -23,7 +23,7 @@ export interface DeparturesDependencies {
   readonly self: string;
   readonly roster: Roster;
   readonly groups: Iterable<Pick<Coordination, "status">>;
-  readonly hooks: Iterable<HandoverHook>;
+  readonly holders: Iterable<Holder>;
 }
 
 interface StatefulSet {
@@ -56,7 +56,7 @@ export class Departures {
   }
 
   async #sweepSclerotia(ids: readonly string[], signal: AbortSignal): Promise<void> {
-    const { host, api, self, hooks, roster } = this.#dependencies;
+    const { host, api, self, holders, roster } = this.#dependencies;
     const set = await api.get<StatefulSet>("statefulsets", ordinalOf(self)!.set, signal);
     if (set === undefined) return; // It may be recreated, to change a field that is immutable.
     const { replicas = 1, ordinals: { start = 0 } = {} } = set.spec;
@@ -67,7 +67,7 @@ export class Departures {
     if (!isWanted(self)) return; // At zero replicas the cluster is paused, and keeps its voters.
     for (const node of ids) {
       if (isWanted(node) || !await this.#isGone(node, signal)) continue;
-      const reason = await handOver(host, hooks, node, leaveHandoverMs);
+      const reason = await releaseNode(host, holders, node, leaveHandoverMs);
       if (reason === undefined) await roster.forget(node);
       else this.#log.say("warn", "Cannot release a scaled-away sclerotium", { node, reason });
     }

@@ -46,9 +46,11 @@ function setUp() {
       status: () =>
         Promise.resolve({ voters: world.voters, learners: [] } as unknown as CoordinationStatus),
     }],
-    hooks: [(node) => {
-      if (!world.handoverProblem) world.voters = world.voters.filter((it) => it !== node);
-      return Promise.resolve(world.handoverProblem);
+    holders: [{
+      release(node) {
+        if (!world.handoverProblem) world.voters = world.voters.filter((it) => it !== node);
+        return Promise.resolve(world.handoverProblem);
+      },
     }],
   });
   return world;

@@ -85,6 +85,11 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
     return validUntil(new X509Certificate(certificate));
   }
 
+  /** Whether this node has a valid intermediate CA. */
+  canIssue(): Promise<boolean> {
+    return this.#authority().then(() => true, () => false);
+  }
+
   async issue(request: CertificateRequest): Promise<IssuedCertificate> {
     checkRequest(request);
     const { host, identity, lives } = this.#dependencies;

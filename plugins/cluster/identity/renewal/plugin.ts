@@ -4,6 +4,7 @@
  */
 import { z } from "zod";
 import { adminRoutes } from "../../../../core/contracts/admin.ts";
+import { holders } from "../../../../core/contracts/holders.ts";
 import { identity, type Issuer, issuer } from "../../../../core/contracts/identity.ts";
 import { messenger } from "../../../../core/contracts/messenger.ts";
 import { settings } from "../../../../core/contracts/node.ts";
@@ -21,6 +22,7 @@ import { usualNodeLife } from "../intermediate.ts";
 import { NodeIssuer } from "./issuer.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
 import { answerRenewal, type Renewal, Renewer } from "./renewal.ts";
+import { SoleIssuer } from "./sole_issuer.ts";
 
 /** Maximum queued renewal requests. Further ones are refused, and the sender tries another node. */
 const maxWaiting = 100;
@@ -83,6 +85,11 @@ const plugin: Plugin<Issuer> = definePlugin({
     const renewals = [renewer.certificate, renewer.authority];
     for (const renewal of renewals) {
       contribute(healthSources, () => renewalReport(renewal, host.wallTime()));
+    }
+    if (identity.self.type === "sclerotia") {
+      const sole = own(new SoleIssuer({ host, issuer, messenger, peers, signal: scope.signal }));
+      contribute(holders, sole);
+      contribute(healthSources, () => sole.health());
     }
     // Not a `routeGroup`: clients may rely on it answering every method and subpath.
     contribute(adminRoutes, {

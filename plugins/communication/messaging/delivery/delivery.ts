@@ -82,6 +82,16 @@ interface DeliverySetup {
   readonly senders?: Senders;
 }
 
+/** The guaranteed messages in one channel. Times are monotonic, in ms. */
+interface Backlog {
+  readonly node: string;
+  readonly messages: number;
+  /** When the oldest was sent. */
+  readonly oldestMs: number;
+  /** Since when the oldest has been first in line. */
+  readonly progressMs: number;
+}
+
 /** Creates empty deduplication state. `IncomingMessages` sets its limits. */
 export function newSenders(): Senders {
   return new Senders(() => 0, () => true);
@@ -238,6 +248,19 @@ export class NodeDelivery implements Delivery, Disposable {
           ? { since: channel.since }
           : {}),
       })).filter(({ messages }) => messages > 0)
+    );
+  }
+
+  /** Lists the guaranteed messages that wait, for each recipient and priority. */
+  backlogs(): Backlog[] {
+    return [...this.#outgoing].flatMap(([node, { channels }]) =>
+      channels.filter((it) => it instanceof DurableChannel).filter((it) => it.size > 0).map(
+        (it) => {
+          const oldestMs = it.window.first?.sinceMs ?? -Infinity; // It is not loaded yet.
+          const progressMs = Math.max(oldestMs, it.acknowledgedMs);
+          return { node, messages: it.size, oldestMs, progressMs };
+        },
+      )
     );
   }
 

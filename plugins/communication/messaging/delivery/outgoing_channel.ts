@@ -350,6 +350,8 @@ export class DurableChannel implements OutgoingChannel {
   #rereadMs: number | undefined;
   #acknowledged = 0;
   #acknowledgedBytes = 0;
+  /** When a message was last acknowledged, in monotonic ms. */
+  acknowledgedMs = -Infinity;
 
   /**
    * @param first The first unacknowledged sequence number.
@@ -417,6 +419,7 @@ export class DurableChannel implements OutgoingChannel {
       return;
     }
     if (this.#acknowledged > 0) {
+      this.acknowledgedMs = nowMs;
       const { node } = this.#setup;
       const { base } = this.window;
       this.#store.done(node, this.index, base, this.#acknowledged, this.#acknowledgedBytes);

@@ -1,4 +1,5 @@
 /** The `delivery` plugin: acknowledged messages over the node's links. */
+import { holders } from "../../../../core/contracts/holders.ts";
 import { identity, policy } from "../../../../core/contracts/identity.ts";
 import { type Delivery, delivery } from "../../../../core/contracts/messenger.ts";
 import { peers } from "../../../../core/contracts/peers.ts";
@@ -9,6 +10,7 @@ import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { suspects } from "../../../shared/calls/suspects.ts";
 import { deliveryConfig } from "./config.ts";
 import { newSenders, NodeDelivery } from "./delivery.ts";
+import { OutboxHolder } from "./outbox_holder.ts";
 
 /**
  * The plugin that retransmits messages until they are acknowledged, and delivers them once and in
@@ -52,6 +54,7 @@ const plugin: Plugin<Delivery> = definePlugin({
       read: () => node.metrics(),
     });
     contribute(healthSources, () => node.health());
+    contribute(holders, new OutboxHolder(host, node));
     return node;
   },
 });

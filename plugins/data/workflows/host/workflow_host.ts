@@ -1,5 +1,6 @@
 /** All workflows that a node hosts. */
 import type { ReadinessProbe } from "../../../../core/contracts/services.ts";
+import type { Holding } from "../../../../core/contracts/holders.ts";
 import type { HealthReport, MetricFamily } from "../../../../core/contracts/telemetry.ts";
 import type {
   HostWorkflowOptions,
@@ -84,11 +85,11 @@ export class WorkflowHost {
       .finally(() => this.#isFinishing = false);
   }
 
-  /** See `restartBlockers`. Once a workflow is hosted, its log reports instead. */
-  restartBlocker(): string | undefined {
-    if (!this.#dependencies.parts.connection.storesShards) return undefined;
-    const pending = this.#workflows.values().find((it) => it.hosted.isPending);
-    return pending && `to host "${pending.name}"`;
+  /** The workflows that are not hosted yet. Once one is, its log reports instead. */
+  pending(): Holding[] {
+    if (!this.#dependencies.parts.connection.storesShards) return [];
+    return [...this.#workflows.values()].filter((it) => it.hosted.isPending)
+      .map(({ name }) => ({ name: `the workflow "${name}"`, waitingFor: `to host "${name}"` }));
   }
 
   health(): HealthReport {

@@ -6,25 +6,35 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { Coordination } from "../../../../core/contracts/coordination.ts";
+import type { Holder, Holding } from "../../../../core/contracts/holders.ts";
 import type { Lock } from "../../../../core/contracts/locks.ts";
-import type { HandoverHook, NodeReport } from "../../../../core/contracts/node.ts";
+import type { NodeControl, NodeReport } from "../../../../core/contracts/node.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { LiveList } from "../../../../core/kernel/plugin.ts";
-import { handOver, leaveHandoverMs } from "../../../../core/node/handover.ts";
+import {
+  describeHoldings,
+  firstBlocker,
+  handOverVote,
+  holdingsCheckMs,
+  holdingsOf,
+  inStage,
+  leaveHandoverMs,
+  obstacleOf,
+  type Stage,
+  stageOf,
+  tryHandOver,
+} from "../../../../core/node/handover.ts";
 import { takeLock } from "../../../shared/coordination/locks.ts";
-import type { Holder } from "../../../shared/node/holders.ts";
 
+/** The longest text in a node's report. */
+export const maxText = 4096;
 /** The lock by which leaves take turns. */
 const turnLock = "mycnet.leave";
-/** The time between two looks at what the node holds, in ms. */
-const checkMs = 200;
 /** An obstacle that appears during the copy may last this long, in ms: a host may be restarting. */
 const blockedMs = 30_000;
 /** After a long handover, the time for `mycnet leave` to see that it ended without a crash, in ms. */
 const lingerMs = 2000;
-/** The most holdings that the progress names. */
-const maxNamed = 5;
 
 /** The dependencies of {@linkcode Departure}. */
 export interface DepartureDependencies {
@@ -35,9 +45,9 @@ export interface DepartureDependencies {
   readonly workMs: number;
   readonly engines: Iterable<Coordination>;
   readonly holders: LiveList<Holder>;
-  readonly hooks: Iterable<HandoverHook>;
-  /** Returns the node's first stop blocker. */
-  stopBlocker(): string | undefined;
+  readonly control: Pick<NodeControl, "reloading">;
+  /** Aborts when the node stops, or a reload restarts its maintenance. */
+  readonly stopped: AbortSignal;
   /** Starts to drain and stop the node. */
   stop(): void;
 }
@@ -48,7 +58,9 @@ export class Departure {
   readonly outcome: Promise<void>;
   readonly #dependencies: DepartureDependencies;
   readonly #cancelled = new AbortController();
-  #phase: "turn" | "data" | "vote" | "stopping" = "turn";
+  #phase: "turn" | Stage | "stopping" = "turn";
+  /** The calls of `handOver` that have not settled. */
+  #unfinished = 0;
   #refusal: string | undefined;
 
   constructor(dependencies: DepartureDependencies) {
@@ -67,7 +79,8 @@ export class Departure {
 
   /** The attempt's part of the node's report. */
   get report(): Pick<NodeReport, "leaveProgress" | "leaveRefusal"> {
-    return this.hasFailed ? { leaveRefusal: this.#refusal } : { leaveProgress: this.#progress() };
+    if (this.#refusal !== undefined) return { leaveRefusal: this.#refusal.slice(0, maxText) };
+    return { leaveProgress: this.#progress()?.slice(0, maxText) };
   }
 
   /** Ends the attempt. Returns false if it is too late for that. */
@@ -79,23 +92,35 @@ export class Departure {
   }
 
   async #run(): Promise<void> {
-    const { host, holders, workMs, stopBlocker, stop } = this.#dependencies;
+    const { host, holders, control, stopped, stop } = this.#dependencies;
     const startedMs = host.now();
     await using stack = new AsyncDisposableStack();
+    stack.defer(() => this.#cancelled.abort()); // The holders take their share again.
+    const interrupt = () => void this.cancel("it has reloaded its configuration, or is stopping");
+    stopped.addEventListener("abort", interrupt, { signal: this.#cancelled.signal });
     // While a plugin restarts, the node would seem to hold nothing.
-    const restarts = () => void this.cancel("it has reloaded its configuration, or is stopping");
-    stack.use(holders.each(() => ({ [Symbol.dispose]: restarts })));
-    this.#refuseIfBlocked(stopBlocker());
+    stack.use(holders.each((holder) => ({
+      [Symbol.dispose]() {
+        if (control.reloading || holdingsOf([holder], "permanent").length > 0) interrupt();
+      },
+    })));
+    this.#refuseIfBlocked();
     const turn = await this.#takeTurn();
     stack.defer(() => void turn?.release().catch(() => {})); // It may have to wait for a quorum.
-    this.#refuseIfBlocked(stopBlocker());
+    this.#refuseIfBlocked();
 
-    this.#phase = "data";
-    stack.use(holders.each((it) => it.handOver(workMs)));
-    await this.#awaitHandover(turn);
+    for (const stage of ["data", "output"] as const) {
+      this.#cancelled.signal.throwIfAborted();
+      this.#phase = stage;
+      stack.use(holders.each((holder) => {
+        if (stageOf(holder) === stage) void this.#handOver(holder);
+      }));
+      await this.#awaitHandover(turn);
+    }
 
     this.#phase = "vote";
-    await this.#handOverVote();
+    const reason = await handOverVote(host, holders);
+    if (reason !== undefined) throw this.#quorumRefusal(reason);
 
     this.#phase = "stopping";
     stack.move(); // The turn and the handovers end with the node.
@@ -118,45 +143,61 @@ export class Departure {
     }
   }
 
+  async #handOver(holder: Holder): Promise<void> {
+    const { workMs } = this.#dependencies;
+    const { signal } = this.#cancelled;
+    if (signal.aborted) return;
+    this.#unfinished++;
+    const handover = { operation: "leave", timeoutMs: Infinity, workMs, signal } as const;
+    const failure = await tryHandOver(holder, handover);
+    this.#unfinished--;
+    if (failure !== undefined) this.#cancelled.abort(this.#dataRefusal(failure));
+  }
+
   async #awaitHandover(turn: Lock | undefined): Promise<void> {
     const { host } = this.#dependencies;
     const { signal } = this.#cancelled;
     let unblockedMs = host.now();
-    while (this.#holdings().length > 0) {
+    await host.barrier(); // Most handovers only start something.
+    while (this.#unfinished > 0 || this.#holdings().length > 0) {
       const obstacle = this.#obstacle(turn);
       if (obstacle === undefined) unblockedMs = host.now();
-      if (host.now() - unblockedMs >= blockedMs) this.#refuseIfBlocked(obstacle);
-      await host.sleep(checkMs, signal);
+      else if (host.now() - unblockedMs >= blockedMs) throw this.#dataRefusal(obstacle);
+      await host.sleep(holdingsCheckMs, signal);
     }
     signal.throwIfAborted();
   }
 
-  async #handOverVote(): Promise<void> {
-    const { host, hooks, id } = this.#dependencies;
-    const reason = await handOver(host, hooks, id, leaveHandoverMs);
-    if (reason === undefined) return;
-    const message = `"${id}" cannot leave without losing the quorum: ${reason}`;
-    throw new MycnetError("no_quorum", message, {
-      remedy: "Start the missing voters or another full node first, or use --force.",
-    });
-  }
-
   #obstacle(turn: Lock | undefined): string | undefined {
-    const { holders, stopBlocker } = this.#dependencies;
     if (turn?.held === false) return "it lost contact with the quorum during its handover";
-    return [...holders].map((it) => it.obstacle()).find((it) => it !== undefined) ?? stopBlocker();
+    return this.#holdings().map(obstacleOf).find((it) => it !== undefined);
   }
 
-  #refuseIfBlocked(blocker: string | undefined): void {
-    const { id } = this.#dependencies;
-    if (blocker === undefined) return;
-    throw new MycnetError("unavailable", `"${id}" cannot leave: ${blocker}`, {
+  #refuseIfBlocked(): void {
+    const { holders } = this.#dependencies;
+    const ofData = firstBlocker(inStage(holders, "data", "output"));
+    if (ofData !== undefined) throw this.#dataRefusal(ofData);
+    const ofVote = firstBlocker(inStage(holders, "vote"));
+    if (ofVote !== undefined) throw this.#quorumRefusal(ofVote);
+  }
+
+  #dataRefusal(reason: string): MycnetError {
+    return new MycnetError("unavailable", `"${this.#dependencies.id}" cannot leave: ${reason}`, {
       details: { reason: "leave_blocked" },
     });
   }
 
-  #holdings(): string[] {
-    return [...this.#dependencies.holders].flatMap((it) => it.holdings());
+  #quorumRefusal(reason: string): MycnetError {
+    const message = `"${this.#dependencies.id}" cannot leave without losing the quorum: ${reason}`;
+    return new MycnetError("no_quorum", message, {
+      remedy: "Start the missing voters or another full node first, or use --force.",
+    });
+  }
+
+  /** What the stages up to the current one still hold. */
+  #holdings(): Holding[] {
+    const stages: Stage[] = this.#phase === "output" ? ["data", "output"] : ["data"];
+    return holdingsOf(inStage(this.#dependencies.holders, ...stages), "permanent");
   }
 
   #progress(): string | undefined {
@@ -164,7 +205,8 @@ export class Departure {
     if (this.#phase === "turn") return `waiting for its turn to leave (the lock "${turnLock}")`;
     const holdings = this.#holdings();
     if (holdings.length === 0) return "finishing its handover";
-    const more = holdings.length > maxNamed ? ` and ${holdings.length - maxNamed} more` : "";
-    return `handing over ${holdings.slice(0, maxNamed).join(", ")}${more}`;
+    const obstacle = this.#obstacle(undefined);
+    const progress = `handing over ${describeHoldings(holdings)}`;
+    return obstacle === undefined ? progress : `${progress}, but ${obstacle}`;
   }
 }

@@ -23,14 +23,11 @@ import { type Messenger, messenger } from "../../../../core/contracts/messenger.
 import {
   drained,
   type DrainOptions,
-  handoverHooks,
   type Maintenance,
   maintenance,
   type NodeControl,
   nodeControl,
   type NodeReport,
-  restartBlockers,
-  stopBlockers,
 } from "../../../../core/contracts/node.ts";
 import { isReady } from "../../../shared/node/readiness.ts";
 import { type IncomingExchange, type Peers, peers } from "../../../../core/contracts/peers.ts";
@@ -41,11 +38,19 @@ import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
+import { anySignal } from "../../../../core/kit/timeout.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
-import { leaveHandoverMs } from "../../../../core/node/handover.ts";
+import {
+  describeHoldings,
+  firstBlocker,
+  holdingsOf,
+  inStage,
+  leaveHandoverMs,
+  restartCondition,
+} from "../../../../core/node/handover.ts";
 import { coordination } from "../../../../core/contracts/coordination.ts";
-import { holders } from "../../../shared/node/holders.ts";
-import { Departure, type DepartureDependencies } from "./departure.ts";
+import { holders } from "../../../../core/contracts/holders.ts";
+import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
 import { ownChannel } from "./rolling_restart.ts";
 import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
 import { route, routeGroup } from "../../../shared/http/router.ts";
@@ -59,6 +64,7 @@ const answerMs = 3000;
 const leaveAnswerMs = leaveHandoverMs + 1000;
 /** The maximum duration of a lease that is not renewed, in ms. */
 const longestTurnMs = 60_000;
+const goneCodes = ["unreachable", "undelivered", "timeout", "deadline_exceeded"];
 const rejoinRemedy = "A node that has left rejoins when it is started again.";
 
 const timeout = z.union([z.string().max(20), z.number()]).optional();
@@ -77,7 +83,7 @@ const requestSchema = z.lazy(() =>
 );
 type MaintenanceRequest = z.infer<typeof requestSchema>;
 
-const texts = z.array(z.string().max(4096)).max(1024);
+const texts = z.array(z.string().max(maxText)).max(1024);
 const reportSchema = z.lazy(() =>
   z.object({
     id: z.string().refine(isNodeId),
@@ -90,10 +96,11 @@ const reportSchema = z.lazy(() =>
     allowsDeploy: z.literal(true).optional(),
     blocksDeploy: z.literal(true).optional(),
     services: texts,
-    owes: z.string().max(4096).optional(),
-    stopBlocker: z.string().max(4096).optional(),
-    leaveProgress: z.string().max(4096).optional(),
-    leaveRefusal: z.string().max(4096).optional(),
+    owes: z.string().max(maxText).optional(),
+    stopBlocker: z.string().max(maxText).optional(),
+    holdings: z.string().max(maxText).optional(),
+    leaveProgress: z.string().max(maxText).optional(),
+    leaveRefusal: z.string().max(maxText).optional(),
   })
 );
 
@@ -109,16 +116,15 @@ const plugin: Plugin<Maintenance> = definePlugin({
     peers,
     messenger,
     services,
-    duties: live(restartBlockers),
-    blockers: live(stopBlockers),
-    hooks: live(handoverHooks),
     holders: live(holders),
     engines: live(coordination),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup({ needs, host, own, contribute, signal, lasting }): Maintenance {
+  setup({ needs, host, own, contribute, signal, closing, lasting }): Maintenance {
     const departures = lasting("departures", () => ({}));
-    const node = new NodeMaintenance({ ...needs, departures, self: needs.identity.self, host });
+    const { self } = needs.identity;
+    const stopped = anySignal(signal, closing);
+    const node = new NodeMaintenance({ ...needs, departures, self, host, stopped });
     own(host.on(drained, () => void (node.isDrained = true)));
     own(needs.peers.handle(messageTypes[name], {
       request: (exchange, _fields, body) => {
@@ -151,7 +157,7 @@ const plugin: Plugin<Maintenance> = definePlugin({
 export default plugin;
 
 interface MaintenanceDependencies
-  extends Pick<DepartureDependencies, "engines" | "holders" | "hooks"> {
+  extends Pick<DepartureDependencies, "engines" | "holders" | "stopped"> {
   readonly host: Host;
   readonly control: NodeControl;
   readonly self: Principal & { readonly generation: number };
@@ -161,8 +167,6 @@ interface MaintenanceDependencies
   readonly services: Services;
   /** The latest unforced leave. A reload ends it, and the report must still say so. */
   readonly departures: { latest?: Departure | undefined };
-  readonly duties: Iterable<() => string | undefined>;
-  readonly blockers: Iterable<() => string | undefined>;
 }
 
 /** Drains, restarts and stops this node, and asks other nodes to do the same. */
@@ -233,6 +237,10 @@ class NodeMaintenance implements Maintenance {
   /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
   async cancelLeave(id: string): Promise<void> {
     await this.#dispatch(id, { do: "stay" }).catch((cause) => {
+      if (goneCodes.includes(codeOf(cause) ?? "")) {
+        const message = `"${id}" does not answer, so it may have left already`;
+        throw new MycnetError("unreachable", message, { cause, remedy: rejoinRemedy });
+      }
       if (codeOf(cause) !== "invalid_argument") throw cause;
       const message = `"${id}" runs an earlier release, which cannot cancel a leave`;
       throw new MycnetError("unhandled", message, { cause, remedy: rejoinRemedy });
@@ -287,7 +295,7 @@ class NodeMaintenance implements Maintenance {
 
   /** @throws the reason why the node stays, if that is known within {@linkcode leaveAnswerMs}. */
   async #leave(force: boolean, by: string): Promise<NodeReport> {
-    const { host, blockers, departures, self: { id } } = this.#deps;
+    const { host, departures, self: { id } } = this.#deps;
     const stop = () => this.#execute({ do: "leave", force }, by);
     if (force) {
       departures.latest?.cancel("a forced leave has taken over");
@@ -296,9 +304,8 @@ class NodeMaintenance implements Maintenance {
     }
     if (departures.latest === undefined || departures.latest.hasFailed) {
       host.log.info("Handing over before leaving the cluster", { by });
-      const stopBlocker = () => firstBlocker(blockers);
       const workMs = this.#deps.services.drainTimeoutMs ?? usualDrainMs;
-      departures.latest = new Departure({ ...this.#deps, id, workMs, stopBlocker, stop });
+      departures.latest = new Departure({ ...this.#deps, id, workMs, stop });
     }
     await raceTimeout(host, leaveAnswerMs, departures.latest.outcome, () => {});
     return this.#report();
@@ -323,7 +330,7 @@ class NodeMaintenance implements Maintenance {
     if (asked.do === "drain") {
       begin("drain", () => control.drain({ timeout: asked.timeout }));
     } else if (asked.do === "leave") {
-      begin("leave", () => control.leave(`leaving, requested by ${by}`));
+      begin("leave", () => control.leave(`leaving, requested by ${by}`, { force: asked.force }));
     } else if (asked.do === "hold") this.#hold(asked.turn, asked.ms);
     else if (asked.do === "stay") this.#stay(by);
     else if (asked.do === "restart") {
@@ -355,7 +362,7 @@ class NodeMaintenance implements Maintenance {
 
   #report(): NodeReport {
     const { control, services, self: { id, type, generation } } = this.#deps;
-    const { status, reasons, reports } = control.health();
+    const { status, reasons, reports, waitingFor } = control.health();
     const problems = Object.values(reports).filter((it) => it.status !== "healthy");
     const allowsDeploy = problems.length > 0 && problems.every((it) => it.allowsDeploy);
     const state = isReady(control)
@@ -381,13 +388,20 @@ class NodeMaintenance implements Maintenance {
       services: names,
       ...this.#deps.departures.latest?.report,
     };
-    const { duties, blockers } = this.#deps;
-    return defined({ ...report, owes: firstBlocker(duties), stopBlocker: firstBlocker(blockers) });
+    return defined({ ...report, owes: waitingFor, ...this.#holdingsReport() });
   }
-}
 
-function firstBlocker(blockers: Iterable<() => string | undefined>): string | undefined {
-  return [...blockers].map((blocker) => blocker()).find((it) => it !== undefined);
+  #holdingsReport(): Pick<NodeReport, "holdings" | "stopBlocker"> {
+    const { holders } = this.#deps;
+    const holdings = holdingsOf(holders, "permanent");
+    const ofData = inStage(holders, "data", "output");
+    const unfinished = this.isDrained ? restartCondition(ofData) : undefined;
+    const stopBlocker = firstBlocker(ofData) ?? (unfinished && `it still has ${unfinished}`);
+    return {
+      holdings: holdings.length === 0 ? undefined : describeHoldings(holdings).slice(0, maxText),
+      stopBlocker: stopBlocker?.slice(0, maxText),
+    };
+  }
 }
 
 function readRequest(bytes: Uint8Array): MaintenanceRequest {

@@ -1,0 +1,125 @@
+/**
+ * Detects that this is the only full node that can issue certificates. Without it, no node could
+ * join, and every certificate would expire.
+ *
+ * An issuer asks the linked full nodes until one is an issuer too, and again when that one goes.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Absence, Handover, Holder, Holding } from "../../../../core/contracts/holders.ts";
+import type { Messenger } from "../../../../core/contracts/messenger.ts";
+import { peerDown, type Peers } from "../../../../core/contracts/peers.ts";
+import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
+import { codeOf } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { anySignal } from "../../../../core/kit/timeout.ts";
+import type { NodeIssuer } from "./issuer.ts";
+
+const messageName = "certificate.renew/available";
+/** The time between two searches for another issuer, in ms. */
+const searchMs = 10_000;
+/** The same during a leave. */
+const leaveSearchMs = 1000;
+/** How long a node has to answer, in ms. */
+const answerMs = 2000;
+/** The time that a new full node has to get its intermediate CA, in ms. */
+const graceMs = 20_000;
+const problem =
+  "it is the only node that can issue and renew certificates; give another full node " +
+  "an intermediate CA: run `mycnet certs request` there";
+
+/** The dependencies of {@linkcode SoleIssuer}. */
+export interface SoleIssuerDependencies {
+  readonly host: Host;
+  readonly issuer: Pick<NodeIssuer, "canIssue" | "hasRoot">;
+  readonly messenger: Pick<Messenger, "handle" | "request">;
+  readonly peers: Pick<Peers, "links">;
+  /** Aborts when the plugin stops. */
+  readonly signal: AbortSignal;
+}
+
+/** A full node's ability to issue certificates, as a holder and a source of health. */
+export class SoleIssuer implements Holder, AsyncDisposable {
+  readonly #dependencies: SoleIssuerDependencies;
+  readonly #owned = new DisposableStack();
+  /** Another issuer that is linked. */
+  #other: string | undefined;
+  #isSole = false;
+  /** Since when other full nodes have said that they cannot issue, and none that it can. */
+  #refusedSinceMs: number | undefined;
+  #isLeaving = false;
+  #searching: Promise<void> | undefined;
+
+  constructor(dependencies: SoleIssuerDependencies) {
+    this.#dependencies = dependencies;
+    const { host, messenger, issuer } = dependencies;
+    const isAvailable = async () => await issuer.canIssue() && !this.#isLeaving;
+    this.#owned.use(messenger.handle(messageName, async () => encode(await isAvailable())));
+    this.#owned.use(host.on(peerDown, ({ peer }) => {
+      if (peer.id === this.#other) this.#other = undefined;
+    }));
+    this.#owned.use(host.every(searchMs, () => {
+      if (this.#other === undefined) void this.#search();
+    }));
+  }
+
+  /** Degraded if there are other full nodes, and none of them can issue. */
+  health(): HealthReport {
+    const nowMs = this.#dependencies.host.now();
+    if (nowMs - (this.#refusedSinceMs ?? nowMs) < graceMs) return { status: "healthy" };
+    return { status: "degraded", reason: problem, allowsDeploy: true };
+  }
+
+  holdings(absence: Absence): Holding[] {
+    if (absence === "short" || !this.#isSole) return [];
+    const blocker = this.health().reason;
+    return [{ name: "the only certificate issuer", obstacle: problem, blocker }];
+  }
+
+  async handOver({ operation, signal }: Handover): Promise<void> {
+    if (operation !== "leave" || this.#isLeaving) return;
+    const { host, issuer } = this.#dependencies;
+    this.#isLeaving = true;
+    signal.addEventListener("abort", () => this.#isLeaving = false);
+    const ended = anySignal(signal, this.#dependencies.signal);
+    await this.#search();
+    while (this.#isSole) {
+      await host.sleep(leaveSearchMs, ended);
+      await this.#search();
+    }
+    if (this.#other === undefined || !await issuer.hasRoot()) return;
+    host.log.warn("This node has the root CA's key. Keep ca.key: new full nodes will need it.");
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#owned.dispose();
+    await this.#searching;
+  }
+
+  #search(): Promise<void> {
+    return this.#searching ??= this.#askPeers().finally(() => this.#searching = undefined);
+  }
+
+  async #askPeers(): Promise<void> {
+    const { host, issuer, peers } = this.#dependencies;
+    const linked = peers.links().map((it) => it.peer);
+    const isNeeded = linked.length > 0 && await issuer.canIssue();
+    const asked = isNeeded ? linked.filter((it) => it.type === "sclerotia") : [];
+    const answers = await Promise.all(asked.map((it) => this.#ask(it.id)));
+    this.#other = asked[answers.indexOf(true)]?.id;
+    this.#isSole = isNeeded && this.#other === undefined;
+    if (this.#isSole && answers.includes(false)) this.#refusedSinceMs ??= host.now();
+    else this.#refusedSinceMs = undefined;
+  }
+
+  /** Returns whether a node issues certificates, or undefined if it does not answer. */
+  async #ask(node: string): Promise<boolean | undefined> {
+    const { messenger, signal } = this.#dependencies;
+    try {
+      const options = { timeout: answerMs, signal };
+      return decode(await messenger.request(node, messageName, encode(null), options)) === true;
+    } catch (error) {
+      // Release 5 does not know the question, and most full nodes do issue.
+      return codeOf(error) === "unhandled" || codeOf(error) === "permission_denied" || undefined;
+    }
+  }
+}
