@@ -31,7 +31,7 @@ export type MethodFigures = MethodStatistics;
 /** @deprecated Use {@linkcode TableChanges}. */
 export type TableNews = TableChanges;
 
-/** @deprecated Use {@linkcode restartBlockers}. */
+/** @deprecated Use `holders`. */
 export const duties: Slot<() => string | undefined> = restartBlockers;
 
 /** @deprecated Use {@linkcode Maintenance}. */

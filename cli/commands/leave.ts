@@ -28,7 +28,7 @@ function explainRefusal(cause: unknown): never {
     throw new MycnetError("unavailable", textOf(cause), {
       cause,
       remedy:
-        "If enough hosts run, wait until `mycnet status` is healthy. --force accepts the outage.",
+        "Correct that, or wait for nodes that are starting, and try again. --force accepts the loss.",
     });
   }
   if (codeOf(cause) !== "no_quorum") return explainMissingRoute("leave")(cause);
@@ -44,7 +44,7 @@ const options = {
     type: "boolean",
     description: "Stop it even if the quorum is lost or sessions stop answering.",
   },
-  cancel: { type: "boolean", description: "Keep a node that is still handing over its shards." },
+  cancel: { type: "boolean", description: "Keep a node that is still handing over its data." },
 } as const;
 
 function notLeft(message: string): MycnetError {
@@ -93,13 +93,13 @@ export async function awaitStop(
 }
 
 export const leave: Command = defineCommand({
-  summary: "Hand over a node's shards and vote, then drain and stop it.",
+  summary: "Hand over a node's data and vote, then drain and stop it.",
   usage: ["leave <node> [--force]", "leave <node> --cancel"],
   details:
     "Use it on a running node, to scale down or to replace it. It refuses if the remaining voters\n" +
     "would have no quorum or sessions too few copies, and returns when the node has stopped. The node\n" +
-    "is not banned, and rejoins if it is started again. A node that is only stopped keeps its vote.\n" +
-    "It waits as long as copying shards takes. After Ctrl-C the node goes on leaving: use --cancel.",
+    "is not banned, and rejoins if it is started again.\n" +
+    "It waits as long as copying takes. After Ctrl-C the node goes on leaving: use --cancel.",
   maxPositionals: 1,
   options,
   async run(context) {
