@@ -63,6 +63,7 @@ export {
   mergePermissions,
 } from "./core/kernel/plan.ts";
 export * from "./core/kernel/plugin.ts";
+export * from "./core/kernel/reload_guard.ts";
 export { createHost, type HostOptions, importModule } from "./core/kernel/real_host.ts";
 export {
   type ConfigIssue,

@@ -4,7 +4,7 @@ import type { ClusterView, ConfigView } from "../../core/contracts/views.ts";
 import { isRecord } from "../../core/kernel/plugins_config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
-import { differences } from "../../core/node/recorder.ts";
+import { differences, keysOverlap } from "../../core/node/recorder.ts";
 import { AdminClient, adminOptions } from "../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../command.ts";
 import { type Output, printable } from "../output.ts";
@@ -34,15 +34,53 @@ function parseValue(text: string): unknown {
   }
 }
 
-function printDiff(out: Output, titles: readonly string[], from: unknown, to: unknown): void {
+type Pending = NonNullable<ConfigView["pending"]>;
+
+function pendingText({ key, reason, isOverride }: Pending[number]): string {
+  const advice = isOverride
+    ? " A restart discards overrides, so set it in the configuration file first."
+    : "";
+  return `${key} waits for a restart, because ${reason}.${advice}`;
+}
+
+/** @param pending is given if `from` is the file, and `to` the same node's running configuration. */
+function printDiff(
+  out: Output,
+  titles: readonly string[],
+  from: unknown,
+  to: unknown,
+  pending?: Pending,
+): void {
   const found = differences(from, to);
-  if (out.json) return out.value({ differences: found });
-  if (found.length === 0) return out.line("no differences");
+  if (out.json) return out.value({ differences: found, ...(pending?.length ? { pending } : {}) });
+  if (found.length === 0 && !pending?.length) return out.line("no differences");
   const show = (value: unknown) => JSON.stringify(value) ?? "-";
-  out.table(
-    ["KEY", ...titles.map(printable)],
-    found.map((it) => [it.key, show(it.from), show(it.to)]),
-  );
+  const stateOf = (key: string): string[] => {
+    if (pending === undefined) return [];
+    return [
+      pending.some((it) => keysOverlap(it.key, key)) ? "waits for a restart" : "live override",
+    ];
+  };
+  if (found.length > 0) {
+    out.table(
+      ["KEY", ...titles.map(printable)],
+      found.map((it) => [it.key, show(it.from), show(it.to), ...stateOf(it.key)]),
+    );
+  }
+  for (const change of pending ?? []) out.line(printable(pendingText(change)));
+}
+
+/** Says whether a `set` or `unset` is in effect, and what waits for a restart of its node. */
+function printChange(
+  out: Output,
+  { node, key, isSet }: { node: string; key: string; isSet: boolean },
+  pending: Pending,
+): void {
+  const live = !pending.some((it) => keysOverlap(it.key, key));
+  if (out.json) return out.value({ node, key, live, pending });
+  const outcome = isSet ? "overridden until the process exits" : "reset";
+  if (live) out.line(printable(`${node}: ${key} is ${outcome} (live)`));
+  for (const change of pending) out.line(printable(`${node}: ${pendingText(change)}`));
 }
 
 export const config: Command = defineCommand({
@@ -54,7 +92,8 @@ export const config: Command = defineCommand({
   details:
     "A key is a dotted path below `mycnet`. A value is JSON or a plain string. An override lasts until\n" +
     "`unset` or until the node's process exits; no file is written. `diff` compares the running\n" +
-    "configuration with the file, or with another node. Secrets are neither shown nor compared.",
+    "configuration with the file, or with another node. Secrets are neither shown nor compared.\n" +
+    "`set`, `unset` and `diff` say whether a change is live or waits for a restart.",
   maxPositionals: 3,
   options: {
     target: {
@@ -84,11 +123,12 @@ export const config: Command = defineCommand({
     const node = target ?? seenFrom;
     const read = (id: string) => client.get<ConfigView>(`${pathOf(id)}/config`);
     if (reads) {
-      const { declared, running } = await read(node);
+      const { declared, running, pending = [] } = await read(node);
       const word = words.at(0);
       if (verb === "get") out.value(word === undefined ? running : valueAt(running, word));
-      else if (word === undefined) printDiff(out, ["CONFIGURED", "RUNNING"], declared, running);
-      else printDiff(out, [node, word], running, (await read(word)).running);
+      else if (word === undefined) {
+        printDiff(out, ["CONFIGURED", "RUNNING", "STATE"], declared, running, pending);
+      } else printDiff(out, [node, word], running, (await read(word)).running);
       return exitCodes.ok;
     }
     const [key] = words;
@@ -97,14 +137,11 @@ export const config: Command = defineCommand({
     // others.
     const others = all ? live.map((it) => it.id).filter((it) => it !== node) : [];
     for (const id of [...others, node]) {
-      await client.post(`${pathOf(id)}/actions`, { do: "config", key, value });
-      if (out.json) out.value({ node: id, key });
-      else {out.line(
-          printable(
-            `${id}: ${key} is ` +
-              `${verb === "set" ? "overridden until the process exits" : "reset"}`,
-          ),
-        );}
+      const { pending = [] } = await client.post<Pick<ConfigView, "pending">>(
+        `${pathOf(id)}/actions`,
+        { do: "config", key, value },
+      );
+      printChange(out, { node: id, key, isSet: verb === "set" }, pending);
     }
     return exitCodes.ok;
   },

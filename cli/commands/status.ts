@@ -92,6 +92,11 @@ function holdingRows(report: NodeReport | undefined): [string, string][] {
   return report?.holdings === undefined ? [] : [["holds", printable(report.holdings)]];
 }
 
+function pendingRows(keys: readonly string[] | undefined): [string, string][] {
+  if (keys === undefined) return [];
+  return [["config", `waits for a restart: ${printable(keys.join(", "))}`]];
+}
+
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
   usage: ["status [options]"],
@@ -126,6 +131,7 @@ export const status: Command = defineCommand({
     const rows: readonly (readonly [string, string])[] = [
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
       ["status", statusText(out, health.status, waitingFor)],
+      ...pendingRows(health.node.pendingRestart),
       ["ready", health.node.ready ? "yes" : "no"],
       ...holdingRows(report),
       ["uptime", formatTimeSpan(stats.uptimeMs)],

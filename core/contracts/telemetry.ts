@@ -41,6 +41,8 @@ export interface NodeHealth {
    * `'to bring the copies of "cart" in sync'`. It serves meanwhile, so `status` may be healthy.
    */
   readonly waitingFor?: string;
+  /** The keys of changed settings that wait for a restart, if any. They do not affect `status`. */
+  readonly pendingRestart?: readonly string[];
 }
 
 // Metrics: counters and gauges by category, and labelled metric families.

@@ -162,6 +162,15 @@ export interface ConfigView {
   readonly declared: Readonly<Record<string, unknown>>;
   /** The effective configuration, including operator overrides. */
   readonly running: Readonly<Record<string, unknown>>;
+  /** The changes that wait for a restart. `running` has their previous values. */
+  readonly pending?: readonly {
+    /** The dotted key. */
+    readonly key: string;
+    /** What the change would have harmed. */
+    readonly reason: string;
+    /** True for an operator's override, which a restart discards unless the file has it too. */
+    readonly isOverride: boolean;
+  }[];
   /** The last 100 changes, oldest first. `key` is dotted; `by` is `declaration` or the operator. */
   readonly changes: readonly {
     readonly at: number;

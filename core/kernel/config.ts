@@ -141,6 +141,27 @@ function own(object: Record<string, unknown>, key: string): unknown {
   return Object.hasOwn(object, key) ? object[key] : undefined;
 }
 
+/** Returns the value at a key path, or undefined. */
+export function valueAt(tree: unknown, path: readonly string[]): unknown {
+  return path.reduce((value, key) => isPlain(value) ? own(value, key) : undefined, tree);
+}
+
+/** Returns a copy of a tree with the value at a key path replaced. Undefined removes the key. */
+export function withValue(tree: unknown, path: readonly string[], value: unknown): unknown {
+  if (path.length === 0) return value;
+  if (valueAt(tree, path) === value) return tree;
+  const [key, ...rest] = path;
+  const copy = { ...(isPlain(tree) && tree), [key]: withValue(valueAt(tree, [key]), rest, value) };
+  if (copy[key] === undefined) delete copy[key];
+  return copy;
+}
+
+/** True if two configurations differ at most in the given fields. */
+export function sameExcept<C extends object>(a: C, b: C, fields: readonly (keyof C)[]): boolean {
+  const ignored = Object.fromEntries(fields.map((it) => [it, undefined]));
+  return sameRaw({ ...a, ...ignored }, { ...b, ...ignored });
+}
+
 /** True for a plain object: not an array or a class instance. */
 export function isPlain(value: unknown): value is Record<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value)) return false;

@@ -20,6 +20,7 @@ import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
 import { slowdownOf } from "./starvation.ts";
+import type { ReloadGuard } from "./reload_guard.ts";
 
 /** The parts of the kernel that all instances share. */
 export interface InstanceContext {
@@ -111,6 +112,16 @@ export class Instance {
     return this.#entry.plugin;
   }
 
+  /** The entry that is in effect. */
+  get entry(): PreparedEntry {
+    return this.#entry;
+  }
+
+  /** True if the entry has this instance's id and plugin, with any configuration. */
+  isInstanceOf({ id, plugin }: PreparedEntry): boolean {
+    return id === this.id && plugin === this.plugin;
+  }
+
   /** True if the instance already has the entry's configuration. */
   runs(entry: PreparedEntry): boolean {
     return sameRaw(this.#entry.raw, entry.raw);
@@ -118,9 +129,43 @@ export class Instance {
 
   /** Offers a changed configuration. Returns true if the plugin accepts it without a restart. */
   reconfigure(entry: PreparedEntry): boolean {
-    if (!this.#scope.offer(entry.config)) return false;
+    try {
+      if (!this.#scope.offer(entry.config, entry.config)) return false;
+    } catch (error) {
+      const { log } = this.#scope.scope.host;
+      log.warn("Plugin reconfiguration threw; restarting the plugin", errorFields(error));
+      return false;
+    }
     this.#entry = entry;
     return true;
+  }
+
+  /**
+   * Offers all or a part of the `wanted` change to a plugin that will keep running either way.
+   * @throws `plugin_setup_failed` if the plugin throws.
+   */
+  offer(entry: PreparedEntry, wanted: PreparedEntry): boolean {
+    // A default that is written out changes nothing.
+    const isSame = sameRaw(entry.config, this.#entry.config);
+    try {
+      if (!isSame && !this.#scope.offer(entry.config, wanted.config)) return false;
+    } catch (error) {
+      throw setupError(this.id, error, "refused its configuration");
+    }
+    this.#entry = entry;
+    return true;
+  }
+
+  /** Runs a guard's check of a changed entry. @throws `plugin_setup_failed`. */
+  async check(guard: ReloadGuard, entry: PreparedEntry): Promise<void> {
+    const { host, setupTimeoutMs } = this.#context;
+    try {
+      await raceTimeout(host, setupTimeoutMs, Promise.resolve(guard.check?.(entry.config)), () => {
+        throw new Error(`the check took more than ${setupTimeoutMs} ms`);
+      });
+    } catch (error) {
+      throw setupError(this.id, error, "refused its configuration");
+    }
   }
 
   /**
@@ -198,10 +243,10 @@ function logAbandoned(id: string, setup: Promise<unknown>, host: Host): void {
 }
 
 /** Wraps a setup error with the plugin's id, keeping the cause's remedy. */
-function setupError(id: string, cause: unknown): MycnetError {
+function setupError(id: string, cause: unknown, what = "failed to start"): MycnetError {
   const why = textOf(cause);
   const { remedy } = partsOf(cause, "remedy");
-  return new MycnetError("plugin_setup_failed", `"${id}" failed to start: ${why}`, {
+  return new MycnetError("plugin_setup_failed", `"${id}" ${what}: ${why}`, {
     cause,
     ...(typeof remedy === "string" ? { remedy } : {}),
   });
@@ -266,7 +311,7 @@ class PluginScope {
   readonly #abort = new AbortController();
   readonly #contributions = new Set<Contribution>();
   readonly #undos = new Set<Disposer>();
-  readonly #acceptors: ((next: unknown) => boolean)[] = [];
+  readonly #acceptors: ((next: unknown, wanted: unknown) => boolean)[] = [];
   #config: unknown;
   #phase: Phase = "starting";
 
@@ -307,16 +352,15 @@ class PluginScope {
   }
 
   /** Offers a changed configuration. Returns true if the plugin accepts it without a restart. */
-  offer(next: unknown): boolean {
+  offer(next: unknown, wanted: unknown): boolean {
     if (this.#acceptors.length === 0) return false;
-    try {
-      if (!this.#acceptors.every((accept) => accept(next) === true)) return false;
-    } catch (error) {
-      this.#host.log.warn("Plugin reconfiguration threw; restarting the plugin", {
-        ...errorFields(error),
-      });
-      return false;
+    // The plugin may keep running, so callbacks that have accepted are reverted if one declines.
+    using reverts = new DisposableStack();
+    for (const accept of this.#acceptors) {
+      if (accept(next, wanted) !== true) return false;
+      reverts.defer(() => void accept(this.#config, this.#config));
     }
+    reverts.move();
     this.#config = next;
     return true;
   }

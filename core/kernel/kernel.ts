@@ -6,7 +6,8 @@
  * 1. Parse every configuration and sort the dependency graph. An error changes nothing.
  *
  * 2. Keep the plugins that are unchanged and whose providers are kept. A plugin whose configuration
- *    alone changed may accept it without a restart.
+ *    alone changed may accept it without a restart. A change that would stop a plugin which holds
+ *    application state is left out, and reported as pending (protection.ts).
  *
  * 3. Stop the others, consumers first. Then start the missing ones, providers first.
  *
@@ -23,6 +24,8 @@ import { codeOf, type ErrorCode, MycnetError } from "./errors.ts";
 import { Instance, type InstanceContext } from "./instance.ts";
 import { ContributionList } from "./live_list.ts";
 import { SerialQueue } from "./serial_queue.ts";
+import { findProtected, type Protection, reducePlan } from "./protection.ts";
+import { type PendingChange, reloadGuards, type ReloadOptions } from "./reload_guard.ts";
 
 /** Options of a {@linkcode Kernel}. */
 export interface KernelOptions {
@@ -68,6 +71,8 @@ export interface BootReport {
   readonly kept: readonly string[];
   /** The ids of the plugins that kept running with a new configuration. */
   readonly reconfigured: readonly string[];
+  /** The changes that wait for a restart of the node, including those of earlier reloads. */
+  readonly pending: readonly PendingChange[];
   /** The total duration in ms. */
   readonly totalMs: number;
   /** A `plugin_stop_failed` error if any stop failed. Its cause is an AggregateError. */
@@ -87,7 +92,7 @@ export class Kernel implements AsyncDisposable {
   #running: Instance[] = [];
   /** Caches the results of `get`, because a store looks up its engine for each write. */
   readonly #found = new Map<string, unknown>();
-  /** The configuration of the last successful `apply`. */
+  /** The configuration that the last successful `apply` put into effect. */
   #declared: readonly PreparedEntry[] = [];
   readonly #queue = new SerialQueue(16, "configuration changes are already queued");
   #stopped: Promise<void> | undefined;
@@ -116,10 +121,13 @@ export class Kernel implements AsyncDisposable {
    * rolling back (the message says if the rollback failed); `overloaded` if 16 calls are already
    * queued; `closed` after {@linkcode stop}.
    */
-  async apply(wanted: readonly Entry[]): Promise<BootReport> {
+  async apply(
+    wanted: readonly Entry[],
+    { force = false }: ReloadOptions = {},
+  ): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
     const plan = prepare(wanted); // Copy it now, because the caller may change it later.
-    return await this.#queue.take(() => this.#apply(plan));
+    return await this.#queue.take(() => this.#apply(plan, force));
   }
 
   /**
@@ -161,25 +169,43 @@ export class Kernel implements AsyncDisposable {
     return this.#running.map(describe);
   }
 
-  async #apply(plan: readonly PreparedEntry[]): Promise<BootReport> {
+  async #apply(wanted: readonly PreparedEntry[], force: boolean): Promise<BootReport> {
     this.#closing.signal.throwIfAborted();
+    if (!force && this.#running.length > 0) await this.#check(wanted);
     const transition = new Transition(this.#host);
+    const protection: Protection = force ? new Map() : this.#protection();
     try {
+      const { plan, pending } = reducePlan(wanted, this.#running, protection);
       await this.#transition(plan, transition, (error) => {
         throw error;
       });
+      this.#declared = plan;
+      return transition.report(pending);
     } catch (error) {
       if (this.#closing.signal.aborted) throw error; // stop() cleans up.
-      throw await this.#restore(error);
+      throw await this.#restore(error, protection);
     }
-    this.#declared = plan;
-    return transition.report();
+  }
+
+  #protection(): Protection {
+    return findProtected(this.#running, (token) => this.live(token));
+  }
+
+  /** Lets the protected plugins check their changes, which no `setup` will see before a restart. */
+  async #check(wanted: readonly PreparedEntry[]): Promise<void> {
+    for (const instance of this.#protection().keys()) {
+      const entry = wanted.find((it) => instance.isInstanceOf(it));
+      if (entry === undefined || instance.runs(entry)) continue;
+      for (const { plugin, value: guard } of this.live(reloadGuards).entries()) {
+        if (plugin === instance.id && guard.check) await instance.check(guard, entry);
+      }
+    }
   }
 
   /**
    * Rolls back to the previous configuration as far as possible, and returns the error to throw.
    */
-  async #restore(error: unknown): Promise<unknown> {
+  async #restore(error: unknown, protection: Protection): Promise<unknown> {
     // At boot there is nothing to roll back to, and the caller gets the error.
     if (this.#declared.length > 0) {
       this.#host.log.warn("Failed to apply the configuration; rolling back", {
@@ -187,7 +213,18 @@ export class Kernel implements AsyncDisposable {
       });
     }
     const failures: MycnetError[] = [];
-    await this.#transition(this.#declared, new Transition(this.#host), (failure) => {
+    const plan = this.#declared.map((entry) => {
+      const instance = protection.keys().find((it) => it.isInstanceOf(entry));
+      if (instance === undefined) return entry;
+      try {
+        if (instance.runs(entry) || instance.offer(entry, entry)) return entry;
+        throw new MycnetError("plugin_setup_failed", `"${entry.id}" keeps its new configuration`);
+      } catch (failure) {
+        failures.push(failure as MycnetError);
+        return instance.entry;
+      }
+    });
+    await this.#transition(plan, new Transition(this.#host), (failure) => {
       failures.push(failure as MycnetError);
     });
     if (failures.length === 0 || this.#closing.signal.aborted) return error;
@@ -244,9 +281,10 @@ export class Kernel implements AsyncDisposable {
           providers.includes(provider.id) && kept.get(provider.id) === provider
         );
       if (!hasSameProviders) continue;
-      if (instance.runs(entry)) transition.kept.push(entry.id);
-      else if (instance.reconfigure(entry)) transition.reconfigured.push(entry.id);
-      else continue;
+      if (!instance.runs(entry) && !instance.reconfigure(entry)) continue;
+      const isUnchanged = this.#declared.some((it) => it.id === entry.id && instance.runs(it));
+      if (isUnchanged) transition.kept.push(entry.id);
+      else transition.reconfigured.push(entry.id);
       kept.set(entry.id, instance);
     }
     return kept;
@@ -319,7 +357,7 @@ class Transition {
     this.#host.log.debug("Plugin stopped", { plugin: instance.id, stopMs });
   }
 
-  report(): BootReport {
+  report(pending: readonly PendingChange[] = []): BootReport {
     const { started, stopped, kept, reconfigured } = this;
     const stopFailure = this.#failures.length === 0 ? undefined : new MycnetError(
       "plugin_stop_failed",
@@ -327,7 +365,7 @@ class Transition {
       { cause: new AggregateError(this.#failures) },
     );
     const totalMs = this.#host.now() - this.#began;
-    return { started, stopped, kept, reconfigured, totalMs, stopFailure };
+    return { started, stopped, kept, reconfigured, pending, totalMs, stopFailure };
   }
 }
 

@@ -32,6 +32,8 @@ export interface PreparedEntry {
   readonly raw: unknown;
   /** The parsed configuration. */
   readonly config: unknown;
+  /** The configuration's key path. */
+  readonly path: readonly string[];
 }
 
 /**
@@ -52,7 +54,7 @@ export function prepare(wanted: readonly Entry[]): PreparedEntry[] {
     try {
       const raw = copyRaw(config);
       const parsed = plugin.parse(raw);
-      if (parsed.ok) prepared.push({ id, plugin, raw, config: parsed.value });
+      if (parsed.ok) prepared.push({ id, plugin, raw, config: parsed.value, path });
       else problems.push(...parsed.issues.map((issue) => formatIssue(issue, path)));
     } catch (error) {
       problems.push(`${formatPath(path)}: ${textOf(error)}`);

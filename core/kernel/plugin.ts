@@ -151,8 +151,13 @@ export interface Scope<C, N extends Needs> {
    * as the kernel and is never disposed of, so use it only for in-memory data.
    */
   lasting<T>(name: string, make: () => T): T;
-  /** Registers a callback for configuration changes. Return true to apply one without a restart. */
-  onReconfigure(accept: (next: C) => boolean): void;
+  /**
+   * Registers a callback for configuration changes. Return true to apply one without a restart.
+   *
+   * A plugin that declines while a `ReloadGuard` protects it is offered the changed fields one by
+   * one. `wanted` is then the configuration with all changes.
+   */
+  onReconfigure(accept: (next: C, wanted?: C) => boolean): void;
 }
 
 /** The Deno permissions that a plugin needs. A node needs the union over all its plugins. */

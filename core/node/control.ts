@@ -59,6 +59,11 @@ function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
   return { status, reasons, reports: Object.fromEntries(reports) };
 }
 
+function pendingRestart(recorder: Recorder | undefined): Pick<NodeHealth, "pendingRestart"> {
+  const keys = recorder?.config.pending?.map(({ key }) => key) ?? [];
+  return keys.length === 0 ? {} : { pendingRestart: keys };
+}
+
 /** Sums metrics by category and name. A source that throws is skipped and passed to `failed`. */
 function aggregateMetrics(
   sources: Iterable<MetricsSource>,
@@ -147,6 +152,7 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
         health: () =>
           defined({
             ...aggregateHealth(needs.health),
+            ...pendingRestart(facts.recorder),
             waitingFor: restartCondition(needs.holders),
           }),
         metrics: () =>

@@ -19,6 +19,7 @@ import { type BootReport, Kernel } from "../kernel/kernel.ts";
 import type { Entry } from "../kernel/plan.ts";
 import { createHost, importModule } from "../kernel/real_host.ts";
 import { SerialQueue } from "../kernel/serial_queue.ts";
+import type { ReloadOptions } from "../kernel/reload_guard.ts";
 import { unsupportedDeno } from "../kit/deno_version.ts";
 import { validateStrictly } from "../kit/options.ts";
 import type { PluginCatalog } from "./catalog.ts";
@@ -184,7 +185,12 @@ export async function createNodeWith(
   // Serializes whole reloads, module loading included, so that the last configuration wins.
   const reloads = new SerialQueue(16, "configuration changes are already queued");
   let declared: MycnetConfig;
-  const apply = (config: () => MycnetConfig, base = baseDir, set?: Override): Promise<BootReport> =>
+  const apply = (
+    config: () => MycnetConfig,
+    base = baseDir,
+    set?: Override,
+    how?: ReloadOptions,
+  ): Promise<BootReport> =>
     reloads.take(async () => {
       const next = mergeConfig(prepared, config());
       const report = await recorder.configure(next, set, async (wanted) => {
@@ -194,11 +200,14 @@ export async function createNodeWith(
         disabled.check(wanted);
         if (set?.value !== undefined) checkBalancers(set.key, entries);
         if (wanted !== next) checkRemoteChange(await entriesOf(next), entries);
-        return await kernel.apply(adapt([
-          ...await withoutUnusedNetwork(entries, wanted),
-          { id: "node", plugin: control },
-          { id: "program", plugin: program.plugin },
-        ]));
+        return await kernel.apply(
+          adapt([
+            ...await withoutUnusedNetwork(entries, wanted),
+            { id: "node", plugin: control },
+            { id: "program", plugin: program.plugin },
+          ]),
+          how,
+        );
       });
       declared = next;
       return report;
@@ -207,7 +216,8 @@ export async function createNodeWith(
   const running = new Node({
     ...parts,
     supervised: options.supervised ?? false,
-    reconfigure: (config) => apply(() => mergeConfig(over, checkShape(config, "mycnet"))),
+    reconfigure: (config, how) =>
+      apply(() => mergeConfig(over, checkShape(config, "mycnet")), baseDir, undefined, how),
   });
   void recorder.listen(running.events());
 
@@ -241,12 +251,13 @@ export async function createNodeWith(
     const changed = (next: ConfigFile) =>
       apply(() => read(next), dirname(next.path)).then((report) => {
         baseDir = dirname(next.path);
-        const { started, stopped, reconfigured } = report;
+        const { started, stopped, reconfigured, pending } = report;
         host.log.info("Reloaded the configuration", {
           file: next.path,
           started: started.map(({ id }) => id),
           stopped: stopped.map(({ id }) => id),
           reconfigured,
+          pending: pending.map(({ key }) => key),
         });
         isFileRefused = false;
         tell(report);

@@ -74,6 +74,7 @@ import type { Host } from "../kernel/host.ts";
 import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
 import type { Capability } from "../kernel/plugin.ts";
 import type { Schema } from "../kernel/schema.ts";
+import type { ReloadOptions } from "../kernel/reload_guard.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { bindSession, type KeyedClient } from "../kit/session_call.ts";
 import { bindAndCacheMethods } from "../kit/bind_methods.ts";
@@ -92,6 +93,7 @@ import type { MethodContext } from "./methods/context.ts";
 import {
   acquireLock,
   checkStoreArguments,
+  relyOnStores,
   scheduleCronJob,
   standForElection,
   storeOwner,
@@ -125,7 +127,7 @@ export interface NodeDependencies {
   readonly host: Host;
   readonly program: Program;
   readonly joiner: Joiner;
-  readonly reconfigure: (config: MycnetConfig) => Promise<BootReport>;
+  readonly reconfigure: (config: MycnetConfig, options: ReloadOptions) => Promise<BootReport>;
   /** Whether a supervisor restarts this process, unless the settings say so themselves. */
   readonly supervised: boolean;
   /** Disposed of when the node stops, before its plugins. */
@@ -691,6 +693,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options: StoreOptions = {},
   ): SharedStore<S> {
     checkStoreArguments(schema, options);
+    relyOnStores(this.#context, options);
     const owner = storeOwner(this.get, () => this.#lifecycle.stopStarted);
     return (this.#stores ?? this.get(sharedStores)).open(owner, name, schema, options);
   }
@@ -749,6 +752,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     options?: TransactionOptions,
   ): Promise<Awaited<T>> {
     if (this.#program.running === undefined) await this.#program.reloaded({ ...options });
+    this.#program.relyOn(transactions, "transactions");
     return await this.get(transactions).run(body, options);
   }
 
@@ -926,7 +930,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
   }
 
   /**
-   * Applies a new configuration. If that fails, the current one stays in effect.
+   * Applies a new configuration. If that fails, the current one stays in effect. A change that
+   * would lose application state waits for a restart, and is listed in the result's `pending`.
    *
    * @example
    * ```ts
@@ -943,8 +948,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * the options of `createNode`: a setting, profile or plugin named in both takes the value given
    * here. The file applies again the next time it changes.
    */
-  reconfigure(config: MycnetConfig): Promise<BootReport> {
-    return this.#reconfigure(config);
+  reconfigure(config: MycnetConfig, options: ReloadOptions = {}): Promise<BootReport> {
+    return this.#reconfigure(config, { force: options?.force === true });
   }
 
   /**

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { clusterTest } from "../../tests/harness/leaks.ts";
+import { restartPlugins } from "../../tests/harness/reload.ts";
 import { services } from "../contracts/services.ts";
 import { capability, definePlugin } from "../kernel/plugin.ts";
 import type { Node } from "./node.ts";
@@ -72,7 +73,7 @@ clusterTest("a reload that restarts the peers says so, and the others link again
   await linked(a, "b");
   assert.equal(await a.client(names).own({}), "b");
   const events = a.events();
-  const { started } = await b.reconfigure({ node: { connectionTimeout: "4s" } });
+  const { started } = await restartPlugins(b);
   assert.ok(started.some(({ id }) => id === "peers"));
   let reason: string | undefined;
   for await (const event of events) {
@@ -128,7 +129,7 @@ clusterTest(
     const client = b.client(names);
     assert.equal(await client.own({}), "a");
 
-    const { stopped } = await a.reconfigure({ node: { connectionTimeout: "4s" } });
+    const { stopped } = await restartPlugins(a);
     for (const id of ["identity", "peers", "messenger", "services", "program"]) {
       assert.ok(stopped.some((it) => it.id === id), `${id} restarted`);
     }
@@ -147,7 +148,7 @@ clusterTest("a client made before a reload goes on working after it", async () =
   const client = node.client(names);
   serveNames(node);
   assert.equal(await client.own({}), "a");
-  await node.reconfigure({ node: { connectionTimeout: "4s" } });
+  await restartPlugins(node);
   assert.equal(await client.own({}), "a");
 });
 
@@ -163,7 +164,7 @@ clusterTest(
     b = await nodes.start("b");
     await linked(a, "b");
     await a.reconfigure({
-      node: { rack: "r2", connectionTimeout: "4s" },
+      node: { rack: "r2", stateDir: "other" },
     });
     await linked(a, "b");
     await b.stop();

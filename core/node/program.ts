@@ -21,6 +21,7 @@ import { codeOf, MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
 import { type Capability, capability, definePlugin, type Plugin } from "../kernel/plugin.ts";
+import { type ReloadGuard, reloadGuards } from "../kernel/reload_guard.ts";
 import { parseAddress } from "../kit/address.ts";
 import { CallError } from "../kit/failure.ts";
 import { withoutCallContext } from "../kit/call_context.ts";
@@ -154,6 +155,9 @@ export class Program {
   readonly fences: Pick<Locks, "admit">;
   readonly #kernel: Pick<Kernel, "live">;
   readonly #registrations = new Set<Registration>();
+  /** The guards of the capabilities that the program relies on, by capability. */
+  readonly #guards = new Map<string, ReloadGuard>();
+  #addGuard: ((guard: ReloadGuard) => void) | undefined;
   #layers: ProgramLayers | undefined;
   /** Resolves when the reload ends, and rejects if the node stops first. */
   #reload: PromiseWithResolvers<void> | undefined;
@@ -187,6 +191,8 @@ export class Program {
         read: () => ({ messages_invalid: this.invalidMessages }),
       });
       this.#layers = needs;
+      this.#addGuard = (guard) => void contribute(reloadGuards, guard);
+      this.#guards.forEach(this.#addGuard);
       for (const registration of this.#registrations) registration.start();
       if (this.#isDraining) void this.drain(0);
       else {
@@ -283,6 +289,19 @@ export class Program {
         await registration[Symbol.asyncDispose]();
       },
     };
+  }
+
+  /**
+   * Keeps reloads from stopping a capability's provider from now on. This is for features whose
+   * handles are never closed, and whose calls would fail during a restart.
+   */
+  relyOn(capability: Capability<unknown>, what: string): void {
+    if (this.#guards.has(capability.id)) return;
+    const providers = this.#kernel.live(capability);
+    const guard = { holds: () => providers.size > 0 ? what : undefined, uses: [capability] };
+    this.#guards.set(capability.id, guard);
+    // The plugin leaves this list when it starts to stop. Its next instance adds all guards.
+    if (this.#kernel.live(program).size > 0) this.#addGuard?.(guard);
   }
 
   /** @deprecated Use {@linkcode with}. */

@@ -10,6 +10,8 @@ import { codeOf, MycnetError } from "../kernel/errors.ts";
 import { createLogger, type Host, type LogFields, type LogLevel } from "../kernel/host.ts";
 import { type Slot, slot } from "../kernel/plugin.ts";
 import { slowdownOf } from "../kernel/starvation.ts";
+import type { PendingChange } from "../kernel/reload_guard.ts";
+import { valueAt, withValue } from "../kernel/config.ts";
 import type { NodeEvent } from "./events.ts";
 import { History } from "./history.ts";
 
@@ -52,7 +54,7 @@ export class Recorder {
   readonly set: (override: Override) => Promise<unknown>;
   #overrides: Overrides = new Map();
   /** The effective configuration, including secrets. */
-  #wanted: Tree = {};
+  #effective: Tree = {};
   #hasBooted = false;
   /** A lost server causes thousands of retry events, which must not evict the event of the loss. */
   readonly #repeats = new RateLimiter({ perSecond: 1, burst: 5 });
@@ -111,14 +113,14 @@ export class Recorder {
   }
 
   /** Runs a configuration with the overrides applied, and records the changes. Not reentrant. */
-  async configure<T>(
+  async configure<T extends { readonly pending: readonly PendingChange[] }>(
     declared: object,
     override: Override | undefined,
     run: (config: object) => Promise<T>,
   ): Promise<T> {
     let overrides = overridden(this.#overrides, override);
     let wanted = declared as Tree;
-    for (const [key, value] of overrides) wanted = withValue(wanted, key.split("."), value);
+    for (const [key, value] of overrides) wanted = withValue(wanted, key.split("."), value) as Tree;
     const result = await run(wanted).catch((error) => {
       if (override || overrides.size === 0 || codeOf(error) !== "permission_denied") throw error;
       // An override that the old configuration allowed must neither undo nor block the new one.
@@ -129,19 +131,30 @@ export class Recorder {
       overrides = new Map();
       return run(wanted = declared as Tree);
     });
-    const isChanged = !isDeepStrictEqual(wanted, this.#wanted);
-    this.#wanted = wanted;
+    const effective = effectiveOf(wanted, this.#effective, result.pending);
+    const isChanged = !isDeepStrictEqual(effective, this.#effective);
+    this.#effective = effective;
     this.#overrides = overrides;
-    const running = redacted(wanted) as Tree;
+    const running = redacted(effective) as Tree;
     const [at, by] = [this.host.wallTime(), override?.by ?? "declaration"];
     const newChanges = this.#hasBooted ? differences(this.config.running, running) : [];
     if (override !== undefined && isChanged && newChanges.length === 0) {
       newChanges.push({ key: override.key, from: "(hidden)", to: "(hidden)" });
     }
     const changes = [...this.config.changes, ...newChanges.map((it) => ({ at, by, ...it }))];
+    const pending = result.pending.map(({ key, reason }) => (
+      { key, reason, isOverride: isOverridden(key, overrides) }
+    ));
+    for (const { key, reason, isOverride } of pending) {
+      const remedy = isOverride
+        ? "A restart discards overrides. Set it in the configuration file, then restart the node."
+        : "Restart the node with this configuration, for example by a rolling restart.";
+      this.host.log.warn("A changed setting waits for a restart.", { key, reason, remedy });
+    }
     this.config = {
       declared: redacted(declared) as Tree,
       running,
+      pending,
       changes: changes.slice(-maxChanges),
     };
     if (newChanges.length > 0) {
@@ -185,9 +198,21 @@ function isTree(value: unknown): value is Tree {
     Object.getPrototypeOf(value) === Object.prototype;
 }
 
-function withValue(tree: unknown, [key, ...rest]: readonly string[], value: unknown): Tree {
-  const old = isTree(tree) ? tree : {};
-  return { ...old, [key]: rest.length === 0 ? value : withValue(old[key], rest, value) };
+/** Returns the configuration in effect: `wanted`, with the previous values of what is pending. */
+function effectiveOf(wanted: Tree, previous: Tree, pending: readonly PendingChange[]): Tree {
+  let effective: unknown = wanted;
+  for (const { path } of pending) effective = withValue(effective, path, valueAt(previous, path));
+  return effective as Tree;
+}
+
+/** True if an override sets a key, something inside it, or an object around it. */
+function isOverridden(key: string, overrides: Overrides): boolean {
+  return overrides.keys().some((it) => keysOverlap(it, key));
+}
+
+/** True if two dotted keys are equal, or one lies below the other. */
+export function keysOverlap(a: string, b: string): boolean {
+  return `${a}.`.startsWith(`${b}.`) || `${b}.`.startsWith(`${a}.`);
 }
 
 const secret =

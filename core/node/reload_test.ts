@@ -24,7 +24,9 @@ const shop = defineService("shop", {
 let folders = 0;
 /** A change that nothing of a node lives through. */
 async function restartAll(node: Node): Promise<void> {
-  const { started } = await node.reconfigure({ node: { stateDir: `unused-${++folders}` } });
+  const { started } = await node.reconfigure({ node: { stateDir: `unused-${++folders}` } }, {
+    force: true,
+  });
   assert.ok(started.some(({ id }) => id === "peers"));
 }
 
@@ -142,7 +144,9 @@ clusterTest(
     assert.deepEqual([a.ready, await readyz(), (await payOverHttp(a)).status], [true, 200, 200]);
 
     const parked = a.client(shop).open();
-    const reload = a.reconfigure({ plugins: { databases: { folder: "elsewhere" } } });
+    const reload = a.reconfigure({ plugins: { databases: { folder: "elsewhere" } } }, {
+      force: true,
+    });
     await stopping.promise;
     assert.deepEqual([a.ready, await readyz(), (await payOverHttp(a)).status], [false, 503, 503]);
     const other = await payOverHttp(a, {

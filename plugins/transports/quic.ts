@@ -87,7 +87,9 @@ const quicTransport: Plugin<Transport> = definePlugin({
       id,
       host,
       keys: () => keys,
-      handshakeTimeoutMs: config.handshakeTimeout ?? settings.connectionTimeoutMs,
+      get handshakeTimeoutMs() {
+        return config.handshakeTimeout ?? settings.connectionTimeoutMs;
+      },
       closeTimeoutMs: config.closeTimeout,
       tailLossProbes: config.tailLossProbes,
       idleTimeoutMs: config.idleTimeout,

@@ -27,6 +27,7 @@ import { metricsSources } from "../../core/contracts/telemetry.ts";
 import { type Connection, type Transport, transport } from "../../core/contracts/transport.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../core/kernel/reload_guard.ts";
 import { parseRelayed, relayAddress } from "../../core/kit/address.ts";
 import { attempt } from "../shared/network/dialling.ts";
 import { AcceptQueue } from "../shared/network/listening.ts";
@@ -63,13 +64,26 @@ const plugin: Plugin<Transport> = definePlugin({
   needs: { settings, identity, peers, transports: live(transport) },
   config: config.meta({ "x-remote": ["forward", "maxTunnels", "windowBytes"] }),
   setup({ id, config, needs: { settings, identity, peers, transports }, host, own, contribute }) {
-    const timeoutMs = settings.connectionTimeoutMs;
     const { self } = identity;
-    const relay = own(new Relay(id, { host, config, self, peers, transports, timeoutMs }));
+    const relay = own(
+      new Relay(id, {
+        host,
+        config,
+        self,
+        peers,
+        transports,
+        get timeoutMs() {
+          return settings.connectionTimeoutMs;
+        },
+      }),
+    );
     // A tunnel stays unprotected only inside a plaintext link, which the configuration has allowed.
     contribute(insecureTransports, { id, allowed: () => true });
     own(peers.handle(messageTypes["relay.dial"], relay.dials));
     own(peers.handle(messageTypes["relay.arrive"], relay.arrivals));
+    contribute(reloadGuards, {
+      holds: () => relay.metrics().relay_tunnels > 0 ? "tunnels" : undefined,
+    });
     contribute(metricsSources, {
       category: "communication",
       gauges: ["relay_tunnels", "relay_bytes_held"],

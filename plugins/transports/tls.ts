@@ -19,11 +19,10 @@
  * - authenticate.ts verifies the peer, and context.ts holds the TLS configuration.
  */
 import type { Socket } from "node:net";
-import { resolve } from "node:path";
 import type { TLSSocket } from "node:tls";
 import { z } from "zod";
-import { type Credentials, type Identity, identity } from "../../core/contracts/identity.ts";
-import { privatePaths, type Settings, settings } from "../../core/contracts/node.ts";
+import { type Credentials, identity } from "../../core/contracts/identity.ts";
+import { settings } from "../../core/contracts/node.ts";
 import { healthSources } from "../../core/contracts/telemetry.ts";
 import {
   type Connection,
@@ -32,9 +31,9 @@ import {
   transport,
 } from "../../core/contracts/transport.ts";
 import { duration, requiredDuration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../core/kernel/reload_guard.ts";
 import {
   advertiseField,
   announcedAddress,
@@ -44,14 +43,20 @@ import {
   parseHostPort,
 } from "../../core/kit/address.ts";
 import { resolveHostPort } from "../shared/network/dialling.ts";
-import { AcceptBackoff, AcceptQueue, asListenError } from "../shared/network/listening.ts";
-import { watchCredentials } from "../shared/certificates/watcher.ts";
+import {
+  AcceptBackoff,
+  AcceptQueue,
+  asListenError,
+  checkRebind,
+} from "../shared/network/listening.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
 import { overTcp, TlsConnection, type Underlay } from "./tls/connection.ts";
-import { makeContext, protocolName, type TlsContext, type TlsPolicy } from "./tls/context.ts";
+import { makeContext, protocolName, type TlsContext } from "./tls/context.ts";
 import { dialTls } from "./tls/dial.ts";
 import { TlsListener } from "./tls/listener.ts";
-import { credentialPaths } from "../shared/certificates/credentials.ts";
+import { CredentialSource } from "./tls/credential_source.ts";
+import { credentialHider } from "../shared/certificates/private_files.ts";
+import { settingsChecks } from "../shared/node/settings_checks.ts";
 
 const file = (what: string) =>
   z.string().min(1).optional().describe(`${what} Default: the identity plugin's file.`);
@@ -102,73 +107,55 @@ const tlsTransport: Plugin<Transport> = definePlugin({
     net: true,
     read: [certPath, keyPath, caCertPath].filter((path) => path !== undefined),
   }),
-  async setup({ id, config, needs: { settings, identity, joins }, host, own, contribute }) {
-    for (const path of [config.certPath, config.keyPath, config.caCertPath]) {
-      if (path !== undefined) contribute(privatePaths, resolve(settings.baseDir, path));
-    }
-    const source = await credentialsOf(config, settings, identity, host);
-    if (source.resource !== undefined) own(source.resource);
+  async setup(scope) {
+    const { id, config, needs: { settings, identity, joins }, host, own, contribute } = scope;
+    const hide = credentialHider(scope, settings.baseDir);
+    hide(config);
+    const source = own(new CredentialSource(host, settings, identity));
+    await source.prepare(config);
+    source.switchTo(config);
     const advertise = () => bindingOf(config, settings)?.advertise;
     const join = (connection: Connection): void => {
       for (const accept of joins) return accept(connection);
       connection.destroy();
     };
     const made = own(new TlsTransport(id, config, source.credentials, host, advertise, join));
-    own(source.onChange((credentials) => made.renew(credentials)));
+    source.onChange = () => made.renew(source.credentials);
+    const handshakeMs = (): number => scope.config.handshakeTimeout ?? settings.connectionTimeoutMs;
     contribute(healthSources, () => made.reception.health());
     const binding = bindingOf(config, settings);
-    if (binding !== undefined) {
-      const timeoutMs = config.handshakeTimeout ?? settings.connectionTimeoutMs;
-      await made.listen(binding.bind, timeoutMs);
-    }
+    if (binding !== undefined) await made.listen(binding.bind, handshakeMs);
+    contribute(settingsChecks, (next) => {
+      checkRebind(binding?.bind, config.bindAddress ?? next.bindAddress);
+    });
+    contribute(reloadGuards, {
+      async check(next: Config) {
+        checkRebind(binding?.bind, next.bindAddress);
+        makeContext(source.credentials, next);
+        await source.prepare(next);
+      },
+    });
+    scope.onReconfigure((next, wanted = next) => {
+      if (next.bindAddress !== config.bindAddress) return false;
+      if (next.advertiseAddress !== config.advertiseAddress) return false;
+      if (!source.switchTo(wanted)) return false;
+      hide(wanted);
+      made.reconfigure(next, source.credentials);
+      return true;
+    });
     return made;
   },
 });
 export default tlsTransport;
 
-/** The current credentials, and a subscription to changes. */
-interface CredentialSource {
-  readonly credentials: Credentials;
-  readonly onChange: (changed: (credentials: Credentials) => void) => Disposable;
-  readonly resource?: AsyncDisposable;
-}
-
-/** Loads credentials from the configured files, or else from the identity plugin. */
-async function credentialsOf(
-  config: Config,
-  settings: Settings,
-  identity: Identity,
-  host: Host,
-): Promise<CredentialSource> {
-  const { certPath, keyPath, caCertPath } = config;
-  if (certPath === undefined && keyPath === undefined && caCertPath === undefined) {
-    const { credentials } = identity;
-    if (credentials === undefined) {
-      throw new MycnetError(
-        "identity_missing",
-        "tls requires a certificate, but identity.insecure is set: remove that option and " +
-          "run `mycnet init`, or disable tls and configure tcp with insecure: true",
-      );
-    }
-    return { credentials, onChange: (changed) => identity.onCredentials(changed) };
-  }
-  const watcher = await watchCredentials({ paths: credentialPaths(config, settings), host });
-  return {
-    credentials: watcher.current.credentials,
-    onChange: (changed) => watcher.onChange(({ credentials }) => changed(credentials)),
-    resource: watcher,
-  };
-}
-
 class TlsTransport implements Transport, AsyncDisposable {
   readonly id: string;
   readonly scheme = "tls";
   readonly reception: AcceptBackoff;
-  readonly #config: Config;
-  readonly #policy: TlsPolicy;
+  #config: Config;
   readonly #host: Host;
   readonly #queue: AcceptQueue;
-  readonly #connections = new Set<TlsConnection>();
+  readonly #connections = new Map<TlsConnection, TLSSocket>();
   readonly #stopping = new AbortController();
   readonly #advertise: () => string | undefined;
   readonly #join: (connection: Connection) => void;
@@ -192,11 +179,10 @@ class TlsTransport implements Transport, AsyncDisposable {
     this.#join = join;
     this.#advertise = advertise;
     this.#config = config;
-    this.#policy = config;
     this.#host = host;
     this.#queue = new AcceptQueue(host);
     this.reception = new AcceptBackoff(host, () => this.addresses.join(" "));
-    this.#context = makeContext(credentials, this.#policy);
+    this.#context = makeContext(credentials, this.#config);
   }
 
   get bound(): Transport["bound"] {
@@ -210,12 +196,14 @@ class TlsTransport implements Transport, AsyncDisposable {
   }
 
   /** Starts listening. @throws {MycnetError} `address_in_use`, `address_invalid`. */
-  async listen(bindAddress: string, handshakeTimeoutMs: number): Promise<void> {
+  async listen(bindAddress: string, handshakeTimeoutMs: () => number): Promise<void> {
     const { host, port } = parseHostPort(bindAddress, "bindAddress");
     this.#listener = new TlsListener({
       host: this.#host,
       context: this.#context,
-      handshakeTimeoutMs,
+      get handshakeTimeoutMs() {
+        return handshakeTimeoutMs();
+      },
       reception: this.reception,
       accept: (socket, raw) => this.#accepted(socket, raw),
     });
@@ -227,8 +215,21 @@ class TlsTransport implements Transport, AsyncDisposable {
 
   /** Uses these credentials for all further handshakes. */
   renew(credentials: Credentials): void {
-    this.#context = makeContext(credentials, this.#policy);
+    this.#context = makeContext(credentials, this.#config);
     this.#listener?.renew(this.#context);
+  }
+
+  /** Applies new options, and closes the connections that they would have refused. */
+  reconfigure(config: Config, credentials: Credentials): void {
+    const refusesAnonymous = config.verifyClient && !this.#config.verifyClient;
+    this.#config = config;
+    this.renew(credentials);
+    for (const [connection, socket] of [...this.#connections]) {
+      const isAnonymous = refusesAnonymous && connection.authentication.kind !== "verified";
+      const isTooOld = config.minProtocolVersion === "TLSv1.3" &&
+        socket.getProtocol() === "TLSv1.2";
+      if (isAnonymous || isTooOld || connection.distrust() !== undefined) connection.destroy();
+    }
   }
 
   dial(address: string, options: { signal: AbortSignal; timeoutMs: number }): Promise<Connection> {
@@ -237,7 +238,7 @@ class TlsTransport implements Transport, AsyncDisposable {
       host: this.#host,
       address,
       secure: this.#context.secure,
-      minVersion: this.#policy.minProtocolVersion,
+      minVersion: this.#config.minProtocolVersion,
       protocol: protocolName,
       stopping: this.#stopping.signal,
       wrap: (socket, raw) => this.#connection(socket, overTcp(this.id, raw), true),
@@ -273,7 +274,7 @@ class TlsTransport implements Transport, AsyncDisposable {
     this.#stopping.abort();
     const closed = this.#listener?.[Symbol.asyncDispose]();
     this.#queue[Symbol.dispose]();
-    for (const connection of [...this.#connections]) connection.destroy();
+    for (const connection of [...this.#connections.keys()]) connection.destroy();
     await closed;
   }
 
@@ -289,7 +290,7 @@ class TlsTransport implements Transport, AsyncDisposable {
       authorities: this.#context.authorities,
       nowMs: this.#host.wallTime(),
       certificateRequired,
-      cipherSuites: this.#policy.cipherSuites,
+      cipherSuites: this.#config.cipherSuites,
     });
     const connection = new TlsConnection({
       host: this.#host,
@@ -302,7 +303,7 @@ class TlsTransport implements Transport, AsyncDisposable {
         this.#queue.forget(connection);
       },
     });
-    this.#connections.add(connection);
+    this.#connections.set(connection, socket);
     return connection;
   }
 }

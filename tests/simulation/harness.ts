@@ -22,6 +22,7 @@ import {
   type Simulation,
 } from "../../simulation.ts";
 import { areSeedsGiven, seedsFor } from "../harness/seeds.ts";
+import { restartPlugins } from "../harness/reload.ts";
 
 /** Without `--seeds`, a run of more events than this is not repeated. */
 const maxRepeatedEvents = 10_000;
@@ -267,10 +268,10 @@ export class World {
   }
 
   /** Has a node's peers, and all that rests on them, start anew, since a setting changes that no link can take over. */
-  async reload({ value }: SimNode<Node>, connectionTimeout: number): Promise<void> {
+  async reload({ value }: SimNode<Node>): Promise<void> {
     const { started } = await this.sim.track(
       "reload",
-      value.reconfigure({ node: { connectionTimeout } }),
+      restartPlugins(value),
     );
     assert.ok(started.some(({ id }) => id === "services"), "nothing was started anew");
   }

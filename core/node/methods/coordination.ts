@@ -27,6 +27,7 @@ export function acquireLock(
   options: LockOptions,
 ): Promise<Lock> {
   validateStrictly("node.lock", options, rules.lock);
+  context.program.relyOn(coordination, "locks");
   context.host.emit(tableUsed, `lock/${name}`);
   const contender = contenderOf(context, context.node.get(coordination));
   return context.node.get(locks).lock(contender, name, options);
@@ -40,6 +41,7 @@ export function standForElection(
 ): Candidacy {
   checkArgument(typeof run === "function", "elect", "the callback must be a function");
   void context.node.get(coordination); // Throws if there is none.
+  context.program.relyOn(coordination, "elections");
   context.host.emit(tableUsed, `election/${name}`);
   let candidate: Candidacy | undefined;
   const registration = context.program.with(coordination, (engine) => {
@@ -74,6 +76,7 @@ export function scheduleCronJob(
   );
   validateStrictly<CronOptions>("node.cron", options, rules.cron);
   void context.node.get(coordination); // Throws if there is none.
+  context.program.relyOn(coordination, "cron jobs");
   let job: CronJob | undefined;
   const running = context.program.with(
     coordination,
@@ -101,6 +104,11 @@ export function storeOwner(
   isStopping: () => boolean,
 ): StoreOwner {
   return { coordination: () => get(coordination), spores: () => get(spores), isStopping };
+}
+
+/** Keeps reloads from stopping the engine of a store's tier. */
+export function relyOnStores({ program }: MethodContext, { tier }: StoreOptions): void {
+  program.relyOn(tier === "latent" ? spores : coordination, "shared stores");
 }
 
 /** Checks the arguments of `node.store`. @throws `invalid_argument`. */

@@ -48,6 +48,7 @@ export function sessionCollection<D extends SessionDefinition>(
   definition: D,
 ): SessionsOf<D> {
   checkSessionType("node.sessions", definition);
+  context.program.relyOn(sessions, "session queries");
   // Looked up for each use, because a reload replaces the plugin.
   const current = (): SessionCollection => {
     const collection = context.node.get(sessions).collection?.(definition);

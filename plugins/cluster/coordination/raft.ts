@@ -26,6 +26,7 @@ import {
   healthSources,
   metricsSources,
 } from "../../../core/contracts/telemetry.ts";
+import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import { duration, liveConfig } from "../../../core/kernel/config.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
 import { KeptLease } from "../../shared/coordination/kept_lease.ts";
@@ -33,6 +34,7 @@ import { coordinationRoutes } from "./routes.ts";
 import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { definePlugin, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { RecordCipher } from "../../shared/storage/record_cipher.ts";
 import {
   clusterPaths,
@@ -134,6 +136,10 @@ const plugin: Plugin<Coordination> = definePlugin({
       }),
     );
     contribute(adminRoutes, stateRoutes(supervisor, cipher));
+    contribute(reloadGuards, {
+      holds: () =>
+        supervisor.tables.some(isApplicationTable) ? "the application's data" : undefined,
+    });
     contribute(raftParticipants, supervisor);
     const missing = () => supervisor.voters.filter((it) => !hears(it));
     const quorum = own(new QuorumMonitor(host, missing));
@@ -148,6 +154,11 @@ const plugin: Plugin<Coordination> = definePlugin({
   },
 });
 export default plugin;
+
+/** True for the tables of stores, locks, elections, cron jobs, shards and regions. */
+function isApplicationTable(table: string): boolean {
+  return table === shardsTable || !/(^|\/)mycnet\.|^(election\/)?spores\b/.test(table);
+}
 
 /** How long a node waits for a new lease before it checks for unreachable voters, in ms. */
 const quorumCheckMs = 2000;

@@ -15,7 +15,6 @@
 import { formatSpiffeId, type NodeDescription, samePrincipal } from "@mycnet/protocols/identity";
 import { Removals } from "@mycnet/protocols/removals";
 import { textOf } from "@mycnet/protocols/text";
-import { resolve } from "node:path";
 import { z } from "zod";
 import {
   type Identity,
@@ -23,16 +22,13 @@ import {
   type Proof,
   type Verdict,
 } from "../../../core/contracts/identity.ts";
-import {
-  privatePaths,
-  type Settings,
-  settings,
-  settingsChanged,
-} from "../../../core/contracts/node.ts";
+import { type Settings, settings, settingsChanged } from "../../../core/contracts/node.ts";
 import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
 import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { definePlugin, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { sameExcept } from "../../../core/kernel/config.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import {
   clusterPaths,
@@ -53,8 +49,14 @@ import { type Generation, nextGeneration } from "./generation.ts";
 import { certifySelf } from "./intermediate.ts";
 import { lockNode } from "./lock.ts";
 import { readRemoved } from "../../shared/node/removed_nodes.ts";
+import { settingsChecks } from "../../shared/node/settings_checks.ts";
 import { LocalDescription } from "./self.ts";
-import { type CredentialWatcher, watchCredentials } from "../../shared/certificates/watcher.ts";
+import {
+  type CredentialWatcher,
+  loadAccepted,
+  watchCredentials,
+} from "../../shared/certificates/watcher.ts";
+import { credentialFields, credentialHider } from "../../shared/certificates/private_files.ts";
 import { readText } from "../../../core/kit/text_input.ts";
 
 // Plugins receive an instance, and may destructure its methods.
@@ -94,7 +96,8 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
   config: config.meta({ "x-remote": ["folder"] }),
   permissions: ({ insecure, certPath, keyPath, caCertPath }) =>
     insecure ? {} : { read: [certPath, keyPath, caCertPath].filter((path) => path !== undefined) },
-  async setup({ config, needs: { settings }, host, own, contribute, lasting }) {
+  async setup(scope) {
+    const { config, needs: { settings }, host, own, contribute, lasting } = scope;
     const files = nodePaths(settings.stateDir, settings.id);
     // A reload keeps the generation, because other nodes see the same process run.
     const starts = lasting("starts", () => new Map<string, number>());
@@ -130,9 +133,6 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
     }
     await checkFolderFormats(settings.stateDir, [settings.id]);
     removals.add((await readRemoved(files.removed, host)).removed, () => true);
-    for (const path of [config.certPath, config.keyPath, config.caCertPath]) {
-      if (path !== undefined) contribute(privatePaths, resolve(settings.baseDir, path));
-    }
     const refuse = (loaded: LoadedCredentials) => nameProblem(settings, loaded);
     const paths = credentialPaths(config, settings);
     const watch = () => watchCredentials({ paths, host, refuse });
@@ -149,11 +149,36 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
     const problem = refuse(watcher.current);
     if (problem !== undefined) throw new MycnetError("identity_invalid", problem);
     contribute(healthSources, () => credentialsReport(watcher, settings.id, host.wallTime()));
+    followReloads(scope, watcher);
     return new CertifiedIdentity(await begin(true), watcher, host, removals, files.dir);
   },
 });
 
 export default identityPlugin;
+
+/** Switches to other certificate files without a restart, and refuses settings that have none. */
+function followReloads(
+  scope: Scope<z.output<typeof config>, { settings: typeof settings }>,
+  watcher: CredentialWatcher,
+): void {
+  const { host, needs: { settings } } = scope;
+  const hide = credentialHider(scope, settings.baseDir);
+  hide(scope.config);
+  scope.contribute(reloadGuards, {
+    check: (next: typeof scope.config) => watcher.prepare(credentialPaths(next, settings)),
+  });
+  // A certificate and its key change together, so the paths are always those of `wanted`.
+  scope.onReconfigure((next, wanted = next) => {
+    if (!sameExcept(next, scope.config, credentialFields)) return false;
+    hide(wanted);
+    return watcher.switchTo(credentialPaths(wanted, settings));
+  });
+  scope.contribute(settingsChecks, async (fixed) => {
+    const next = { ...settings, ...fixed };
+    const paths = credentialPaths(scope.config, next);
+    await loadAccepted({ paths, host, refuse: (it) => nameProblem(next, it) });
+  });
+}
 
 /**
  * Encrypts the secrets in the state folder if a key is configured. Returns a health report on

@@ -38,9 +38,13 @@ export class LinkTerms {
     if (before === undefined || link.state !== "up" && link.state !== "draining") return;
     const { self, profiles } = this.#settings;
     const ofPair = (it: ProfileOverrides) => overrideFor(it, self.type, link.peer.type);
-    if (!isDeepStrictEqual(ofPair(before.profiles), ofPair(profiles))) {
+    if (ofPair(before.profiles)?.encryption !== ofPair(profiles)?.encryption) {
       // The new profile may be stricter, so exchanges get only the drain timeout.
       void link.drain("its profile has changed");
+      return;
+    }
+    if (!isDeepStrictEqual(ofPair(before.profiles), ofPair(profiles))) {
+      void link.goodbye("recycled", "its profile has changed", false);
       return;
     }
     if (link.slot === privateSlot) return; // It is never compressed, so the WAN profile is moot.

@@ -34,6 +34,7 @@ import type { Connection } from "../../../core/contracts/transport.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { slowdownOf } from "../../../core/kernel/starvation.ts";
+import { raceTimeout } from "../../../core/kernel/host.ts";
 import { isAddress, parseAddress } from "../../../core/kit/address.ts";
 import { bindAndCacheMethods } from "../../../core/kit/bind_methods.ts";
 import { backoffMs, repeatEvery } from "../../../core/kit/time.ts";
@@ -207,7 +208,9 @@ export class NodePeers implements Peers, AsyncDisposable {
       host,
       book: this.#book,
       refusals: this.#refusals,
-      timeoutMs: setup.connectionTimeoutMs,
+      get timeoutMs() {
+        return setup.connectionTimeoutMs;
+      },
       signal,
       transports,
       own: () => this.addresses,
@@ -512,6 +515,14 @@ export class NodePeers implements Peers, AsyncDisposable {
     this.#table[Symbol.dispose]();
   }
 
+  /** Lets the exchanges on a transport's links finish, before a reload stops that transport. */
+  async drainTransport(id: string): Promise<void> {
+    const { host, config } = this.#setup;
+    const links = [...this.#connections.links].filter((it) => it.connection.transport === id);
+    const gone = Promise.all(links.map((it) => it.drain("its transport is restarting")));
+    await raceTimeout<unknown>(host, config.drainTimeout, gone, () => {});
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.close("shutting_down", "the node is stopping");
   }
@@ -521,7 +532,9 @@ export class NodePeers implements Peers, AsyncDisposable {
     return new Paths({
       host: setup.host,
       config: setup.config.paths,
-      timeoutMs: setup.connectionTimeoutMs,
+      get timeoutMs() {
+        return setup.connectionTimeoutMs;
+      },
       get maxChannels() {
         return setup.maxConnections;
       },

@@ -33,6 +33,7 @@ import { networkFault, transport } from "../../../core/contracts/transport.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
 import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
@@ -139,7 +140,9 @@ const plugin: Plugin<Peers> = definePlugin({
       get maxConnections() {
         return settings.maxConnections;
       },
-      connectionTimeoutMs: settings.connectionTimeoutMs,
+      get connectionTimeoutMs() {
+        return settings.connectionTimeoutMs;
+      },
       transports: () => transports,
       stateOf: (id) => memberState(states, id),
       hasCoordination: () => scope.needs.groups.size > 0,
@@ -189,9 +192,11 @@ const plugin: Plugin<Peers> = definePlugin({
       const accepting = transport.accept((connection) => node.accept(connection));
       announcer.changed();
       return {
-        [Symbol.dispose]: () => {
+        async [Symbol.asyncDispose]() {
           accepting[Symbol.dispose]();
           announcer.changed();
+          const isReloaded = !scope.signal.aborted && !scope.closing.aborted;
+          if (isReloaded) await node.drainTransport(transport.id);
         },
       };
     }));
@@ -210,6 +215,7 @@ const plugin: Plugin<Peers> = definePlugin({
         },
       };
     }));
+    scope.contribute(reloadGuards, { uses: [transport] });
     scope.contribute(healthSources, () => node.health());
     scope.contribute(metricsSources, {
       category: "communication",

@@ -18,7 +18,8 @@ import {
 import { duration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Logger } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { advertiseField, bindField } from "../../../core/kit/address.ts";
 import { minMemoryLimitBytes, parseByteSize } from "../../../core/kit/byte_size.ts";
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
@@ -32,6 +33,7 @@ import {
   readTextIfExists,
 } from "../../shared/storage/state_files.ts";
 import type { ProfilesConfig } from "../../../core/node/config/options.ts";
+import { type FixedSettings, settingsChecks } from "../../shared/node/settings_checks.ts";
 
 // `mycnet.profiles`: overrides of the link profiles in protocols/negotiation.
 
@@ -311,12 +313,29 @@ export async function hasKeys(stateDir: string): Promise<boolean> {
   }
 }
 
+async function fixedSettingsOf(config: z.output<typeof settingsConfig>): Promise<FixedSettings> {
+  const { node, baseDir, defaultPort } = config;
+  const stateDir = resolve(baseDir, node.stateDir);
+  const complete = node.id !== undefined && node.cluster !== undefined && node.type !== undefined;
+  const state: StateFolder = complete ? {} : await readState(stateDir, node.id);
+  const type = node.type ?? state.type ?? "sclerotia";
+  const bindAddress = node.bindAddress ?? (type === "hyphae" ? false : `0.0.0.0:${defaultPort}`);
+  return {
+    id: node.id ?? state.id ?? hostId(),
+    type,
+    cluster: node.cluster ?? state.cluster ?? "local",
+    bindAddress: bindAddress === false ? undefined : bindAddress,
+    stateDir,
+    baseDir,
+  };
+}
+
 /** Provides the node's settings. It always runs, and `createNode` configures it. */
 export const settingsPlugin: Plugin<Settings> = definePlugin({
   name: "settings",
   summary: "Provides the node's settings.",
   provides: settings,
-  needs: {},
+  needs: { checks: live(settingsChecks) },
   config: settingsConfig.meta({
     "x-remote": [
       "node.id",
@@ -353,31 +372,34 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     };
   },
   async setup(scope) {
-    const { node, profiles, baseDir, defaultPort } = scope.config;
+    const { node, profiles } = scope.config;
     warnOfUnknownCompressions(profiles, scope.host.log);
     await loadCompressions(profiles, scope.host.log);
-    const stateDir = resolve(baseDir, node.stateDir);
+    const fixed = await fixedSettingsOf(scope.config);
+    const { stateDir } = fixed;
     // Not the folder itself: other files that users put there may be shared.
     for (const path of Object.values(clusterPaths(stateDir))) scope.contribute(privatePaths, path);
-    const complete = node.id !== undefined && node.cluster !== undefined && node.type !== undefined;
-    const state: StateFolder = complete ? {} : await readState(stateDir, node.id);
-    const type = node.type ?? state.type ?? "sclerotia";
-    const bindAddress = node.bindAddress ?? (type === "hyphae" ? false : `0.0.0.0:${defaultPort}`);
     const settings = {
-      id: node.id ?? state.id ?? hostId(),
-      type,
-      cluster: node.cluster ?? state.cluster ?? "local",
-      bindAddress: bindAddress === false ? undefined : bindAddress,
+      ...fixed,
       ...changeableOf(node),
       memoryLimitBytes: memoryLimitOf(node.memoryLimit, scope.host),
       connectionTimeoutMs: node.connectionTimeout,
-      stateDir,
-      baseDir,
       profiles,
     };
+    scope.contribute(reloadGuards, {
+      async check(next: typeof scope.config) {
+        if (unchangeable(next) === unchangeable(scope.config)) return;
+        const wanted = await fixedSettingsOf(next);
+        for (const check of scope.needs.checks) await check(wanted);
+      },
+    });
     const setProfiles = profileSetter(settings, scope.host);
-    scope.onReconfigure((next) => {
+    scope.onReconfigure((next, wanted = next) => {
       if (unchangeable(next) !== unchangeable(scope.config)) return false;
+      // The new address to advertise may lead to a port that is not open yet.
+      const isPortPending = wanted.node.bindAddress !== node.bindAddress;
+      if (isPortPending && next.node.advertiseAddress !== settings.advertiseAddress) return false;
+      settings.connectionTimeoutMs = next.node.connectionTimeout;
       Object.assign(settings, changeableOf(next.node));
       void setProfiles(next.profiles);
       const limitBytes = memoryLimitOf(next.node.memoryLimit, scope.host);
@@ -426,7 +448,7 @@ function changeableOf(
 /** Serializes the settings whose change needs a restart, for comparison. */
 function unchangeable({ node, profiles: _, ...others }: z.output<typeof settingsConfig>): string {
   const rest = Object.entries(node).filter(([key]) =>
-    key !== "memoryLimit" && !(changeable as readonly string[]).includes(key)
+    ![...changeable, "memoryLimit", "connectionTimeout"].includes(key)
   );
   return JSON.stringify([rest.sort(), others]);
 }

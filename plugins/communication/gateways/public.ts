@@ -21,6 +21,8 @@ import { nodeControl, privatePaths, settings } from "../../../core/contracts/nod
 import { services } from "../../../core/contracts/services.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { type ReloadGuard, reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { sameRaw } from "../../../core/kernel/config.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";
@@ -28,8 +30,10 @@ import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
 import { backendAddress } from "./public/front.ts";
 import { ListedNames } from "./public/listed_names.ts";
-import { connectionLimit, Listener } from "./public/listener.ts";
+import { connectionLimit, Listener, readKeyPair } from "./public/listener.ts";
 import { Requests } from "./public/requests.ts";
+import { checkRebind } from "../../shared/network/listening.ts";
+import { credentialHider } from "../../shared/certificates/private_files.ts";
 
 const needs = {
   services,
@@ -41,6 +45,41 @@ type GatewayScope = Scope<Config, typeof needs>;
 
 function tokenPaths({ tokens }: Config): string[] {
   return Object.values(tokens).flatMap((it) => it.tokenPath ?? []);
+}
+
+/** Opens the port. A reload may name other certificate files without closing it. */
+function openListener(
+  scope: GatewayScope,
+  requests: Requests,
+  starting: Promise<void> | undefined,
+): Listener {
+  const { host, config, needs: { settings: { baseDir } } } = scope;
+  const hide = credentialHider(scope, baseDir);
+  hide({ keyPath: config.tls?.keyPath });
+  const listener = new Listener({ host, config, baseDir, answer: requests.answer, starting });
+  scope.onReconfigure((next) => {
+    const socket = (it: Config) => JSON.stringify([it.bindAddress, !it.tls, connectionLimit(it)]);
+    if (socket(next) !== socket(config)) return false;
+    hide({ keyPath: next.tls?.keyPath });
+    listener.reconfigure(next);
+    return true;
+  });
+  return listener;
+}
+
+/** Keeps a reload from closing the port while clients use it. */
+function guardOf(
+  { config, needs }: GatewayScope,
+  calls: HttpCalls,
+  requests: Requests,
+): ReloadGuard {
+  return {
+    holds: () => calls.size + requests.sockets.size > 0 ? "calls or WebSockets" : undefined,
+    check(next: Config) {
+      checkRebind(config.bindAddress, next.bindAddress);
+      if (next.tls && !sameRaw(next.tls, config.tls)) readKeyPair(needs.settings.baseDir, next.tls);
+    },
+  };
 }
 
 function contributeMetrics(scope: GatewayScope, requests: Requests): void {
@@ -134,12 +173,12 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     });
     const { control, control: { starting } } = scope.needs;
     const requests = new Requests({ host, control, calls, access: () => access });
-    const { answer, sockets } = requests;
+    const { sockets } = requests;
     contributeMetrics(scope, requests);
-    const listener = scope.own(new Listener({ host, config, baseDir, answer, starting }));
+    scope.contribute(reloadGuards, guardOf(scope, calls, requests));
+    const listener = scope.own(openListener(scope, requests, starting));
     const { address } = listener;
     scope.contribute(healthSources, () => listener.health());
-    if (config.tls) scope.contribute(privatePaths, resolve(baseDir, config.tls.keyPath));
     let closed: Promise<void> | undefined;
     const close = () => closed ??= listener.close();
     // A removed node cannot serve calls, and a proxy fails over only from a closed port.
@@ -161,8 +200,6 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     const checkNames = nameChecker(scope, () => functions.size > 0, isUnpublishedQueue);
     checkNames(config);
     scope.onReconfigure((next) => {
-      const socket = (it: Config) => JSON.stringify([it.bindAddress, it.tls, connectionLimit(it)]);
-      if (socket(next) !== socket(config)) return false;
       access = access.successor = accessBy(next);
       calls.limits = next;
       checkNames(next);

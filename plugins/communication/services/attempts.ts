@@ -31,6 +31,8 @@ import type { SessionTarget } from "./sessions/session_target.ts";
 /** Counts of outgoing calls since the node started. */
 export interface CallCounts {
   made: number;
+  /** Calls and streams that have not ended. */
+  open: number;
   failed: number;
   retried: number;
   /** Calls for which a hedge was sent. */

@@ -26,6 +26,7 @@ export class MethodMeter {
   #sinceMs = -Infinity;
   #timed = 0;
   #skipped = 0;
+  #longestMs: number | undefined;
 
   /**
    * Counts an admitted call. @returns The weight of its duration sample; 0 if it is not to be
@@ -50,6 +51,11 @@ export class MethodMeter {
     else this.fail(code);
   }
 
+  /** True if a call is running, unless the method is known to take at most `limitMs`. */
+  mayRunLongerThan(limitMs: number): boolean {
+    return this.#active > 0 && (this.#longestMs ?? Infinity) > limitMs;
+  }
+
   /** Ends a call without counting it. */
   forget(): void {
     this.#active--;
@@ -63,6 +69,7 @@ export class MethodMeter {
 
   /** Records a duration sample with the weight `times`. */
   time(sinceMs: number, nowMs: number, times: number): void {
+    this.#longestMs = Math.max(this.#longestMs ?? 0, nowMs - sinceMs);
     this.#durations ??= { all: new Histogram(), recent: new RecentDurations() };
     this.#durations.all.record(nowMs - sinceMs, times);
     this.#durations.recent.record(nowMs - sinceMs, nowMs, times);

@@ -91,6 +91,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** When the current attempt was sent. */
   #askedAt = 0;
   #attempts = 0;
+  #isCountedOpen = false;
   #mayHaveRun = false;
   #node: ServerNode | undefined;
   #link: PeerLink | undefined;
@@ -153,7 +154,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   protected begin(): void {
     const { signal, ambient, timeoutMs, target, node, idempotencyKey } = this.plan;
     const { tracing } = this.deps;
-    if (target.isCounted) this.deps.counts.made++;
+    if (target.isCounted) {
+      this.deps.counts.made++;
+      this.deps.counts.open++;
+      this.#isCountedOpen = true;
+    }
     if (tracing.active) {
       const { service, method } = target;
       this.#span = tracing.begin({ kind: "client", service, method, peer: node });
@@ -665,6 +670,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #finish(): void {
+    if (this.#isCountedOpen) this.deps.counts.open--;
+    this.#isCountedOpen = false;
     this.over = true;
     this.#leaveExchange();
     this.#unpark();

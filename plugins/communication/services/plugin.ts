@@ -20,6 +20,7 @@ import {
 } from "../../../core/contracts/telemetry.ts";
 import { transport } from "../../../core/contracts/transport.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
@@ -121,6 +122,10 @@ const plugin: Plugin<Services> = definePlugin({
     scope.contribute(adminRoutes, node.routingRoutes());
     scope.contribute(metricFamilies, node.ruleMetric());
     scope.contribute(gossipTags, node.tag);
+    scope.contribute(reloadGuards, {
+      holds: () => node.hasOpenCalls ? "open calls or streams" : undefined,
+      uses: [replicationLog],
+    });
     scope.contribute(healthSources, () => node.health());
     for (const family of memoryGuard.metrics()) scope.contribute(metricFamilies, family);
     for (const category of ["communication", "failover", "load_balancer"] as const) {

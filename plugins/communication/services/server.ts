@@ -200,6 +200,13 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     return this.#places.total;
   }
 
+  /** True if the application serves a stream, or a call that may take longer than `limitMs`. */
+  hasLongCalls(limitMs: number): boolean {
+    return this.#routes.values().some(({ service, streaming, uploads, meter }) =>
+      !isRuntimeService(service.name) && meter.mayRunLongerThan(streaming || uploads ? -1 : limitMs)
+    );
+  }
+
   /** Like `active`, without the calls of the runtime's own services. */
   get activeUserCalls(): number {
     let calls = this.active;

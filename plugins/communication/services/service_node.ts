@@ -125,7 +125,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #caller: Caller;
   readonly #sessions: SessionRouter;
   readonly #byName: CallsByName;
-  readonly #calls: CallCounts = { made: 0, failed: 0, retried: 0, hedged: 0 };
+  readonly #calls: CallCounts = { made: 0, open: 0, failed: 0, retried: 0, hedged: 0 };
   readonly #parking = new ParkingLot();
   readonly #descriptions = new Map<string, ServiceDescription>();
   /** The health checks of the services that have one. */
@@ -271,6 +271,11 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   get hasMiddleware(): boolean {
     return !this.#server.chain.isEmpty;
+  }
+
+  /** True if a restart of this plugin could fail one of the application's calls or streams. */
+  get hasOpenCalls(): boolean {
+    return this.#calls.open > 0 || this.#server.hasLongCalls(this.drainTimeoutMs / 2);
   }
 
   #describeAgain(definition: ServiceDefinition): void {

@@ -20,6 +20,7 @@ import { services } from "../../../core/contracts/services.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { healthSources, metricFamilies, tracer } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { defaultTimeoutMs } from "../../../core/kit/time.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { memoryShortages } from "../../shared/node/memory_shortage.ts";
@@ -109,6 +110,7 @@ const plugin: Plugin<Queues> = definePlugin({
       }),
     );
     for (const family of hosting.metrics()) contribute(metricFamilies, family);
+    contribute(reloadGuards, { uses: [sessions, upgrade] });
     contribute(healthSources, () => {
       const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
       return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };

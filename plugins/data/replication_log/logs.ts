@@ -19,6 +19,7 @@ import {
   type ShardState,
 } from "../../../core/contracts/replication_log.ts";
 import type { Store } from "../../../core/contracts/store.ts";
+import { settingsChanged } from "../../../core/contracts/node.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
@@ -156,6 +157,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       }),
     );
     this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
+    this.#owned.use(host.on(settingsChanged, () => changed())); // To register a new datacenter.
     this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
     this.#owned.use(host.on(peerUp, ({ id }) => resend(id)));
   }
@@ -286,7 +288,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
 
   /** Hosts a log, and starts again whenever its records name another generation. */
   #start(parts: Pick<LogHostDependencies, "definition" | "open" | "storage">): HostedLog {
-    const { host, config, identity: { self } } = this.#dependencies;
+    const { host, config, identity } = this.#dependencies;
     const { name } = parts.definition;
     const records = this.routes(name);
     let log: LogHost;
@@ -295,7 +297,15 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       log = new LogHost({
         ...parts,
         host,
-        self: { node: self.id, datacenter: self.datacenter, rack: self.rack },
+        self: {
+          node: identity.self.id,
+          get datacenter() {
+            return identity.self.datacenter;
+          },
+          get rack() {
+            return identity.self.rack;
+          },
+        },
         config,
         records,
         channel: this.#channel,

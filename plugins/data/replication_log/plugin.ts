@@ -15,6 +15,7 @@ import { store } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { config } from "./config.ts";
 import { Logs } from "./logs.ts";
@@ -46,6 +47,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
       holdings: (absence) => logHoldings(logs, absence),
       handOver: logs.handOver,
     });
+    contribute(reloadGuards, { holds: () => logs.hosted.size > 0 ? "shards" : undefined });
     contribute(healthSources, () => logHealth(logs, config));
     contribute(adminRoutes, logRoutes(logs));
     for (const family of logFamilies(logs)) contribute(metricFamilies, family);

@@ -14,6 +14,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { sessionBranches, transactions } from "../../../core/contracts/transactions.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isRunning, sessionShards } from "../../shared/backup/shard_requests.ts";
@@ -54,7 +55,7 @@ const plugin: Plugin<Sessions> = definePlugin({
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   setup({ needs, host, signal, own, contribute }): Sessions {
-    const { services, log, databases, identity, transactions } = needs;
+    const { services, log, databases, identity } = needs;
     const self = () => {
       const { cluster, type, id } = identity.self;
       return { cluster, type, id };
@@ -69,7 +70,7 @@ const plugin: Plugin<Sessions> = definePlugin({
         suspects: needs.suspects,
         memoryLimitBytes: needs.settings?.memoryLimitBytes,
         receivers: needs.receivers,
-        transactions,
+        transactions: needs.transactions,
         signal,
         isRunning: (run) => isRunning([...needs.engines][0], run),
         openIndexHosts: (type, options) => open(type, options),
@@ -89,6 +90,10 @@ const plugin: Plugin<Sessions> = definePlugin({
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     const statistics = () => hosting.statistics();
     contribute(nativeMemory, () => hosting.memoryBytes);
+    contribute(reloadGuards, {
+      holds: () => hosting.isHosting ? "hosted sessions" : undefined,
+      uses: [outboxReceivers, transactions],
+    });
     contribute(healthSources, () => hosting.health());
     contribute(adminRoutes, sessionRoutes(statistics, () => hosting.diskBytes));
     contribute(metricFamilies, diskMetric(() => hosting.diskBytes));

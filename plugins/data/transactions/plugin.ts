@@ -26,6 +26,7 @@ import {
 } from "../../../core/contracts/transactions.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { definePlugin, live, type LiveList, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import type { CommitSetup } from "./commit.ts";
@@ -95,6 +96,7 @@ const plugin: Plugin<Transactions> = definePlugin({
       },
     };
     contribute(adminRoutes, transactionRoutes(provided));
+    contribute(reloadGuards, { uses: [coordination, sessions, outboxReceivers, upgrade] });
     contribute(healthSources, () => healthOf(recovery));
     contribute(metricsSources, {
       category: "failover",

@@ -19,6 +19,7 @@ import { healthSources, metricFamilies, tracer } from "../../../core/contracts/t
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { type Workflows, workflows } from "../../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
@@ -106,6 +107,7 @@ const plugin: Plugin<Workflows> = definePlugin({
       }),
     );
     contribute(outboxReceivers, runReceiver(connection, parts.tracing));
+    contribute(reloadGuards, { uses: [transactions, queues, upgrade] });
     contribute(healthSources, () => hosting.health());
     for (const family of hosting.metrics()) contribute(metricFamilies, family);
     contribute(restoreComparisons, () => new CommitComparison());

@@ -1,6 +1,6 @@
 /** The admin routes under /api/v1/cluster, which expose `Views` over HTTP. */
 import { z } from "zod";
-import type { ClusterView, Views } from "../../../core/contracts/views.ts";
+import type { ClusterView, ConfigView, Views } from "../../../core/contracts/views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { levels } from "../../../core/node/recorder.ts";
@@ -105,8 +105,9 @@ export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRo
       body: actionSchema,
       async handler({ request, params, body }) {
         const { name } = deps.access.check(request);
-        await requireViews(deps).act(params.id, body, name);
-        return json({}, 202);
+        const views = requireViews(deps);
+        await views.act(params.id, body, name);
+        return json(body.do === "config" ? await pendingOf(views, params.id) : {}, 202);
       },
     }),
     route("GET", `${root}/nodes/:id/:view`, {
@@ -199,4 +200,10 @@ function streamResponder({ host, access, signal }: ClusterRoutesDependencies) {
     });
     return new Response(body, { headers });
   };
+}
+
+/** Returns the changes that wait for a restart of a node, if there are any. */
+async function pendingOf(views: Views, node: string): Promise<Pick<ConfigView, "pending">> {
+  const { pending } = await views.read(node, "config") as ConfigView;
+  return pending?.length ? { pending } : {};
 }

@@ -14,6 +14,8 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
+import { sameRaw } from "../../../core/kernel/config.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { FileWatch } from "../../../core/kit/file_watch.ts";
 import {
   checkCredentials,
@@ -46,6 +48,20 @@ export interface CredentialWatcher extends AsyncDisposable {
   readonly problem: string | undefined;
   /** Runs after each change. */
   onChange(changed: (loaded: LoadedCredentials) => void): Disposable;
+  /** Reads and checks other files, for `switchTo`. @throws if they cannot be used. */
+  prepare(paths: CredentialPaths): Promise<void>;
+  /** Uses the prepared files, or those that were in use before them. False for any others. */
+  switchTo(paths: CredentialPaths): boolean;
+}
+
+/** Reads and checks credential files. @throws `identity_missing` or `identity_invalid`. */
+export async function loadAccepted(
+  { paths, host, refuse }: WatcherOptions,
+): Promise<LoadedCredentials> {
+  const loaded = checkCredentials(await readCredentials(paths), paths, host.wallTime());
+  const refusal = refuse?.(loaded);
+  if (refusal !== undefined) throw new MycnetError("identity_invalid", refusal);
+  return loaded;
 }
 
 /**
@@ -68,10 +84,10 @@ function stampOf(path: string): Promise<string> {
 
 class Watcher implements CredentialWatcher {
   current: LoadedCredentials;
-  readonly #options: WatcherOptions;
+  #options: WatcherOptions;
   readonly #subscribers = new Set<(loaded: LoadedCredentials) => void>();
   readonly #pollTimer: Timer;
-  readonly #files: string[];
+  #prepared: readonly { paths: CredentialPaths; loaded: LoadedCredentials }[] = [];
   readonly #watch: FileWatch;
   #settling: Timer | undefined;
   #checking: Promise<void> | undefined;
@@ -84,8 +100,6 @@ class Watcher implements CredentialWatcher {
     this.#options = options;
     this.current = loaded;
     this.#pollTimer = options.host.every(rereadPeriodMs, () => void this.#check(true));
-    const { certPath, keyPath, caCertPath } = options.paths;
-    this.#files = [certPath, keyPath, caCertPath];
     this.#watch = new FileWatch(this.#files, () => this.#checkSoon(), (error) => {
       options.host.log.debug("Cannot watch the credential files; polling instead", {
         error: textOf(error),
@@ -103,6 +117,23 @@ class Watcher implements CredentialWatcher {
     return { [Symbol.dispose]: () => void this.#subscribers.delete(subscriber) };
   }
 
+  async prepare(paths: CredentialPaths): Promise<void> {
+    if (sameRaw(paths, this.#options.paths)) return;
+    const loaded = await loadAccepted({ ...this.#options, paths });
+    this.#prepared = [{ paths, loaded }, { paths: this.#options.paths, loaded: this.current }];
+  }
+
+  switchTo(paths: CredentialPaths): boolean {
+    if (sameRaw(paths, this.#options.paths)) return true;
+    const loaded = this.#prepared.find((it) => sameRaw(it.paths, paths))?.loaded;
+    if (loaded === undefined) return false;
+    this.#options = { ...this.#options, paths };
+    this.current = loaded;
+    for (const subscriber of [...this.#subscribers]) this.#notify(subscriber, loaded);
+    this.#checkSoon();
+    return true;
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#disposed) return;
     this.#disposed = true;
@@ -111,6 +142,11 @@ class Watcher implements CredentialWatcher {
     this.#subscribers.clear();
     await this.#checking;
     await this.#watch[Symbol.asyncDispose]();
+  }
+
+  get #files(): string[] {
+    const { certPath, keyPath, caCertPath } = this.#options.paths;
+    return [certPath, keyPath, caCertPath];
   }
 
   #checkSoon(): void {
@@ -136,6 +172,7 @@ class Watcher implements CredentialWatcher {
     await this.#watch.renew(this.#files);
     try {
       const credentials: Credentials = await readCredentials(paths);
+      if (paths !== this.#options.paths) return; // A reload has named other files meanwhile.
       if (this.#disposed || sameCredentials(credentials, this.current.credentials)) {
         this.#problem = "";
         return;

@@ -21,7 +21,12 @@ import {
   type Topic,
   topic,
 } from "../../../core/kernel/host.ts";
-import { holderOf } from "../../../core/kit/address.ts";
+import {
+  formatHostPort,
+  holderOf,
+  type HostPort,
+  parseHostPort,
+} from "../../../core/kit/address.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
 
 /**
@@ -382,5 +387,27 @@ export class PendingHandshakes implements Disposable {
     return ranked.reverse()
       .sort((a, b) => Number(a.isMoving) - Number(b.isMoving) || b.rank - a.rank)
       .map(({ place }) => place);
+  }
+}
+
+/** Checks that a TCP port can be opened. @throws `address_in_use` or `address_invalid`. */
+export function checkFree({ host: hostname, port }: HostPort): void {
+  try {
+    Deno.listen({ hostname, port }).close();
+  } catch (error) {
+    throw asListenError(error, formatHostPort(hostname, port));
+  }
+}
+
+/** Checks that a listener could move to another address. @throws as {@linkcode checkFree}. */
+export function checkRebind(current: string | undefined, next: string | undefined): void {
+  if (next === undefined || next === current) return;
+  const { host, port } = parseHostPort(next, "bindAddress");
+  const isOwnPort = current !== undefined && parseHostPort(current).port === port;
+  try {
+    checkFree({ host: host || "0.0.0.0", port: isOwnPort ? 0 : port });
+  } catch (error) {
+    // The next process may have other permissions.
+    if (!(error instanceof Deno.errors.NotCapable)) throw error;
   }
 }

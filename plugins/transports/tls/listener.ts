@@ -14,7 +14,6 @@ import {
   type TLSSocket,
 } from "node:tls";
 import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { maxSlowdown } from "../../../core/kernel/starvation.ts";
 import { type HostPort, networkOf } from "../../../core/kit/address.ts";
 import {
   type AcceptBackoff,
@@ -48,7 +47,7 @@ interface Handshake extends PendingHandshake {
 export class TlsListener implements AsyncDisposable {
   readonly #options: TlsListenerOptions;
   readonly #acceptor: TcpAcceptor;
-  readonly #tls: TlsServer;
+  #tls: TlsServer;
   /** Keyed by `endsOf`. */
   readonly #handshakes = new Map<string, Handshake>();
   readonly #unauthenticated: PendingHandshakes;
@@ -58,19 +57,7 @@ export class TlsListener implements AsyncDisposable {
   constructor(options: TlsListenerOptions) {
     this.#options = options;
     this.#timeout = new HandshakeTimeout(options.host);
-    this.#tls = createTlsServer({
-      ...options.context.options,
-      requestCert: true,
-      // The link protocol reports the reason for a refusal; see authenticate.ts.
-      rejectUnauthorized: false,
-      ALPNProtocols: [...protocolNames],
-      // Longer than this class's own timeout, which also closes the socket.
-      handshakeTimeout: maxSlowdown * options.handshakeTimeoutMs + 1000,
-    });
-    this.#tls.on("secureConnection", (socket) => this.#secured(socket));
-    this.#tls.on("tlsClientError", (error) => {
-      options.host.log.debug("TLS handshake failed", { error: error.message });
-    });
+    this.#tls = this.#createServer(options.context);
     const { host, reception } = options;
     this.#acceptor = new TcpAcceptor({
       host,
@@ -89,9 +76,9 @@ export class TlsListener implements AsyncDisposable {
     return this.#acceptor.listen(bind);
   }
 
-  /** New handshakes use these credentials. */
+  /** New handshakes use these credentials and this policy. */
   renew(context: TlsContext): void {
-    this.#tls.setSecureContext(context.options);
+    this.#tls = this.#createServer(context);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -99,6 +86,23 @@ export class TlsListener implements AsyncDisposable {
     const closed = this.#acceptor[Symbol.asyncDispose]();
     this.#unauthenticated[Symbol.dispose]();
     await closed;
+  }
+
+  #createServer(context: TlsContext): TlsServer {
+    const server = createTlsServer({
+      ...context.options,
+      requestCert: true,
+      // The link protocol reports the reason for a refusal; see authenticate.ts.
+      rejectUnauthorized: false,
+      ALPNProtocols: [...protocolNames],
+      // The maximum. This class has its own timeout, which a reload may change.
+      handshakeTimeout: 2 ** 31 - 1,
+    });
+    server.on("secureConnection", (socket) => this.#secured(socket));
+    server.on("tlsClientError", (error) => {
+      this.#options.host.log.debug("TLS handshake failed", { error: error.message });
+    });
+    return server;
   }
 
   #connected(socket: Socket): void {

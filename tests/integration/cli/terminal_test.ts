@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { z } from "zod";
 import { event } from "../../../plugins/shared/http/event_stream.ts";
 import { draw } from "../../../cli/commands/top.ts";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
@@ -190,6 +191,27 @@ Deno.test("--tail counts the events that are wanted, and a type that there is no
   await run(it, "config set plugins.services.balancer round_robin");
   assert.match((await run(it, "events --type node_started --tail 1")).out, /node_started/);
   assert.match((await run(it, "events --type nod_failed")).err, /did you mean "node_failed"/);
+});
+
+Deno.test("config and status say which changes are live, and which wait for a restart", async () => {
+  await using it = await lab(2);
+  for (const node of it.cluster.nodes) node.store("flags", z.int(), { tier: "latent" });
+  const config = async (line: string) => (await run(it, `config ${line}`)).out;
+  assert.match(await config("set node.connectionTimeout 7s"), /overridden .* \(live\)\n$/);
+  assert.match(
+    await config("set node.bindAddress 127.0.0.2:0 --all"),
+    /^node-2: node.bindAddress waits for a restart, .* discards overrides.*\nnode-1: /,
+  );
+  assert.doesNotMatch(await config("get node"), /127.0.0.2/);
+  assert.match(await config("diff"), /"7s" +live override\nnode.bindAddress waits/);
+  assert.match((await run(it, "status")).out, /config +waits for a restart: node.bindAddress\n/);
+  assert.equal(JSON.parse(await config("unset node.bindAddress --json")).live, true);
+  assert.doesNotMatch((await run(it, "status")).out, /waits/);
+  await it.cluster.nodes[0].reconfigure({ node: { bindAddress: "127.0.0.3:0" } });
+  assert.match(
+    await config("diff"),
+    /"127.0.0.3:0" .* waits for a restart\n[^]* holds [\w ]+\.\n$/,
+  );
 });
 
 Deno.test("config sets, shows, compares and takes back, on one node or all", async () => {

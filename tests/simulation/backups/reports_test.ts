@@ -6,6 +6,7 @@ import { backups } from "../../../plugin.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { account, accountParts, Bank, numbered, once } from "./fixture.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const overwrite = { overwrite: true };
 const withShards = (shards) => ({
@@ -253,7 +254,7 @@ scenario("a restore that cannot reopen the data says to run it again", once, asy
   const file = await bank.backUp();
   const failed = assert.rejects(bank.restore(file, overwrite), /was interrupted/);
   await sim.run(500);
-  await bank.node.reconfigure({ node: { connectionTimeout: 7777 } });
+  await restartPlugins(bank.node);
   await failed;
   await bank.restore(file, overwrite);
   assert.equal(await prices(bank).get("tea"), 1);

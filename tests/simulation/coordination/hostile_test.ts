@@ -9,6 +9,7 @@ import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { coordinationService } from "../../../plugins/cluster/coordination/raft/service.ts";
 import { scenario } from "../harness.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const once = { seeds: 1, maxVirtualMs: 3_600_000 };
 
@@ -149,7 +150,7 @@ scenario("a watch goes on over a reload of its node, and ends with the node", on
     seen.push("end");
   })();
   await sim.run(1000);
-  await b.value.reconfigure({ node: { connectionTimeout: 4321 } });
+  await restartPlugins(b.value);
   await a.value.store("s", z.int()).set("x", 1);
   await sim.run(5000);
   await b.stop();

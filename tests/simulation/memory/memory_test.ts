@@ -6,6 +6,7 @@ import { memoryExchange } from "../../../core/contracts/memory.ts";
 import { codeOf, type Node } from "../../../mod.ts";
 import { simulatedNode, type Simulation, type StartNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const pages = 24;
 const bytes = pages * 4096;
@@ -66,11 +67,10 @@ class Ledger {
   /** Has the links of some nodes start anew, and all that rests on them. */
   async reload(names: string[]): Promise<void> {
     const sim = this.#sim;
-    const node = { connectionTimeout: 5001 + Math.floor(sim.now / 100) };
     await (this.#reloading = Promise.all(
       sim.nodes.filter((it) => names.includes(it.name)).map(async ({ value }) => {
         await sim.run(sim.random.float() * 10);
-        await (value as Node).reconfigure({ node });
+        await restartPlugins(value as Node);
       }),
     ));
     this.#reloading = undefined;

@@ -11,6 +11,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const bytes = 64 * 4096;
 const once = { seeds: 1, transport: { authentication: "fiat" } } as const;
@@ -68,8 +69,7 @@ async function saved(node: SimNode<Node>) {
   return () => state(node, "", { method: "POST", body });
 }
 
-const reload = ({ value }: SimNode<Node>, connectionTimeout = 7000) =>
-  value.reconfigure({ node: { connectionTimeout } });
+const reload = ({ value }: SimNode<Node>) => restartPlugins(value);
 
 // Compare https://github.com/superfly/litefs/issues/331
 scenario("a region outlives a restore from before it was made", once, async (sim) => {
@@ -207,7 +207,7 @@ for (const holders of ["x", "xy"]) {
       await written(nodes.x, value);
       await Promise.all([...holders].map(async (it) => {
         // The second finds it before it is known who goes on.
-        for (let time = 0; time < value; time++) await reload(nodes[it], 7000 + 10 * value + time);
+        for (let time = 0; time < value; time++) await reload(nodes[it]);
       }));
       await holds(nodes.x, value);
     }
@@ -324,7 +324,7 @@ scenario("pages that came while no exchange ran are not acknowledged", once, asy
     return x.value.get(memoryExchange).connect("a", id, new AbortController().signal);
   }));
   await sim.run(20);
-  await a.value.reconfigure({ plugins: { "memory-exchange": false } });
+  await a.value.reconfigure({ plugins: { "memory-exchange": false } }, { force: true });
   const dropped = assert.rejects(first.checkpoint(1, memory, [0]));
   await sim.run(10);
   await a.value.reconfigure({ plugins: { "memory-exchange": {} } });

@@ -4,6 +4,7 @@ import { z } from "zod";
 import { backups } from "../../../plugin.ts";
 import { Table } from "../../../plugins/shared/shards/table.ts";
 import { many, queueOf, sleep, test } from "./fixture.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 test("a clock that was ahead does not stop retention", { keep: { count: 2 } }, async (it) => {
   const { sim, queue, work } = it;
@@ -53,7 +54,7 @@ for (const where of ["a", "w"]) {
     node.work(it.definition, (ms, { signal }) => sleep(ms, signal));
     const { id } = await queue.add(8000);
     await it.sim.run(1000);
-    await Promise.all([queue.result(id), node.reconfigure({ node: { connectionTimeout: 4321 } })]);
+    await Promise.all([queue.result(id), restartPlugins(node)]);
     await queue.result((await queue.add(0)).id);
   });
 }

@@ -58,7 +58,7 @@ scenario(
     world.load("again", load);
     for (let round = 1; round <= 3; round++) {
       await sim.run(3000);
-      await world.reload(server, 5000 + round);
+      await world.reload(server);
       await world.whole();
     }
     await world.rest();

@@ -4,6 +4,7 @@ import { defineService, defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { once, queueOf } from "../queues/fixture.ts";
 import { LogWorld } from "../shards/fixture.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const jobs = queueOf();
 const methods = { id: { input: z.void(), output: z.string() } };
@@ -18,7 +19,7 @@ scenario("a drained node takes no shards, jobs or calls after a reload", once, a
     node.serve(who, { id: () => node.id });
   }
   await c.value.drain();
-  await c.value.reconfigure({ node: { connectionTimeout: 4321 } });
+  await restartPlugins(c.value);
   await sim.run(20_000);
   for (let round = 0; round < 20; round++) {
     await a.value.queue(jobs).add(round);
@@ -35,7 +36,7 @@ scenario("a drained only host takes no session calls after a reload", once, asyn
   await x.value.host(seat, { create: () => null, id: () => "x" }).whenReady();
   assert.equal(await v.value.session(seat, "k").id(), "x");
   await x.value.drain();
-  await x.value.reconfigure({ node: { connectionTimeout: 4321 } });
+  await restartPlugins(x.value);
   await sim.run(10_000);
   await assert.rejects(v.value.session(seat, "k").id());
 });

@@ -7,6 +7,7 @@ import { defineService, defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { LogWorld } from "../shards/fixture.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 
@@ -67,7 +68,7 @@ const interruptions = {
   "loses the quorum": [/quorum/, ({ world }) => world.nodes.v.pause(50_000)],
   "meets a reload": [
     /reloaded its configuration/,
-    ({ world }) => world.nodes.x.value.reconfigure({ node: { connectionTimeout: 4321 } }),
+    ({ world }) => restartPlugins(world.nodes.x.value),
   ],
 };
 for (const [name, [reason, interrupt]] of Object.entries(interruptions)) {

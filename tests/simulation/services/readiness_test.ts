@@ -6,6 +6,7 @@ import { type Services, services } from "../../../plugin.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { cluster, once } from "../coordination/fixture.ts";
 import { scenario } from "../harness.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const desk = defineService("desk", {
   version: 1,
@@ -90,7 +91,7 @@ scenario("whenReady waits for the check, also across a reload", once, async (sim
     message: /the database is down/,
   });
   const ready = serving.whenReady();
-  const report = await node.reconfigure({ node: { connectionTimeout: 4321 } });
+  const report = await restartPlugins(node);
   assert.ok(report.started.some(({ id }) => id === "program"));
   isUp = true;
   await ready;

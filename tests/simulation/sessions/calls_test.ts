@@ -15,6 +15,7 @@ import {
 import { transactionClient } from "../../../plugins/data/sessions/client.ts";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { FakeOwners, journal } from "../../harness/fake_owners.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 interface World {
   readonly sim: Simulation;
@@ -261,7 +262,7 @@ Deno.test("a session's client, its waiting calls and its subscriptions survive a
     const added = Promise.all([add("1"), add("2"), add("3")]);
     await sim.run(100);
     const before = desk.get(services);
-    await desk.reconfigure({ node: { bindAddress: "0.0.0.0:7001" } });
+    await restartPlugins(desk);
     assert.notEqual(desk.get(services), before);
     unready.clear();
     assert.deepEqual(await added, [1, 2, 3]);

@@ -5,6 +5,7 @@ import { CallError, serviceError } from "../../../mod.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { list, once, patient, SessionWorld } from "./fixture.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const range = (length: number) => Array.from({ length }, (_, at) => at + 1);
 
@@ -183,7 +184,7 @@ scenario("a reload of the caller keeps the order of its calls", once, async (sim
   await calls[80];
   const node = world.caller.value;
   const before = node.get(services);
-  await node.reconfigure({ node: { bindAddress: "0.0.0.0:7001" } });
+  await restartPlugins(node);
   assert.notEqual(node.get(services), before);
   assert.deepEqual(await Promise.all(calls), range(600));
 });

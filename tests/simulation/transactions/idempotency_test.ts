@@ -17,6 +17,7 @@ import {
   startCluster,
   untilFinished,
 } from "./ledger.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 const once = { seeds: 1, runs: 1, maxVirtualMs: 3_600_000 } as const;
 const hour = 3600 * 1000;
@@ -205,7 +206,7 @@ scenario("repeats get equal results for 24 hours, also without changes", once, a
   const body = () => ({ run: ++runs, at: new Date(5), zero: -0, none: undefined, big: 2n ** 70n });
   const run = (idempotencyKey: string) => a.value.transaction(body, { idempotencyKey });
   const [first, ...repeats] = await Promise.all([run("x"), run("x"), run("x")]);
-  await a.value.reconfigure({ node: { connectionTimeout: 4321 } });
+  await restartPlugins(a.value);
   assert.deepEqual([...repeats, await run("x")], [first, first, first]);
   runs = 10;
   for (const _ of [1, 2]) {

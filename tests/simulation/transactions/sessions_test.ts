@@ -24,6 +24,7 @@ import {
   untilPlaced,
 } from "./accounts.ts";
 import { coordinationState, injectFaults, pending, underLoad, untilFinished } from "./ledger.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 scenario("changes, events and timers take effect together or not at all", once, async (sim) => {
   const { nodes: [w], keys, keys: [x, y] } = await start(sim);
@@ -193,7 +194,7 @@ scenario(
     await owner.start();
     await untilPlaced(sim, w);
     for (const node of [w, ownerOf(x)]) {
-      await node.value.reconfigure({ node: { connectionTimeout: 4321 } });
+      await restartPlugins(node.value);
       await transfer(w, keys, patient);
     }
     assert.deepEqual(await balances(w, keys), [-3, 3]);

@@ -7,6 +7,7 @@ import { sessions } from "../../../plugin.ts";
 import { workflowType } from "../../../plugins/data/workflows/wire.ts";
 import { hostOrders, order } from "../queues/fixture.ts";
 import { flow, queueOf, sleep, test, throwing, workflowOf } from "./fixture.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 
 test("a run starts once, and its finished steps do not run again after a crash", async (t) => {
   const started = await t.start(async (_, run) => {
@@ -177,7 +178,7 @@ test("a stop lets a running step finish, and a reload ends no wait", async (t) =
   const result = t.run.result();
   await t.sim.run(5000);
   const before = t.node.get(sessions);
-  await t.node.reconfigure({ node: { connectionTimeout: 4321 } });
+  await restartPlugins(t.node);
   assert.notEqual(t.node.get(sessions), before);
   await t.run.signal("go", 1);
   assert.deepEqual([await result, t.ran], [1, ["a"]]);

@@ -247,6 +247,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     return !this.#hasLeft && this.voters.includes(this.#setup.identity.self.id);
   }
 
+  /** The non-empty tables in this member's copy of the state. */
+  get tables(): readonly string[] {
+    return [...this.#member?.state?.tables ?? []];
+  }
+
   membership(): MembershipView {
     const { identity, bootstraps } = this.#setup;
     const member = this.#member;

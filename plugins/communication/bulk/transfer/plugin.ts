@@ -28,6 +28,7 @@ import { duration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { bindMethods } from "../../../../core/kit/bind_methods.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
@@ -64,6 +65,9 @@ const plugin: Plugin<Bulk> = definePlugin({
   setup(scope): Bulk {
     scope.onReconfigure(() => true); // The configuration is read at each use.
     const node = scope.own(new NodeBulk(scope.host, scope.needs.peers, () => scope.config));
+    scope.contribute(reloadGuards, {
+      holds: () => node.metrics().bulk_active > 0 ? "transfers" : undefined,
+    });
     scope.contribute(metricsSources, {
       category: "communication",
       gauges: ["bulk_active"],

@@ -180,6 +180,11 @@ export class HttpCalls implements AsyncDisposable {
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
 
+  /** The number of calls and streams in flight. */
+  get size(): number {
+    return this.#inFlight.size;
+  }
+
   /** Changes the limits. In-flight calls continue. */
   set limits(limits: Limits) {
     this.#inFlight.limits = limits;

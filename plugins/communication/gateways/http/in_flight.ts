@@ -255,6 +255,10 @@ export class InFlightCalls implements AsyncDisposable {
     this.#shares = new FairShareQuota(limits.maxCalls);
   }
 
+  get size(): number {
+    return this.#calls.size;
+  }
+
   /** Changes the limits. In-flight calls continue. */
   set limits(limits: InFlightLimits) {
     this.#limits = limits;

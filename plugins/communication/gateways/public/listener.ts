@@ -17,8 +17,9 @@ import { AdminServer, type KeyPair } from "../../../shared/http/server.ts";
 import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import { sameRaw } from "../../../../core/kernel/config.ts";
 import { formatHostPort, type HostPort, parseHostPort } from "../../../../core/kit/address.ts";
-import { asListenError } from "../../../shared/network/listening.ts";
+import { checkFree } from "../../../shared/network/listening.ts";
 import type { Peer } from "./access.ts";
 import type { Config } from "./config.ts";
 import { backendAddress, ConnectionLimiter } from "./front.ts";
@@ -52,7 +53,10 @@ export function connectionLimit({ maxConnections, tls }: Config): number | false
 }
 
 /** @throws `config_invalid` unless both files exist and match. */
-function readKeyPair(baseDir: string, { certPath, keyPath }: NonNullable<Config["tls"]>): KeyPair {
+export function readKeyPair(
+  baseDir: string,
+  { certPath, keyPath }: NonNullable<Config["tls"]>,
+): KeyPair {
   const read = (source: string) => ({
     source,
     text: readTextSync(resolve(baseDir, source), { lossy: true }),
@@ -62,15 +66,6 @@ function readKeyPair(baseDir: string, { certPath, keyPath }: NonNullable<Config[
   } catch (cause) {
     const message = `tls: cannot use ${certPath} and ${keyPath}: ${textOf(cause)}`;
     throw new MycnetError("config_invalid", message, { cause });
-  }
-}
-
-/** @throws `address_in_use` or `address_invalid`. */
-function checkFree({ host: hostname, port }: HostPort): void {
-  try {
-    Deno.listen({ hostname, port }).close();
-  } catch (error) {
-    throw asListenError(error, formatHostPort(hostname, port));
   }
 }
 
@@ -86,7 +81,7 @@ interface ListenerDependencies {
 
 /** Opens and closes the gateway's port. */
 export class Listener implements AsyncDisposable {
-  readonly #deps: ListenerDependencies;
+  #deps: ListenerDependencies;
   readonly #bind: HostPort;
   readonly #timers = new DisposableStack();
   readonly #stopped = this.#timers.adopt(new AbortController(), (it) => it.abort());
@@ -125,6 +120,14 @@ export class Listener implements AsyncDisposable {
   health(): HealthReport {
     const reports = [this.#problem, this.#front?.acceptBackoff.health(), this.#server?.health()];
     return reports.find((it) => it && it.status !== "healthy") ?? { status: "healthy" };
+  }
+
+  /** Switches to the certificate files of a new configuration. @throws `config_invalid`. */
+  reconfigure(config: Config): void {
+    if (config.tls === undefined || sameRaw(config.tls, this.#deps.config.tls)) return;
+    this.#tls = readKeyPair(this.#deps.baseDir, config.tls);
+    this.#deps = { ...this.#deps, config };
+    this.#renew();
   }
 
   /** Closes the port. Requests that have arrived are still answered. */

@@ -7,6 +7,7 @@ import { databases } from "../../../../core/contracts/store.ts";
 import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
 import { liveConfig } from "../../../../core/kernel/config.ts";
 import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
 import { suspects } from "../../../shared/calls/suspects.ts";
 import { deliveryConfig } from "./config.ts";
 import { newSenders, NodeDelivery } from "./delivery.ts";
@@ -52,6 +53,10 @@ const plugin: Plugin<Delivery> = definePlugin({
       category: "communication",
       gauges: ["messages_in_flight", "outbox_messages", "outbox_bytes", "dead_letters"],
       read: () => node.metrics(),
+    });
+    contribute(reloadGuards, {
+      holds: () =>
+        node.waiting().some((it) => it.messages > 0) ? "undelivered messages" : undefined,
     });
     contribute(healthSources, () => node.health());
     contribute(holders, new OutboxHolder(host, node));

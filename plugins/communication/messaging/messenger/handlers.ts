@@ -160,6 +160,11 @@ export class Handlers implements Disposable {
     this.#delivery.retryUnhandled();
   }
 
+  /** The message names of the running handlers. */
+  get runningNames(): string[] {
+    return Array.from(this.#invocations, (it) => it.name);
+  }
+
   /** Aborts the running invocations and unregisters all handlers. */
   [Symbol.dispose](): void {
     this.#disposed = true;

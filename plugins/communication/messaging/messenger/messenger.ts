@@ -108,6 +108,9 @@ export class NodeMessenger implements Messenger, Disposable {
   readonly #names = new Map<string, ResolvedType>();
   readonly #stop = new AbortController();
   #failed = 0;
+  /** The application's requests that await their response. */
+  #openRequests = 0;
+  readonly #requestSettled = (): void => void this.#openRequests--;
   readonly #countFailure = () => void this.#failed++;
 
   constructor(
@@ -286,6 +289,11 @@ export class NodeMessenger implements Messenger, Disposable {
     return { failed_sends: this.#failed, messages_dropped: dropped, messages_failed: lost };
   }
 
+  /** True while the application awaits a response, or one of its handlers runs. */
+  get hasOpenRequests(): boolean {
+    return this.#openRequests > 0 || this.#handlers.runningNames.some(isApplicationMessage);
+  }
+
   /** Fails waiting senders, aborts running handlers and unregisters them. */
   [Symbol.dispose](): void {
     this.#stop.abort(new MycnetError("closed", "this node is stopping or reloading"));
@@ -399,6 +407,10 @@ export class NodeMessenger implements Messenger, Disposable {
       );
       pending.opened(exchange, this.#deadlines.add(leftMs, pending.expire.bind(pending)));
       if (signal) pending.heed(signal);
+      if (isApplicationMessage(name)) {
+        this.#openRequests++;
+        pending.onSettled(this.#requestSettled);
+      }
       return pending.answer;
     } catch (error) {
       this.#failed++;
@@ -432,6 +444,10 @@ function withCode(error: unknown): Error & { readonly code: ErrorCode } {
   return new MycnetError("internal", textOf(error), { cause: error });
 }
 
+function isApplicationMessage(name: string): boolean {
+  return name.startsWith("custom.") && !name.startsWith("custom.mycnet.");
+}
+
 function checkBytes(bytes: Uint8Array): void {
   if (bytes instanceof Uint8Array) return;
   throw new MycnetError("invalid_argument", `bytes: must be a Uint8Array, got ${typeof bytes}`);
@@ -453,6 +469,7 @@ class PendingRequest implements ExchangeHandlers {
   #deadline: Deadline | undefined;
   #exchange: Exchange | undefined;
   #settled = false;
+  #onSettled: (() => void) | undefined;
   #aborted: (() => void) | undefined;
 
   /**
@@ -536,9 +553,16 @@ class PendingRequest implements ExchangeHandlers {
     this.#reject(error);
   }
 
+  /** Unlike `answer.finally`, this allocates nothing and hides no unhandled rejection. */
+  onSettled(callback: () => void): void {
+    if (this.#settled) callback();
+    else this.#onSettled = callback;
+  }
+
   #settle(): boolean {
     if (this.#settled) return false;
     this.#settled = true;
+    this.#onSettled?.();
     this.#deadline?.cancel();
     if (this.#aborted !== undefined) this.#signal?.removeEventListener("abort", this.#aborted);
     return true;

@@ -5,6 +5,7 @@ import { peers } from "../../../../core/contracts/peers.ts";
 import { metricsSources, tracer } from "../../../../core/contracts/telemetry.ts";
 import { duration } from "../../../../core/kernel/config.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
 import { defaultResultLimits, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { NodeMessenger } from "./messenger.ts";
@@ -55,6 +56,9 @@ const plugin: Plugin<Messenger> = definePlugin({
       new NodeMessenger(scope.host, peers, delivery, tracing, keyed, () => scope.config),
     );
     scope.contribute(metricsSources, { category: "communication", read: () => node.metrics() });
+    scope.contribute(reloadGuards, {
+      holds: () => node.hasOpenRequests ? "requests in flight" : undefined,
+    });
     return node;
   },
 });

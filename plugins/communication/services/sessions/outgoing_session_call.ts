@@ -82,6 +82,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   /** The directory's information on that node at the time. */
   #host: KnownHost | undefined;
   #attempts = 0;
+  #isCountedOpen = false;
   #pauses = 0;
   #mayHaveRun = false;
   /** True if the latest attempt was sent ahead of the call's turn. */
@@ -129,6 +130,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { tracing, counts, sessions, clock } = this.deps;
     this.#type = sessions.type(service);
     counts.made++;
+    counts.open++;
+    this.#isCountedOpen = true;
     if (tracing.active) this.#span = tracing.begin({ kind: "client", service, method });
     this.#trace = tracing.outgoing(this.#span);
     this.startedAtMs = clock.now();
@@ -583,6 +586,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   #finish(error?: CallError): void {
+    if (this.#isCountedOpen) this.deps.counts.open--;
+    this.#isCountedOpen = false;
     const { exchange } = this;
     this.over = true;
     this.exchange = undefined;

@@ -71,6 +71,11 @@ export class SessionHost implements AsyncDisposable {
     return this.#file?.bytes ?? 0;
   }
 
+  /** True if this node hosts any type. */
+  get isHosting(): boolean {
+    return this.#hosted.size > 0;
+  }
+
   /** The size of the sessions in in-memory databases, in bytes. */
   get memoryBytes(): number {
     return this.#inMemory.reduce((sum, it) => sum + it.liveBytes, 0);
