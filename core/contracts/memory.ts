@@ -129,6 +129,11 @@ export interface Replica extends AsyncDisposable {
    * Called on the primary when a new backup needs a checkpoint. Omit if checkpoints are frequent.
    */
   checkpointWanted?(): void;
+  /**
+   * Called on the primary when its node stops, drains or leaves. It takes a last checkpoint and calls
+   * {@linkcode Primary.handOver}. Without it, the backup continues from the latest checkpoint.
+   */
+  migrate?(): Promise<void>;
   /** True if it has no writer, so another node may take over and this copy becomes the backup. */
   readonly idle?: boolean;
 }
@@ -287,7 +292,10 @@ export interface Region extends AsyncDisposable {
   readonly backup: string | undefined;
   /** How dirty pages are detected, and what is `missing` for kernel-based tracking. */
   readonly tracking: { readonly by: "kernel" | "comparison"; readonly missing?: string };
-  /** Aborts when it is closed (`closed`), or another node has taken over (`lease_lost`). */
+  /**
+   * Aborts when it is closed (`closed`), or another node has taken over (`lease_lost`). When a stop,
+   * drain or leave moves the region, calls in flight can still commit until it is disposed of.
+   */
   readonly signal: AbortSignal;
   /**
    * Copies the dirty pages synchronously, and resolves once the backup has them.

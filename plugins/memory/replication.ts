@@ -7,7 +7,8 @@
  * is safe. The files in replication/:
  *
  * - replica_manager.ts manages this node's replicas, and answers control_messages.ts.
- * - local_replica.ts is one replica, and leadership.ts its role as primary.
+ * - local_replica.ts is one replica, and leadership.ts its role as primary, with backup_search.ts.
+ * - evacuation.ts moves the replicas away for a stop, a drain or a leave.
  * - records.ts reads and writes the records.
  * - regions.ts and region.ts implement regions, one kind of memory.
  * - views.ts has the admin routes, health and metrics.
@@ -16,15 +17,16 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { adminRoutes } from "../../core/contracts/admin.ts";
 import { coordination } from "../../core/contracts/coordination.ts";
+import { holders } from "../../core/contracts/holders.ts";
 import { identity, nodeRemoval, policy, policyChanged } from "../../core/contracts/identity.ts";
 import { memoryExchange, type Replication, replication } from "../../core/contracts/memory.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
-import { restartBlockers } from "../../core/contracts/node.ts";
 import { peers } from "../../core/contracts/peers.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import { ReplicaManager } from "./replication/replica_manager.ts";
 import { controlClient, controlHandler } from "./replication/control_messages.ts";
+import { Evacuation } from "./replication/evacuation.ts";
 import { Records } from "./replication/records.ts";
 import { Regions } from "./replication/regions.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
@@ -84,13 +86,11 @@ const plugin: Plugin<Replication> = definePlugin({
     own(host.on(policyChanged, police));
     contribute(adminRoutes, memoryRoutes(replicas));
     contribute(healthSources, () => memoryHealth(replicas, records));
-    contribute(restartBlockers, () => {
-      const name = replicas.onlyHere();
-      return name && `to back up "${name}", of which it has the only copy`;
-    });
+    const evacuation = own(new Evacuation(dependencies, replicas, regions));
+    for (const holder of evacuation.holders) contribute(holders, holder);
     for (const family of memoryFamilies(replicas)) contribute(metricFamilies, family);
     return {
-      keep: (kind, prepare) => replicas.keep(kind, prepare),
+      keep: (kind, prepare) => replicas.keep(kind, { prepare }),
       create: (spec, replica, backup) => replicas.create(spec, replica, backup),
       failOver: (name) => replicas.failOver(name),
       remove: (name) => replicas.remove(name),

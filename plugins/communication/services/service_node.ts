@@ -134,6 +134,11 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #stop = new DisposableStack();
   /** The drain timeouts of individual services, where set. */
   readonly #drainMs = new Map<string, number | undefined>();
+  /**
+   * Withdrawn services that stay for the node's other work. Disposing of one does not wait for that
+   * work, so that a program can pass its region on while shards are still moving.
+   */
+  readonly #lingering = new Set<string>();
   /** The drains in progress. */
   readonly #leaving = new Set<Promise<void>>();
   #stopping: Promise<void> | undefined;
@@ -263,7 +268,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     let left: Promise<void> | undefined;
     const leave = async () => {
-      if (this.#descriptions.has(name)) await this.#leave([name]);
+      if (this.#descriptions.has(name) || this.#lingering.has(name)) await this.#leave([name]);
       else await Promise.all(this.#leaving);
     };
     return { notReady: () => this.#notReady(name), [Symbol.asyncDispose]: () => left ??= leave() };
@@ -536,7 +541,8 @@ export class ServiceNode implements Services, AsyncDisposable {
       this.#checks.get(name)?.[Symbol.dispose]();
       this.#checks.delete(name);
       this.#descriptions.delete(name);
-      this.#drainMs.delete(name);
+      if (busy === undefined) this.#drainMs.delete(name);
+      else this.#lingering.add(name);
     }
     this.#publish();
     const longestMs = Math.max(...limits);
@@ -545,6 +551,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (needed !== undefined) await needed;
     const tookMs = host.now() - beganMs;
     await Promise.all(names.map(async (name, at) => {
+      this.#lingering.delete(name);
       await this.#server.drain(name, Math.max(0, limits[at] - tookMs));
       this.#directory.gone(name);
     }));

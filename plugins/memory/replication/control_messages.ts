@@ -8,11 +8,14 @@ import type { MessageHandler } from "../../../core/contracts/peers.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import { withPaths } from "../channel_status.ts";
 
+/** How long a response waits for the outcome of the move that its request started, in ms. */
+export const answerMs = 1000;
+
 const name = z.string().max(200);
 const id = z.string().max(40);
 const requestSchema = z.discriminatedUnion("do", [
-  /** Asks whether the node hosts this kind of memory. Sent first, since preparing can be slow. */
-  z.object({ do: z.literal("offer"), name, kind: name }),
+  /** Asks whether the node would hold this memory. Sent first, since preparing can be slow. */
+  z.object({ do: z.literal("offer"), name, kind: name, bytes: z.int().optional() }),
   /** Tells the node to prepare a replica with this id, and to accept its channel. */
   z.object({ do: z.literal("prepare"), name, id, epoch: z.int() }),
   /** Asks whether the node has the replica with this id. */
@@ -23,6 +26,8 @@ const requestSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("later"), name, version: z.number(), recovery: z.number() }),
   /** Asks the node to hand over an idle memory. The response is a {@linkcode Prospect}. */
   z.object({ do: z.literal("want"), name, waits: z.boolean() }),
+  /** Asks the primary to replace the sender's replica. The response is a {@linkcode Replacement}. */
+  z.object({ do: z.literal("replace"), name, id }),
   /** Tells the backup to take over. The response says whether it did. */
   z.object({ do: z.literal("take"), name }),
   /** Answered by a `PrimaryStatus`, or null. */
@@ -57,6 +62,17 @@ export const statusSchema = z.object({
   }).transform(withPaths).optional(),
 });
 
+const copySchema = z.object({ node: name, filled: figure });
+/** The response to `replace`. */
+export const replacementSchema = z.object({
+  copy: copySchema.optional(),
+  problem: text.optional(),
+});
+
+/** The node that is becoming the backup, and its progress from 0 to 1. */
+export type CopyProgress = z.infer<typeof copySchema>;
+/** The copy that will replace a backup, or why no node takes one. Empty if neither applies. */
+export type Replacement = z.infer<typeof replacementSchema>;
 /** A control request. */
 export type ControlRequest = z.infer<typeof requestSchema>;
 /**

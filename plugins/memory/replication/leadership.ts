@@ -12,44 +12,30 @@
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { pageLimits, promoteBackup, type ReplicaName, withBackup } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
-import type { Policy } from "../../../core/contracts/identity.ts";
 import {
   memoryChanged,
   type MemoryEvent,
-  type MemoryExchange,
   type PageChannel,
   type Primary,
   type PrimaryStatus,
   type Replica,
 } from "../../../core/contracts/memory.ts";
-import type { PeerInfo, Peers } from "../../../core/contracts/peers.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
 import { withPaths } from "../channel_status.ts";
 import { CheckpointMeter } from "./meter.ts";
-import type { Ask } from "./control_messages.ts";
-import type { MemoryRecord, Records } from "./records.ts";
+import { BackupSearch } from "./backup_search.ts";
+import { answerMs, type CopyProgress, type Replacement } from "./control_messages.ts";
+import type { ReplicationDependencies } from "./dependencies.ts";
+import type { MemoryRecord } from "./records.ts";
 
 /** The backoff between searches for a backup. */
 const searches = { initial: 250, cap: 5000, least: 0.5 };
-/** How many candidates are asked concurrently. */
-const askedAtOnce = 8;
-
-/** The dependencies shared by the classes of this plugin. */
-export interface ReplicationDependencies {
-  readonly host: Host;
-  readonly self: NodeDescription;
-  readonly peers: Peers;
-  readonly policy: Policy;
-  readonly exchange: MemoryExchange;
-  readonly records: Records;
-  readonly ask: Ask;
-  /** True if a backup must be in another datacenter. */
-  needsRemoteBackup?(): boolean;
-}
+/** The loss of a backup is planned if it asked for a replacement within this time, in ms. */
+const noticeMs = 10_000;
 
 export interface LeadershipSetup {
   /** The record that names this replica as the primary. */
@@ -76,6 +62,8 @@ interface Feed extends ReplicaName {
   acknowledged?: Promise<void>;
   /** True from the first attempt to write this feed into the record. */
   mayBeNamed: boolean;
+  /** When its node last asked for a replacement. */
+  noticeAtMs?: number;
 }
 
 /** The id of the channel that feeds a replica in an epoch. */
@@ -84,6 +72,7 @@ export const channelId = (replica: string, epoch: number) => `${replica}.${epoch
 /** Sends checkpoints, awaits their acks, and keeps a backup. */
 export class Leadership implements Primary {
   readonly epoch: number;
+  readonly search: BackupSearch;
   readonly #dependencies: ReplicationDependencies;
   readonly #setup: LeadershipSetup;
   readonly #name: string;
@@ -99,7 +88,10 @@ export class Leadership implements Primary {
   #released: Promise<unknown> = Promise.resolve();
   #writing: Promise<unknown> = Promise.resolve();
   #problem: string | undefined;
-  #suspect: string | undefined;
+  /** The search for a node to replace a backup that departs. */
+  #replacing: Promise<void> | undefined;
+  #replacementProblem: string | undefined;
+  #isAloneByPlan = false;
   #isRecruiting = false;
   #isLeaving = false;
 
@@ -111,7 +103,9 @@ export class Leadership implements Primary {
     this.#name = setup.record.name;
     this.#id = setup.record.primary.id;
     this.#number = setup.checkpoint;
-    this.#suspect = setup.suspect;
+    this.search = new BackupSearch(dependencies, setup.record, this.signal);
+    this.search.favourite = setup.favourite;
+    this.search.suspect = setup.suspect;
     this.#meter = new CheckpointMeter(dependencies.host);
   }
 
@@ -144,12 +138,25 @@ export class Leadership implements Primary {
 
   /** True if there is a backup, and it is in a datacenter that the configuration allows. */
   get hasRequiredBackup(): boolean {
-    return this.#backup !== undefined && this.#misplaced(this.#backup.holder) === undefined;
+    return this.#backup !== undefined && this.search.misplaced(this.#backup.holder) === undefined;
   }
 
   /** True while a node is being made the backup. */
   get isRecruiting(): boolean {
     return this.#isRecruiting;
+  }
+
+  /** The progress of the copy to a new backup, while there is one. */
+  get copy(): CopyProgress | undefined {
+    const feed = this.#feeds.values().find((it) =>
+      it !== this.#backup && !it.channel.signal.aborted
+    );
+    return feed && { node: feed.node, filled: feed.channel.status().filled };
+  }
+
+  /** True from the planned stop of a backup until the next one is in sync. */
+  get isAloneByPlan(): boolean {
+    return this.#isAloneByPlan && this.#backup === undefined;
   }
 
   /** True during a handover. */
@@ -219,6 +226,21 @@ export class Leadership implements Primary {
     await this.#recruit(node, () => this.backup !== node);
   }
 
+  /** Replaces the replica of a node that departs. Reports the progress if that takes long. */
+  async replace(node: string, id: string): Promise<Replacement> {
+    const { host } = this.#dependencies;
+    const feed = this.#feeds.values().find((it) => it.node === node && it.id === id);
+    if (feed === undefined) return {};
+    feed.noticeAtMs = host.now();
+    if (!feed.mayBeNamed) feed.channel[Symbol.dispose](); // No use in completing this copy.
+    if (feed !== this.#backup) return {};
+    this.#replacing ??= this.#replace(feed).finally(() => this.#replacing = undefined);
+    await raceTimeout(host, answerMs, this.#replacing, () => {});
+    const { copy } = this;
+    if (copy !== undefined) return { copy };
+    return this.#replacementProblem === undefined ? {} : { problem: this.#replacementProblem };
+  }
+
   async handOver(): Promise<void> {
     this.signal.throwIfAborted();
     const { replica } = this.#setup;
@@ -248,15 +270,6 @@ export class Leadership implements Primary {
     // The last search says nothing about the new rules, so commits wait for the next one.
     this.#problem = undefined;
     this.#state.changed();
-  }
-
-  /** Returns why a node's datacenter rules it out as the backup. */
-  #misplaced({ datacenter }: Pick<PeerInfo, "datacenter">): string | undefined {
-    const { self, needsRemoteBackup } = this.#dependencies;
-    if (!needsRemoteBackup?.()) return undefined;
-    if (self.datacenter === undefined) return "minDatacenters is 2, but node.datacenter is not set";
-    if (datacenter !== undefined && datacenter !== self.datacenter) return undefined;
-    return `minDatacenters is 2, so the backup must be in a datacenter other than ${self.datacenter}`;
   }
 
   status(): PrimaryStatus {
@@ -354,8 +367,10 @@ export class Leadership implements Primary {
     this.#feeds.delete(feed);
     if (this.#backup !== feed || this.signal.aborted) return;
     this.#backup = undefined;
-    this.#suspect = feed.node;
-    this.#dependencies.host.log.warn("Memory lost its backup.", {
+    this.search.suspect = feed.node;
+    const { host } = this.#dependencies;
+    this.#isAloneByPlan = host.now() - (feed.noticeAtMs ?? -Infinity) < noticeMs;
+    host.log.warn("Memory lost its backup.", {
       memory: this.#name,
       reason: textOf(feed.channel.signal.reason),
     });
@@ -366,14 +381,13 @@ export class Leadership implements Primary {
   async #maintainBackup(): Promise<never> {
     for (let failures = 0;;) {
       await this.#state.until(() => !this.hasRequiredBackup, this.signal);
-      const refusals = await this.#search();
-      if (refusals === undefined || this.hasRequiredBackup) {
+      const recruit = (node: string) => this.#recruit(node, () => !this.hasRequiredBackup);
+      const reason = await this.search.offer(this.search.candidates(), recruit);
+      if (reason === undefined || this.hasRequiredBackup) {
         failures = 0;
         continue;
       }
       this.signal.throwIfAborted();
-      const reason = refusals.slice(0, 3).join("; ") ||
-        (this.#misplaced(this.#dependencies.self) ?? "there is no other node");
       if (this.#problem === undefined) {
         this.#dependencies.host.log.warn("No backup node is available for a memory.", {
           memory: this.#name,
@@ -386,52 +400,10 @@ export class Leadership implements Primary {
     }
   }
 
-  /**
-   * Tries the candidates in order. @returns Each one's reason for refusing, or undefined on
-   * success.
-   */
-  async #search(): Promise<string[] | undefined> {
-    const { name, kind } = this.#setup.record;
-    const refusals: string[] = [];
-    for (const nodes = this.#candidates(); nodes.length > 0 && !this.signal.aborted;) {
-      const offers = nodes.splice(0, askedAtOnce).map((node) => {
-        const offer = this.#dependencies.ask(node, { do: "offer", name, kind }, this.signal);
-        offer.catch(() => {}); // It may never be awaited.
-        return { node, offer };
-      });
-      for (const { node, offer } of offers) {
-        try {
-          await offer;
-          return void await this.#recruit(node, () => !this.hasRequiredBackup);
-        } catch (error) {
-          const lacksPlugin = codeOf(error) === "unhandled";
-          refusals.push(
-            `${node}: ${lacksPlugin ? 'the "replication" plugin is not running' : textOf(error)}`,
-          );
-        }
-      }
-    }
-    return refusals;
-  }
-
-  /**
-   * The backup candidates, best first: near enough to be fast, but unlikely to fail with this node.
-   */
-  #candidates(): string[] {
-    const { host, self, peers } = this.#dependencies;
-    const flaws = (peer: PeerInfo) => [
-      peer.id === this.#suspect || peer.state === "suspect",
-      peer.id !== this.#setup.favourite,
-      peer.rack === self.rack && self.rack !== undefined,
-      peer.datacenter !== self.datacenter,
-      peer.type !== "sclerotia",
-    ];
-    const rank = (peer: PeerInfo) => flaws(peer).reduce((sum, it) => 2 * sum + Number(it), 0);
-    return peers.ids().flatMap((id) => peers.get(id) ?? [])
-      .filter((peer) => peer.type !== "hyphae" && this.#misplaced(peer) === undefined)
-      .map((peer) => ({ id: peer.id, rank: rank(peer) + host.random() }))
-      .sort((a, b) => a.rank - b.rank)
-      .map(({ id }) => id);
+  async #replace(feed: Feed): Promise<void> {
+    const nodes = this.search.candidates().filter((it) => it !== feed.node);
+    const recruit = (node: string) => this.#recruit(node, () => this.#backup === feed);
+    this.#replacementProblem = await this.search.offer(nodes, recruit);
   }
 
   /** Makes a node the backup, if that is still wanted after any other recruitment has ended. */
@@ -443,7 +415,7 @@ export class Leadership implements Primary {
     let spare: Feed | undefined;
     this.#isRecruiting = true;
     try {
-      const reason = this.#misplaced(await this.#holder(node));
+      const reason = this.search.misplaced(await this.#holder(node));
       if (reason !== undefined) throw new MycnetError("invalid_argument", reason);
       await ask(node, { do: "prepare", name: this.#name, id, epoch: this.epoch }, this.signal);
       const feed = spare = await this.#feed({ node, id }, false);

@@ -12,19 +12,13 @@ import { tookOver } from "../../../core/contracts/failover.ts";
 import type { MemorySpec, Replica } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Logger, raceTimeout } from "../../../core/kernel/host.ts";
-import {
-  channelId,
-  Leadership,
-  type LeadershipSetup,
-  type ReplicationDependencies,
-} from "./leadership.ts";
-import type { Prospect } from "./control_messages.ts";
+import { channelId, Leadership, type LeadershipSetup } from "./leadership.ts";
+import { answerMs, type Prospect, type Replacement } from "./control_messages.ts";
+import type { ReplicationDependencies } from "./dependencies.ts";
 import type { MemoryRecord } from "./records.ts";
 
 /** How long after its request a node counts as a standby for the memory. */
 const waitsMs = 5000;
-/** How long the response to a `want` request waits in case the handover fails. */
-const answerMs = 1000;
 /** How long a reloaded backup waits, so that its primary can continue first. */
 const primaryGraceMs = 1000;
 
@@ -77,6 +71,11 @@ export class LocalReplica {
   /** The leadership, while this replica is the primary. */
   get leadership(): Leadership | undefined {
     return this.#isStarted && !this.#leadership?.signal.aborted ? this.#leadership : undefined;
+  }
+
+  /** Aborts when the replica is discarded. */
+  get discarded(): AbortSignal {
+    return this.#over.signal;
   }
 
   /** True while this replica has neither a primary nor a backup. */
@@ -214,6 +213,7 @@ export class LocalReplica {
     const { leadership, replica } = this;
     const { host } = this.#dependencies;
     if (leadership === undefined) return "absent";
+    if (waits) leadership.search.addStandby(node);
     if (replica.idle) {
       this.#moving ??= leadership.moveBackup(node)
         .then(() => replica.idle ? leadership.handOver() : undefined)
@@ -231,6 +231,13 @@ export class LocalReplica {
         .finally(() => this.#standbyMs = host.now());
     }
     return "busy";
+  }
+
+  /** Handles the request of a departing node to replace its replica. */
+  async replace(node: string, id: string): Promise<Replacement> {
+    // A program is opening the memory, perhaps on that very node.
+    if (this.#moving !== undefined) return {};
+    return await this.leadership?.replace(node, id) ?? {};
   }
 
   /** Discards the replica. Never rejects. */

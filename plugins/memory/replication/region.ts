@@ -6,19 +6,16 @@
  */
 import { pageBytes } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
-import type {
-  Primary,
-  Region,
-  RegionCommit,
-  SharedRegion,
-} from "../../../core/contracts/memory.ts";
+import type { Region, RegionCommit, SharedRegion } from "../../../core/contracts/memory.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { pauseWriters } from "../../../core/kit/region_gate.ts";
+import { anySignal } from "../../../core/kit/timeout.ts";
 import { changedPages, WrittenPages } from "../written_pages.ts";
+import type { Leadership } from "./leadership.ts";
 
 const wasmPageBytes = 65_536;
 /** Bytes copied from the image per event loop turn. */
@@ -27,7 +24,7 @@ const turnBytes = 1024 * 1024;
 export interface RegionSetup {
   readonly host: Host;
   readonly name: string;
-  readonly primary: Primary;
+  readonly primary: Leadership;
   readonly image: Uint8Array;
   readonly tracking: "auto" | "comparison";
   readonly everyMs: number | undefined;
@@ -48,7 +45,10 @@ export class OpenRegion implements Region {
   readonly tracking: Region["tracking"] = { by: "kernel" };
   readonly #setup: RegionSetup;
   readonly #written: WrittenPages | undefined;
+  /** Tells the program to stop using the region. In a planned move, that precedes the close. */
   readonly #over = new AbortController();
+  readonly #closed = new AbortController();
+  #isWatched = false;
   readonly #deposed = () => this.#close(this.#setup.primary.signal.reason);
 
   /** Opens a region with a copy of the image. */
@@ -91,12 +91,18 @@ export class OpenRegion implements Region {
   }
 
   get signal(): AbortSignal {
+    this.#isWatched = true;
     return this.#over.signal;
+  }
+
+  /** True once the program has read {@linkcode signal}. Until then it cannot react to an abort. */
+  get isWatched(): boolean {
+    return this.#isWatched;
   }
 
   async commit(): Promise<RegionCommit> {
     const { host, primary, requireBackup } = this.#setup;
-    this.signal.throwIfAborted();
+    this.#closed.signal.throwIfAborted();
     // Checked before taking the dirty pages, which the kernel reports only once.
     if (primary.full) {
       throw new MycnetError(
@@ -109,11 +115,27 @@ export class OpenRegion implements Region {
     const released = primary.checkpoint(pages);
     primary.paused(host.now() - sinceMs);
     const checkpoint = await released;
-    return { checkpoint, pages: pages.length, backup: await primary.backed(requireBackup) };
+    const skipsBackup = primary.isAloneByPlan && !requireBackup();
+    const backup = skipsBackup ? undefined : await primary.backed(requireBackup);
+    return { checkpoint, pages: pages.length, backup };
+  }
+
+  /**
+   * Aborts the signal, but accepts the commits of calls in flight until the program disposes of the
+   * region, `workMs` have passed or `workEnded` aborts.
+   */
+  async closeGracefully(workMs: number, workEnded?: AbortSignal): Promise<void> {
+    this.#abort(new MycnetError("closed", `region "${this.name}" is moving to another node`));
+    await this.#setup.host.sleep(workMs, anySignal(this.#closed.signal, workEnded)).catch(() => {});
+    this.close();
+  }
+
+  close(): void {
+    this.#close(new MycnetError("closed", `region "${this.name}" was closed`));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    this.#close(new MycnetError("closed", `region "${this.name}" was closed`));
+    this.close();
     return Promise.resolve();
   }
 
@@ -132,23 +154,29 @@ export class OpenRegion implements Region {
     const log = new RateLimitedLogger(host);
     while (true) {
       try {
-        await host.sleep(ms, this.signal);
+        await host.sleep(ms, this.#closed.signal);
         await this.commit();
       } catch (error) {
-        if (this.signal.aborted) return;
+        if (this.#closed.signal.aborted) return;
         log.say("warn", "Periodic commit failed.", { memory: this.name, ...errorFields(error) });
       }
     }
   }
 
   #close(reason: unknown): void {
-    if (this.signal.aborted) return;
-    const { host, primary, closed } = this.#setup;
+    if (this.#closed.signal.aborted) return;
+    const { primary, closed } = this.#setup;
     primary.signal.removeEventListener("abort", this.#deposed);
     this.#written?.[Symbol.dispose]();
     closed();
+    this.#closed.abort(this.#over.signal.reason ?? reason);
+    this.#abort(reason);
+  }
+
+  #abort(reason: unknown): void {
+    if (this.#over.signal.aborted) return;
     abortSafely(this.#over, reason, (error) => {
-      host.log.error("Abort listener of a region threw.", errorFields(error));
+      this.#setup.host.log.error("Abort listener of a region threw.", errorFields(error));
     });
   }
 }

@@ -17,7 +17,7 @@ import type {
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
-import type { ReplicationDependencies } from "./leadership.ts";
+import type { ReplicationDependencies } from "./dependencies.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
 import type { Prospect } from "./control_messages.ts";
 import { checkSpec } from "./records.ts";
@@ -39,14 +39,25 @@ export interface RegionsConfig {
   readonly tracking: "auto" | "comparison";
 }
 
+/** A program's use of a region on this node, from its request until the region is closed. */
+export interface Claim {
+  /** True if it waits without a limit. A standby rests while its node departs. */
+  readonly isStandby: boolean;
+  /** True if the program fetched the region although the node was departing. */
+  isLate?: boolean;
+  /** The region, once it is open. */
+  region?: OpenRegion;
+}
+
 /** Opens regions by making this node the primary of their replicated memory. */
 export class Regions {
   readonly #dependencies: ReplicationDependencies;
   readonly #replicas: ReplicaManager;
   readonly #config: RegionsConfig;
   readonly #stopping: AbortSignal;
-  /** The names of regions that are open or being opened on this node. */
-  readonly #claimed = new Set<string>();
+  readonly #claims = new Map<string, Claim>();
+  /** The names of the regions that may not be opened here, because they are about to move. */
+  readonly #recalled = new Set<string>();
   readonly #images = new Set<Replica>();
 
   constructor(
@@ -59,7 +70,11 @@ export class Regions {
     this.#replicas = replicas;
     this.#config = config;
     this.#stopping = stopping;
-    replicas.keep(kind, (spec) => this.#blank(spec));
+    replicas.keep(kind, {
+      prepare: (spec) => this.#blank(spec),
+      checkRoom: (spec) => this.#checkRoom(spec),
+      isRequested: (name) => this.#claims.get(name)?.isStandby === false,
+    });
     replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
   }
 
@@ -77,22 +92,44 @@ export class Regions {
     if (this.#dependencies.self.type === "hyphae") {
       throw new MycnetError("permission_denied", "hyphae (client nodes) cannot hold regions");
     }
-    if (this.#claimed.has(name)) {
+    // A program need not dispose of a region whose signal has aborted.
+    if (this.#recalled.has(name)) this.#claims.get(name)?.region?.close();
+    if (this.#claims.has(name)) {
       throw new MycnetError("lock_held", `region "${name}" is already open on this node`, {
         remedy: "Reuse the open region, or dispose of it first.",
       });
     }
-    this.#claimed.add(name);
-    const closed = () => void this.#claimed.delete(name);
+    const claim: Claim = { isStandby: options.wait === Infinity };
+    this.#claims.set(name, claim);
+    const closed = () => void this.#claims.delete(name);
     try {
       const held = await this.#acquire(spec, options);
       const { host } = this.#dependencies;
       const { tracking } = this.#config;
-      return await OpenRegion.of({ ...held, host, name, tracking, everyMs, requireBackup, closed });
+      const setup = { ...held, host, name, tracking, everyMs, requireBackup, closed };
+      claim.isLate = this.#replicas.isDeparting && !claim.isStandby;
+      claim.region = await OpenRegion.of(setup);
+      return claim.region;
     } catch (error) {
       closed();
       throw error;
     }
+  }
+
+  claimOf(name: string): Readonly<Claim> | undefined {
+    return this.#claims.get(name);
+  }
+
+  /**
+   * Takes a region from the program, and keeps it closed until the result is disposed of.
+   * @param workMs how long the program may take to dispose of it.
+   * @param workEnded ends that time early, unless the region was opened during the departure.
+   */
+  async recall(name: string, workMs: number, workEnded: AbortSignal): Promise<Disposable> {
+    const claim = this.#claims.get(name);
+    this.#recalled.add(name);
+    await claim?.region?.closeGracefully(workMs, claim.isLate ? undefined : workEnded);
+    return { [Symbol.dispose]: () => void this.#recalled.delete(name) };
   }
 
   /** Waits until this node is the primary. */
@@ -106,7 +143,7 @@ export class Regions {
         throw new MycnetError("closed", "this node is stopping or reloading");
       }
       const local = this.#replicas.replicaOf(spec.name);
-      if (local?.leadership?.isLeaving === false) {
+      if (local?.leadership?.isLeaving === false && !this.#recalled.has(spec.name)) {
         checkFit(spec, local.spec);
         return { primary: local.leadership, image: local.replica.bytes };
       }
@@ -116,7 +153,10 @@ export class Regions {
       round.defer(() => news.abort());
       const over = anySignal(news.signal, signal, this.#stopping);
       try {
-        await orAborted(this.#ask(spec, options, host.now() < untilMs, over), over);
+        const { isDeparting } = this.#replicas;
+        const waits = !isDeparting && host.now() < untilMs;
+        const rests = isDeparting && wait === Infinity;
+        if (!rests) await orAborted(this.#ask(spec, options, waits, over), over);
         answeredMs = host.now();
       } catch (error) {
         const code = codeOf(error) ?? "";
@@ -172,12 +212,12 @@ export class Regions {
   }
 
   #image(name: string, bytes: Uint8Array): Replica {
-    const claimed = this.#claimed;
+    const isIdle = () => this.#isIdle(name);
     let primary: Primary | undefined;
     const image: Replica = {
       bytes,
       get idle() {
-        return !claimed.has(name);
+        return isIdle();
       },
       lead: (it) => void (primary = it),
       // An image is always consistent, so an empty checkpoint will do. The requester learns of a
@@ -187,6 +227,11 @@ export class Regions {
     };
     this.#images.add(image);
     return image;
+  }
+
+  #isIdle(name: string): boolean {
+    const claim = this.#claims.get(name);
+    return claim === undefined || claim.region === undefined && this.#recalled.has(name);
   }
 
   #checkRoom({ name, bytes }: MemorySpec): void {

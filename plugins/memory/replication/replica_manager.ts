@@ -4,7 +4,8 @@ import type { MemorySpec, MemoryStatus, Primary, Replica } from "../../../core/c
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout, topic } from "../../../core/kernel/host.ts";
 import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
-import type { Leadership, ReplicationDependencies } from "./leadership.ts";
+import type { ReplicationDependencies } from "./dependencies.ts";
+import type { Leadership } from "./leadership.ts";
 import { type ControlRequest, statusSchema } from "./control_messages.ts";
 import { checkSpec, type MemoryRecord, type StoredRecord } from "./records.ts";
 
@@ -16,14 +17,24 @@ const partingMs = 5000;
 /** Emitted with a memory's name when its record changes, or this node becomes its primary. */
 export const rolesChanged = topic<string>("memory.roles");
 
-type Prepare = (spec: MemorySpec) => Replica | Promise<Replica>;
+/** The code that manages one kind of memory. */
+export interface MemoryKind {
+  /** Creates a zeroed replica. Throws to decline it. */
+  prepare(spec: MemorySpec): Replica | Promise<Replica>;
+  /** Throws if a further replica would not fit. */
+  checkRoom?(spec: MemorySpec): void;
+  /** True if this node's program needs the memory here, even while the node departs. */
+  isRequested?(name: string): boolean;
+}
 
 /** Manages this node's replicas. Undocumented methods are described on `Replication`. */
 export class ReplicaManager implements AsyncDisposable {
+  /** True while this node stops, drains or leaves, and so declines new replicas. */
+  isDeparting = false;
   readonly #dependencies: ReplicationDependencies;
   readonly #retained: RetainedReplica[];
   readonly #closing: AbortSignal;
-  readonly #kinds = new Map<string, Prepare>();
+  readonly #kinds = new Map<string, MemoryKind>();
   readonly #replicas = new Map<string, LocalReplica>();
   /** The ids of replicas that are being created, by name. */
   readonly #preparing = new Map<string, string>();
@@ -62,19 +73,26 @@ export class ReplicaManager implements AsyncDisposable {
     );
   }
 
-  /** The name of a memory that would be lost with this node, if any. */
-  onlyHere(): string | undefined {
-    return this.#replicas.values().find((it) => it.isAlone)?.spec.name;
+  /** This node's replicas. */
+  all(): LocalReplica[] {
+    return [...this.#replicas.values()];
   }
 
-  keep(kind: string, prepare: Prepare): Disposable {
+  /** The linked nodes that could hold a replica of a memory. */
+  neighbours(name: string): string[] {
+    const { peers, policy } = this.#dependencies;
+    const links = peers.links().filter((it) => it.usable && !policy.refusal(it.peer, "hold", name));
+    return [...new Set(links.map((it) => it.peer.id))];
+  }
+
+  keep(kind: string, manager: MemoryKind): Disposable {
     if (this.#kinds.has(kind)) {
       throw new MycnetError(
         "duplicate_handler",
         `a handler for memories of kind "${kind}" is already registered`,
       );
     }
-    this.#kinds.set(kind, prepare);
+    this.#kinds.set(kind, manager);
     return {
       [Symbol.dispose]: () => {
         this.#kinds.delete(kind);
@@ -173,7 +191,7 @@ export class ReplicaManager implements AsyncDisposable {
     const local = this.#replicas.get(question.name);
     switch (question.do) {
       case "offer":
-        return void this.#preparerOf(question.kind);
+        return this.#checkOffer(question);
       case "prepare":
         return await this.#prepare(from, question);
       case "has":
@@ -184,6 +202,8 @@ export class ReplicaManager implements AsyncDisposable {
             this.#dependencies.records.recovery < question.recovery);
       case "want":
         return await local?.wantedBy(from, question.waits) ?? "absent";
+      case "replace":
+        return await local?.replace(from, question.id) ?? {};
       case "take":
         await local?.seize(`requested by "${from}"`);
         return local?.leadership !== undefined;
@@ -199,7 +219,7 @@ export class ReplicaManager implements AsyncDisposable {
     // When the whole cluster stops, there is no node left to wait for.
     const last = Promise.withResolvers<void>();
     using _looking = host.every(50, () => {
-      if (this.#replicas.keys().every((it) => this.#neighbours(it).length === 0)) last.resolve();
+      if (this.#replicas.keys().every((it) => this.neighbours(it).length === 0)) last.resolve();
     });
     await Promise.all([...this.#replicas.values()].map(async (local) => {
       if (this.#closing.aborted) {
@@ -214,16 +234,21 @@ export class ReplicaManager implements AsyncDisposable {
   async #isForgotten(name: string, version: number): Promise<boolean> {
     const { ask, self } = this.#dependencies;
     const question = { do: "later", name, version, recovery: 0 } as const;
-    const answers = [self.id, ...this.#neighbours(name)]
+    const answers = [self.id, ...this.neighbours(name)]
       .map((node) => ask(node, question, this.#stop.signal).catch(() => false));
     return (await Promise.all(answers)).includes(true);
   }
 
-  /** The linked nodes that could hold a replica of a memory. */
-  #neighbours(name: string): string[] {
-    const { peers, policy } = this.#dependencies;
-    const links = peers.links().filter((it) => it.usable && !policy.refusal(it.peer, "hold", name));
-    return [...new Set(links.map((it) => it.peer.id))];
+  #checkOffer({ name, kind, bytes = 0 }: ControlRequest & { do: "offer" }): void {
+    const manager = this.#managerOf(kind);
+    this.#checkStaying();
+    if (!this.#replicas.has(name)) manager.checkRoom?.({ name, kind, bytes });
+  }
+
+  #checkStaying(): void {
+    if (this.isDeparting) {
+      throw new MycnetError("unavailable", "the node is stopping, draining or leaving");
+    }
   }
 
   async #prepare(
@@ -248,9 +273,9 @@ export class ReplicaManager implements AsyncDisposable {
       throw new MycnetError("already_exists", `"${self.id}" holds "${name}" already`);
     }
     const spec = checkSpec(record);
-    const local = this.#addReplica(record, id, await this.#preparerOf(spec.kind)(spec));
+    const local = this.#addReplica(record, id, await this.#admit(spec).prepare(spec));
     try {
-      this.#preparerOf(spec.kind); // The kind's plugin may have stopped meanwhile.
+      this.#admit(spec); // The node or the kind's plugin may have begun to stop meanwhile.
       local.follow(record);
     } catch (error) {
       await local.end(new MycnetError("closed", "this replica cannot become the backup"));
@@ -258,10 +283,17 @@ export class ReplicaManager implements AsyncDisposable {
     }
   }
 
-  #preparerOf(kind: string): Prepare {
+  /** Returns the manager of a new replica. @throws if this node takes none. */
+  #admit({ kind, name }: MemorySpec): MemoryKind {
+    const manager = this.#managerOf(kind);
+    if (!manager.isRequested?.(name)) this.#checkStaying();
+    return manager;
+  }
+
+  #managerOf(kind: string): MemoryKind {
     this.#stop.signal.throwIfAborted();
-    const prepare = this.#kinds.get(kind);
-    if (prepare !== undefined) return prepare;
+    const manager = this.#kinds.get(kind);
+    if (manager !== undefined) return manager;
     throw new MycnetError(
       "plugin_missing",
       `the node has no plugin for memories of kind "${kind}"`,

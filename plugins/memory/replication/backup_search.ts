@@ -1,0 +1,121 @@
+/** Finds the nodes that can be a memory's backup. */
+import { textOf } from "@mycnet/protocols/text";
+import type { MemorySpec } from "../../../core/contracts/memory.ts";
+import type { PeerInfo } from "../../../core/contracts/peers.ts";
+import { codeOf } from "../../../core/kernel/errors.ts";
+import type { ReplicationDependencies } from "./dependencies.ts";
+
+/** How many candidates are asked concurrently. */
+const askedAtOnce = 8;
+/** How long after its latest request a node counts as a standby, in ms. */
+const standbyMs = 2000;
+
+/** A primary's ranking of the other nodes, and its requests to them. */
+export class BackupSearch {
+  /** The node that is asked first. */
+  favourite: string | undefined;
+  /** The node that is asked last, because it has just failed. */
+  suspect: string | undefined;
+  readonly #dependencies: ReplicationDependencies;
+  readonly #spec: MemorySpec;
+  readonly #signal: AbortSignal;
+  /** When each standby last asked for the memory. */
+  readonly #standbys = new Map<string, number>();
+
+  constructor(dependencies: ReplicationDependencies, spec: MemorySpec, signal: AbortSignal) {
+    this.#dependencies = dependencies;
+    this.#spec = spec;
+    this.#signal = signal;
+  }
+
+  /** Notes that a program on a node waits to open the memory. */
+  addStandby(node: string): void {
+    for (const it of this.#standbys.keys()) {
+      if (!this.isStandby(it)) this.#standbys.delete(it);
+    }
+    this.#standbys.set(node, this.#dependencies.host.now());
+  }
+
+  isStandby(node: string): boolean {
+    return this.#dependencies.host.now() - (this.#standbys.get(node) ?? -Infinity) < standbyMs;
+  }
+
+  /** Returns why a node's datacenter rules it out as the backup. */
+  misplaced({ datacenter }: Pick<PeerInfo, "datacenter">): string | undefined {
+    const { self, needsRemoteBackup } = this.#dependencies;
+    if (!needsRemoteBackup?.()) return undefined;
+    if (self.datacenter === undefined) return "minDatacenters is 2, but node.datacenter is not set";
+    if (datacenter !== undefined && datacenter !== self.datacenter) return undefined;
+    return `minDatacenters is 2, so the backup must be in a datacenter other than ${self.datacenter}`;
+  }
+
+  /** The known full and worker nodes other than this one. */
+  others(): PeerInfo[] {
+    const { peers } = this.#dependencies;
+    return peers.ids().flatMap((id) => peers.get(id) ?? []).filter((it) => it.type !== "hyphae");
+  }
+
+  /**
+   * The backup candidates, best first: near enough to be fast, but unlikely to fail with this node.
+   */
+  candidates(): string[] {
+    const { host, self } = this.#dependencies;
+    const flaws = (peer: PeerInfo) => [
+      peer.id === this.suspect || peer.state === "suspect",
+      peer.id !== this.favourite,
+      !this.isStandby(peer.id), // A standby would replace any other backup, with a second copy.
+      peer.rack === self.rack && self.rack !== undefined,
+      peer.datacenter !== self.datacenter,
+      peer.type !== "sclerotia",
+    ];
+    const rank = (peer: PeerInfo) => flaws(peer).reduce((sum, it) => 2 * sum + Number(it), 0);
+    return this.others()
+      .filter((peer) => this.misplaced(peer) === undefined)
+      .map((peer) => ({ id: peer.id, rank: rank(peer) + host.random() }))
+      .sort((a, b) => a.rank - b.rank)
+      .map(({ id }) => id);
+  }
+
+  /** The nodes that could be the backup once `successor` is the primary. */
+  candidatesOf(successor: string): string[] {
+    const { peers, policy, needsRemoteBackup } = this.#dependencies;
+    const datacenter = peers.get(successor)?.datacenter;
+    return this.others()
+      .filter((it) => it.id !== successor && !policy.refusal(it, "hold", this.#spec.name))
+      .filter((it) => !needsRemoteBackup?.() || it.datacenter !== datacenter)
+      .map((it) => it.id);
+  }
+
+  /**
+   * Offers the memory to the nodes, and calls `use` with those that accept until it succeeds.
+   * @returns why no node could be used, or undefined on success.
+   */
+  async offer(
+    nodes: readonly string[],
+    use?: (node: string) => Promise<void>,
+  ): Promise<string | undefined> {
+    const { name, kind, bytes } = this.#spec;
+    const { ask, self } = this.#dependencies;
+    const refusals: string[] = [];
+    for (let at = 0; at < nodes.length && !this.#signal.aborted; at += askedAtOnce) {
+      const offers = nodes.slice(at, at + askedAtOnce).map((node) => {
+        const offer = ask(node, { do: "offer", name, kind, bytes }, this.#signal);
+        offer.catch(() => {}); // It may never be awaited.
+        return { node, offer };
+      });
+      for (const { node, offer } of offers) {
+        try {
+          await offer;
+          await use?.(node);
+          return undefined;
+        } catch (error) {
+          const lacksPlugin = codeOf(error) === "unhandled";
+          refusals.push(
+            `${node}: ${lacksPlugin ? 'the "replication" plugin is not running' : textOf(error)}`,
+          );
+        }
+      }
+    }
+    return refusals.slice(0, 3).join("; ") || (this.misplaced(self) ?? "there is no other node");
+  }
+}

@@ -1,0 +1,21 @@
+/** What the classes of the `replication` plugin use of their node. */
+import type { NodeDescription } from "@mycnet/protocols/identity";
+import type { Policy } from "../../../core/contracts/identity.ts";
+import type { MemoryExchange } from "../../../core/contracts/memory.ts";
+import type { Peers } from "../../../core/contracts/peers.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import type { Ask } from "./control_messages.ts";
+import type { Records } from "./records.ts";
+
+/** The dependencies shared by the classes of this plugin. */
+export interface ReplicationDependencies {
+  readonly host: Host;
+  readonly self: NodeDescription;
+  readonly peers: Peers;
+  readonly policy: Policy;
+  readonly exchange: MemoryExchange;
+  readonly records: Records;
+  readonly ask: Ask;
+  /** True if a backup must be in another datacenter. */
+  needsRemoteBackup?(): boolean;
+}

@@ -1,0 +1,245 @@
+// Regions move off a node that stops, drains or leaves, and their callers notice nothing.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { holders } from "../../../core/contracts/holders.ts";
+import { type Region, replication } from "../../../core/contracts/memory.ts";
+import { maintenance } from "../../../core/contracts/node.ts";
+import { untilAborted } from "../../../core/kit/timeout.ts";
+import { defineService, type Node } from "../../../mod.ts";
+import { capability, definePlugin } from "../../../plugin.ts";
+import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+
+const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
+const bytes = 1 << 20;
+const tickets = defineService("tickets", {
+  version: 1,
+  methods: { next: { input: z.null(), output: z.number() } },
+});
+
+/** The full node `a` operates and calls. The others are workers that may hold regions. */
+class Site {
+  readonly nodes: Record<string, SimNode<Node>> = {};
+  constructor(readonly sim: Simulation) {}
+
+  static async start(sim: Simulation, workers: string, more = {}): Promise<Site> {
+    const site = new Site(sim);
+    const names = ["a", ...workers];
+    for (const name of names) {
+      const plugins = {
+        static: { seeds: names.map((it) => `${it}:7000`) },
+        policy: { allow: [{ types: ["rhizomorph"], hold: ["*"], serve: ["*"] }] },
+        raft: { found: name === "a" },
+        replication: { tracking: "comparison", ...(name === "a" && { maxRegionBytes: 0 }) },
+        "memory-exchange": { maxConnectionsPerNode: 1, compression: "never" },
+        ...more,
+      };
+      const type = name === "a" ? "sclerotia" : "rhizomorph";
+      site.nodes[name] = await sim.node(name, simulatedNode({ node: { type }, plugins }));
+    }
+    await sim.run(3000);
+    return site;
+  }
+
+  get operator() {
+    return this.nodes.a.value.get(maintenance);
+  }
+
+  /** The primary and the backup. */
+  async holders(): Promise<string> {
+    const [{ primary, backup = "" }] = await this.nodes.a.value.get(replication).list();
+    return primary + backup;
+  }
+
+  stop = (name: string) => this.sim.stop(name);
+  drain = (name: string) => this.nodes[name].value.drain({ timeout: "1m" });
+  leave = async (name: string) => {
+    await this.operator.leave(name, false);
+    await this.nodes[name].value.closed;
+    await this.sim.stop(name);
+  };
+
+  /** Opens and fills a region on x, with y as its backup. */
+  async write(options = {}): Promise<Region> {
+    const region = await this.nodes.x.value.memory("orders", { bytes, backup: "y", ...options });
+    region.bytes.fill(7);
+    await region.commit();
+    return region;
+  }
+
+  async assertIntact(name: string): Promise<void> {
+    await using region = await this.nodes[name].value.memory("orders", { bytes });
+    assert.ok(region.bytes.every((it) => it === 7));
+  }
+
+  /** Makes a copy of the region to z take this long. */
+  slowCopy(seconds: number): void {
+    for (const from of "xy") this.sim.link(from, "z", { bytesPerSecond: bytes / seconds });
+  }
+
+  /** Runs a hot standby on every worker, and calls it until the result is disposed of. */
+  async sellTickets(isWatching = true): Promise<AsyncDisposable> {
+    const { a, ...workers } = this.nodes;
+    for (const { value } of Object.values(workers)) {
+      this.#sell(value, isWatching).catch((error) => assert.equal(error.code, "closed"));
+      await this.sim.run(500);
+    }
+    assert.equal(await this.holders(), "xy");
+    const sold: unknown[] = [];
+    let isCalling = true;
+    const callers = [1, 2, 3].map(async () => {
+      while (isCalling) sold.push(await a.value.client(tickets).next(null).catch(String));
+    });
+    await this.sim.run(500);
+    return {
+      [Symbol.asyncDispose]: async () => {
+        await this.sim.run(1000);
+        isCalling = false;
+        await Promise.all(callers);
+        assert.deepEqual(sold.filter((it) => typeof it !== "number"), []);
+        assert.deepEqual(new Set(sold), new Set(sold.map((_, at) => at + 1)));
+      },
+    };
+  }
+
+  async #sell(node: Node, isWatching: boolean): Promise<void> {
+    while (true) {
+      const options = { bytes: 4096, wait: Infinity, requireBackup: true, backup: "y" };
+      await using region = await node.memory("tickets", options);
+      const sold = new Uint32Array(region.bytes.buffer, 0, 1);
+      await using _serving = node.serve(tickets, {
+        next: async () => {
+          await new Promise((resume) => setTimeout(resume, 100 + 200 * Math.random()));
+          const ticket = ++sold[0];
+          await region.commit();
+          return ticket;
+        },
+      });
+      await (isWatching ? untilAborted(region.signal) : new Promise(() => {}));
+    }
+  }
+}
+
+for (const operation of ["stop", "drain", "leave"] as const) {
+  for (const [who, names] of [["primary", "x"], ["backup", "y"], ["two holders", "xy"]]) {
+    scenario(`a ${operation} of a region's ${who} fails no call`, once, async (sim) => {
+      const site = await Site.start(sim, "xyzw");
+      await using _load = await site.sellTickets();
+      const since = sim.now;
+      await Promise.all([...names].map(site[operation]));
+      assert.ok(sim.now - since < 4000, `it took ${sim.now - since} ms`);
+      assert.match(await site.holders(), new RegExp(`^[^${names}]{2}$`));
+    });
+  }
+
+  scenario(`a ${operation} fails no call if the region's signal is ignored`, once, async (sim) => {
+    const site = await Site.start(sim, "xyz");
+    await using _load = await site.sellTickets(false);
+    await site[operation]("x");
+    assert.equal(await site.holders(), "yz");
+  });
+}
+
+scenario("a standby takes over while the drain still moves other data", once, async (sim) => {
+  const slow = definePlugin({
+    name: "slow",
+    summary: "Takes long to drain.",
+    provides: capability("slow"),
+    config: z.strictObject({}),
+    setup: ({ contribute, host }) =>
+      contribute(holders, {
+        holdings: () => [],
+        handOver: ({ operation }) => host.sleep(operation === "drain" ? 10_000 : 0),
+      }),
+  });
+  const site = await Site.start(sim, "xyz", { slow: { use: slow } });
+  await using _load = await site.sellTickets();
+  await site.drain("x");
+});
+
+scenario("a region moves to no drained node, unless a program opens it", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  const region = await site.write();
+  await site.drain("x");
+  await assert.rejects(region.commit(), { code: "closed" });
+  await site.drain("y");
+  assert.equal(await site.holders(), "zy");
+  await site.assertIntact("x");
+  await sim.run(2000);
+  sim.crash("x");
+  sim.crash("y");
+  await site.assertIntact("z");
+});
+
+for (const requireBackup of [false, true]) {
+  const commits = requireBackup ? "wait if they require one" : "go on";
+  scenario(`after a backup's stop during a slow copy, commits ${commits}`, once, async (sim) => {
+    const site = await Site.start(sim, "xyz");
+    const region = await site.write({ requireBackup });
+    site.slowCopy(12);
+    const stopped = site.stop("y");
+    await sim.run(1000);
+    assert.equal((await site.operator.report("x")).owes, 'to copy "orders" to "z"');
+    assert.equal((await region.commit()).backup, "y");
+    await stopped;
+    assert.match((await site.operator.report("x")).owes!, /only copy/);
+    assert.equal((await region.commit()).backup, requireBackup ? "z" : undefined);
+    await sim.until(() => region.backup === "z", 20_000);
+    assert.equal((await site.operator.report("x")).owes, undefined);
+  });
+}
+
+scenario("a leave waits for a slow copy, and shows its progress", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  await site.write({ bytes: 8 * bytes });
+  site.slowCopy(15);
+  const left = site.leave("x");
+  await sim.run(100_000);
+  const { leaveProgress } = await site.operator.report("x");
+  assert.match(leaveProgress!, /^handing over region "orders" \([6-9]\d% copied to "z"\)$/);
+  assert.equal(await site.holders(), "yx");
+  await left;
+  assert.equal(await site.holders(), "yz");
+});
+
+scenario("a node whose leave is cancelled takes copies again", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  await site.write();
+  site.slowCopy(15);
+  await site.operator.leave("y", false);
+  await site.operator.cancelLeave("y");
+  await sim.run(20_000);
+  await site.leave("z");
+  assert.equal(await site.holders(), "xy");
+});
+
+for (const name of "xy") {
+  scenario(`a leave of ${name} is refused if no node has room for its copy`, once, async (sim) => {
+    const site = await Site.start(sim, "xy");
+    const region = await site.write();
+    await site.operator.leave(name, false);
+    await sim.run(30_000);
+    const { leaveRefusal } = await site.operator.report(name);
+    assert.match(leaveRefusal!, /"orders" has no node to move to.*only 0 available.*Start another/);
+    assert.equal((await region.commit()).backup, "y");
+  });
+}
+
+scenario("a leave is refused at once if the cluster has too few nodes", once, async (sim) => {
+  const site = await Site.start(sim, "x");
+  await site.write();
+  await assert.rejects(site.leave("x"), /"orders" has no node to move to/);
+});
+
+for (const apartMs of [0, 3, 20]) {
+  scenario(`all nodes stop promptly, ${apartMs} ms apart`, once, async (sim) => {
+    const site = await Site.start(sim, "xyz");
+    await site.write();
+    const since = sim.now;
+    await Promise.all([..."ayxz"].map(async (name, at) => {
+      await sim.run(at * apartMs);
+      await site.stop(name);
+    }));
+    assert.ok(sim.now - since < 3000, `it took ${sim.now - since} ms`);
+  });
+}
