@@ -2,8 +2,8 @@
  * The `vm` plugin: virtual machines under QEMU, each a replicated memory of the kind "vm".
  *
  * The replication plugin decides which node runs a machine and which is its backup. This plugin
- * creates the replicas that it asks for, and forwards user commands to a machine's primary. A
- * stopping node migrates its machines first.
+ * creates the replicas that it asks for, and forwards user commands to a machine's primary.
+ * Replication also has machines migrate when their node stops, drains or leaves.
  *
  * The files in vm/:
  *
@@ -59,7 +59,7 @@ import { vmRoutes } from "./vm/routes.ts";
 const kind = "vm";
 /** The message name of commands. The default policy does not let clients send this class. */
 const orderName = "resource.allocation/vm";
-/** How long a stopping node waits for its machines to migrate. After that they fail over. */
+/** How long the stopping plugin waits for its machines to migrate. Then they fail over. */
 const leaveMs = 5000;
 
 /** A command for a machine's primary. */
@@ -255,7 +255,7 @@ class Machines implements VirtualMachines, AsyncDisposable {
     };
   }
 
-  /** Migrates every machine that has a backup. */
+  /** Migrates the machines that are still here when the plugin stops, as in a forced reload. */
   async evacuate(): Promise<void> {
     const migrations = [...this.#here].filter((it) => it.isBacked).map((it) => it.migrate());
     await raceTimeout(this.#environment.host, leaveMs, Promise.allSettled(migrations), () => []);
