@@ -10,7 +10,13 @@
  * checkpoint, and is written into the record. The previous backup stays until then.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { pageLimits, promoteBackup, type ReplicaName, withBackup } from "@mycnet/protocols/pages";
+import {
+  pageBytes,
+  pageLimits,
+  promoteBackup,
+  type ReplicaName,
+  withBackup,
+} from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
 import {
   memoryChanged,
@@ -36,6 +42,11 @@ import type { MemoryRecord } from "./records.ts";
 const searches = { initial: 250, cap: 5000, least: 0.5 };
 /** The loss of a backup is planned if it asked for a replacement within this time, in ms. */
 const noticeMs = 10_000;
+/**
+ * How far released checkpoints may run ahead of a replica that is being filled, in bytes. Beyond that
+ * they wait for it, so that the copy ends at any write rate.
+ */
+const maxLeadBytes = 256 * 1024;
 
 export interface LeadershipSetup {
   /** The record that names this replica as the primary. */
@@ -62,6 +73,10 @@ interface Feed extends ReplicaName {
   acknowledged?: Promise<void>;
   /** True from the first attempt to write this feed into the record. */
   mayBeNamed: boolean;
+  /** True until it has every page. It cannot be named before, so output need not wait for it. */
+  isFilling: boolean;
+  /** The size of the unacknowledged checkpoints that did not wait for it. */
+  leadBytes: number;
   /** When its node last asked for a replacement. */
   noticeAtMs?: number;
 }
@@ -192,10 +207,15 @@ export class Leadership implements Primary {
     }
     const number = ++this.#number;
     using _waiting = this.#meter.taken();
+    const size = Math.max(1, pages.length) * pageBytes + (attachment?.length ?? 0);
     const held = [...this.#feeds].map((feed) => {
       const { bytes } = this.#setup.replica;
       feed.acknowledged = feed.channel.checkpoint(number, bytes, pages, attachment);
-      return feed.acknowledged.catch((error) => this.#without(feed, error));
+      if (!feed.isFilling || feed.leadBytes + size > maxLeadBytes) {
+        return feed.acknowledged.catch((error) => this.#without(feed, error));
+      }
+      feed.leadBytes += size;
+      feed.acknowledged.then(() => feed.leadBytes -= size, () => {});
     });
     this.#released = Promise.all([this.#released, ...held]).then(() => {});
     this.#state.changed();
@@ -353,7 +373,16 @@ export class Leadership implements Primary {
     channel.signal.throwIfAborted();
     const dropped = new Promise((ended) => channel.signal.addEventListener("abort", ended))
       .then(() => this.#drop(feed));
-    const feed: Feed = { node, id, holder, channel, dropped, mayBeNamed };
+    const feed: Feed = {
+      node,
+      id,
+      holder,
+      channel,
+      dropped,
+      mayBeNamed,
+      isFilling: false,
+      leadBytes: 0,
+    };
     this.#feeds.add(feed);
     return feed;
   }
@@ -437,8 +466,10 @@ export class Leadership implements Primary {
   async #fill(feed: Feed): Promise<void> {
     const { replica } = this.#setup;
     const { channel } = feed;
+    feed.isFilling = true;
     await channel.fill(replica.bytes);
-    while (this.full) await this.#released;
+    feed.isFilling = false;
+    while (this.full) await Promise.all([this.#released, feed.acknowledged]);
     const before = this.#number;
     replica.checkpointWanted?.();
     await this.#state.until(() => this.#number > before, channel.signal);

@@ -29,6 +29,7 @@ class Site {
       const plugins = {
         static: { seeds: names.map((it) => `${it}:7000`) },
         policy: { allow: [{ types: ["rhizomorph"], hold: ["*"], serve: ["*"] }] },
+        file: {},
         raft: { found: name === "a" },
         replication: { tracking: "comparison", ...(name === "a" && { maxRegionBytes: 0 }) },
         "memory-exchange": { maxConnectionsPerNode: 1, compression: "never" },
@@ -145,6 +146,7 @@ scenario("a standby takes over while the drain still moves other data", once, as
     name: "slow",
     summary: "Takes long to drain.",
     provides: capability("slow"),
+    needs: {},
     config: z.strictObject({}),
     setup: ({ contribute, host }) =>
       contribute(holders, {
@@ -152,7 +154,7 @@ scenario("a standby takes over while the drain still moves other data", once, as
         handOver: ({ operation }) => host.sleep(operation === "drain" ? 10_000 : 0),
       }),
   });
-  const site = await Site.start(sim, "xyz", { slow: { use: slow } });
+  const site = await Site.start(sim, "xyz", { slow });
   await using _load = await site.sellTickets();
   await site.drain("x");
 });
