@@ -42,7 +42,7 @@ import { isRecord } from "./core/kernel/plugins_config.ts";
 import type { Entry } from "./core/kernel/plan.ts";
 import { MycnetError } from "./core/kernel/errors.ts";
 import { createHost } from "./core/kernel/real_host.ts";
-import { SimDatabases, simulatedDatabases } from "./simulator/store.ts";
+import { SimDatabases, simulatedDatabases } from "./simulator/databases.ts";
 import {
   formGroup,
   type RaftParticipant,

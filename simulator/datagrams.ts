@@ -47,10 +47,11 @@ export class DatagramSocket implements DatagramTarget, Disposable {
   readonly #network: Network;
   readonly #machine: Machine;
   readonly #port: number;
-  readonly #loop: Loop;
   readonly #receive: (bytes: Uint8Array, from: string) => void;
   readonly #targets = new Map<string, { machine: Machine; port: number }>();
   #held = 0;
+  /** The event loop of the owning process. */
+  readonly loop: Loop;
   /** The socket's address, `host:port`. */
   readonly address: string;
 
@@ -72,7 +73,7 @@ export class DatagramSocket implements DatagramTarget, Disposable {
     this.#network = network;
     this.#machine = machine;
     this.#port = port === 0 ? machine.freePort() : port;
-    this.#loop = loop;
+    this.loop = loop;
     this.#receive = receive;
     this.address = `${host}:${this.#port}`;
     if (machine.sockets.has(this.#port)) {
@@ -95,7 +96,7 @@ export class DatagramSocket implements DatagramTarget, Disposable {
         `a datagram of ${bytes.length} bytes exceeds the limit of ${maxDatagramBytes}`,
       );
     }
-    if (!this.#loop.alive || this.#machine.sockets.get(this.#port) !== this) return false;
+    if (!this.loop.alive || this.#machine.sockets.get(this.#port) !== this) return false;
     const target = this.#resolve(to);
     if (target === undefined) return false;
     const network = this.#network;
@@ -134,11 +135,11 @@ export class DatagramSocket implements DatagramTarget, Disposable {
   arrive(bytes: Uint8Array, from: string): void {
     if (this.#held >= socketBuffer) return this.#note(this.address, "no room", bytes);
     this.#held++;
-    this.#loop.enter(() => {
+    this.loop.enter(() => {
       this.#held--;
       if (this.#machine.sockets.get(this.#port) !== this) return;
       if (this.#network.traced) this.#network.note(`${from}>${this.address} datagram received`);
-      this.#network.guard(this.#loop.label, () => this.#receive(bytes, from));
+      this.#network.guard(this.loop.label, () => this.#receive(bytes, from));
       bytes.fill(0xdb);
     });
   }

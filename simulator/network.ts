@@ -44,6 +44,8 @@ export interface LinkConditions {
 
 /** The receiver of datagrams at a port. */
 export interface DatagramTarget {
+  /** The event loop of the owning process. */
+  readonly loop?: Loop;
   /** Delivers a datagram. */
   arrive(bytes: Uint8Array, from: string): void;
 }

@@ -1,5 +1,5 @@
 /**
- * A simulated node: a machine (clock, disk and host name) that runs one process after another.
+ * A simulated node: one process after another on a machine (clock, disk and host name).
  *
  * Each start creates an incarnation with a new event loop, Host and random stream. A crash kills
  * the loop without notifying the process: none of its code runs again, and its connections end as
@@ -23,9 +23,10 @@ import type { Host, MinimalHost } from "../core/kernel/host.ts";
 import type { Plugin, WithOptional } from "../core/kernel/plugin.ts";
 import { bindMethods } from "../core/kit/bind_methods.ts";
 import { Node } from "../core/node/node.ts";
-import type { MachineClock, Network } from "./network.ts";
+import type { Machine, MachineClock, Network } from "./network.ts";
 import { bindNode, registerProcess, runOnLoop } from "./process.ts";
-import { SimDatabases, type SimDisk, simulatedDatabases, simulatedStore } from "./store.ts";
+import { simulatedDatabases } from "./databases.ts";
+import { databasesOn, type SimDisk, simulatedStore } from "./store.ts";
 import { simulatedDatagrams, simulatedSockets } from "./datagrams.ts";
 import { Loop } from "./scheduler.ts";
 import type { Random } from "./random.ts";
@@ -51,11 +52,11 @@ export type BuiltInStart<T extends Stoppable> = {
 
 /** The context passed to a node's start function, in addition to its Host. */
 export interface NodeContext {
-  /** The name of the machine: its host name on the simulated network. */
+  /** The node's name, which is also its host name unless it was given a `machine`. */
   readonly name: string;
   /** The number of times that the node has been started, including this one. */
   readonly incarnation: number;
-  /** True, in every incarnation, on the first machine in the run that claims this role. */
+  /** True on the first node in the run that claims this role, until its disk is wiped. */
   claims(role: string): boolean;
   /**
    * A simulated transport for nodes that configure none: `{ bindAddress?: "host:port" | false }`.
@@ -80,7 +81,7 @@ export interface CrashOptions {
   /**
    * How peers see the crash. `reset`: connections are reset. `clean`: written data arrives, then
    * the connection closes, as after `kill -9`. `silent`: no notification, as after a power loss;
-   * dials time out until the node restarts. Default `reset`.
+   * all nodes of the machine crash, and dials time out until one restarts. Default `reset`.
    */
   readonly connections?: "reset" | "clean" | "silent";
   /**
@@ -111,6 +112,9 @@ export interface NodeWorld {
 /** The claimed roles of worlds that bring no table of their own. */
 const defaultRoles = new WeakMap<Network, Map<string, string>>();
 
+/** The nodes on each machine. */
+const residents = new WeakMap<Machine, SimNode[]>();
+
 /** The lifecycle state of a simulated node. */
 export type NodeState = "new" | "starting" | "running" | "stopping" | "stopped" | "crashed";
 
@@ -122,8 +126,9 @@ export class SimNode<T extends Stoppable = Stoppable> {
 
   readonly #world: WithOptional<NodeWorld, "roles">;
   readonly #start: StartNode<T>;
-  /** Databases survive crashes. */
-  readonly #databases = new SimDatabases();
+  /** The nodes on this machine, including this one. */
+  readonly #residents: SimNode[];
+  #wasWiped = false;
   #state: NodeState = "new";
   #incarnation = 0;
   #loop: Loop;
@@ -133,7 +138,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
 
   /** Internal. Use `sim.node()`. */
   constructor(
-    /** The node's host name on the network. */
+    /** The node's name. */
     readonly name: string,
     /** The machine's clocks, which survive crashes. */
     readonly clock: MachineClock,
@@ -141,7 +146,11 @@ export class SimNode<T extends Stoppable = Stoppable> {
     readonly disk: SimDisk,
     world: WithOptional<NodeWorld, "roles">,
     start: StartNode<T>,
+    /** The host name of the node's machine on the network. */
+    readonly machine: string = name,
   ) {
+    this.#residents = residents.getOrInsert(world.network.machine(machine), []);
+    this.#residents.push(this);
     this.#world = world;
     this.#start = start;
     this.#loop = new Loop(world.network.scheduler, name);
@@ -184,7 +193,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     const incarnation = ++this.#incarnation;
     const label = incarnation === 1 ? this.name : `${this.name}#${incarnation}`;
     const loop = this.#loop = new Loop(scheduler, label);
-    network.machine(this.name).up = true;
+    network.machine(this.machine).up = true;
     this.#note("starts");
     const host = this.#host = new SimHost({
       scheduler,
@@ -242,6 +251,20 @@ export class SimNode<T extends Stoppable = Stoppable> {
 
   /** Crashes the node immediately. A no-op if it is not running. */
   crash(options: CrashOptions = {}): void {
+    if (!this.#loop.alive) return;
+    const victims = options.connections === "silent" ? this.#residents : [this];
+    for (const node of victims) node.#crash(options);
+  }
+
+  /** Deletes the node's files and databases. A running node is crashed first. */
+  wipe(): void {
+    this.crash();
+    this.#note("loses its disk");
+    this.disk.erase();
+    this.#wasWiped = true;
+  }
+
+  #crash(options: CrashOptions): void {
     if (!this.#loop.alive || this.#incarnation === 0) return;
     this.#note(`crashes ${options.connections ?? "reset"}`);
     this.#state = "crashed";
@@ -252,7 +275,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
   /** Silently halts the node at the end of a run. */
   abandon(): void {
     this.#loop.kill();
-    this.#databases[Symbol.dispose]();
+    databasesOn(this.disk)[Symbol.dispose]();
   }
 
   /** Pauses the node's event loop for `ms`. */
@@ -262,23 +285,27 @@ export class SimNode<T extends Stoppable = Stoppable> {
   }
 
   #kill({ connections = "reset", loseUnsynced = true }: CrashOptions): void {
-    const machine = this.#world.network.machine(this.name);
+    const machine = this.#world.network.machine(this.machine);
     this.#loop.kill();
     this.#value = undefined;
+    const survives = (loop: Loop | undefined): boolean =>
+      this.#residents.some((it) => it !== this && it.#loop === loop);
     for (const end of [...machine.ends]) {
+      if (survives(end.loop)) continue;
       if (connections === "reset") end.reset();
       else if (connections === "clean") end.orphan();
       else end.abandon();
     }
-    machine.listeners.clear();
-    machine.sockets.clear();
+    for (const ports of [machine.listeners, machine.sockets]) {
+      for (const [port, { loop }] of ports) if (!survives(loop)) ports.delete(port);
+    }
     machine.up = connections !== "silent";
     this.disk.crash(loseUnsynced);
   }
 
   #context(loop: Loop): NodeContext {
     const { network, transport } = this.#world;
-    const place = { network, machine: network.machine(this.name), loop };
+    const place = { network, machine: network.machine(this.machine), loop };
     const track = <V>(what: string, work: Promise<V>) =>
       this.#world.track(`node "${loop.label}": ${what}`, work);
     const simulated = (plugin: Plugin<unknown>): Plugin<unknown> => {
@@ -293,7 +320,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
         case storeCapability.id:
           return simulatedStore(this.disk, loop, plugin);
         case databasesCapability.id:
-          return simulatedDatabases(this.#databases, plugin);
+          return simulatedDatabases(databasesOn(this.disk), plugin);
         default:
           return plugin;
       }
@@ -312,7 +339,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     return {
       name: this.name,
       incarnation: this.#incarnation,
-      claims: (role) => roles.getOrInsert(role, this.name) === this.name,
+      claims: (role) => !this.#wasWiped && roles.getOrInsert(role, this.name) === this.name,
       transport: simulatedTransport(plainTransport, place, transport),
       datagrams: simulatedDatagrams(place),
       store: simulatedStore(this.disk, loop),

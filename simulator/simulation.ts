@@ -121,11 +121,17 @@ export class Simulation {
 
   /**
    * Creates and starts a node.
-   * @param name the host name on the network: `[a-z0-9._-]{1,63}`.
+   * @param name the node's name, and by default its host name: `[a-z0-9._-]{1,63}`.
    * @param start called on every start of the node.
+   * @param options `machine` is the host name. Nodes with the same one share its ports, clocks,
+   * disk faults and power.
    * @returns the running node.
    */
-  async node<T extends Stoppable>(name: string, start: StartNode<T>): Promise<SimNode<T>> {
+  async node<T extends Stoppable>(
+    name: string,
+    start: StartNode<T>,
+    options: { readonly machine?: string | undefined } = {},
+  ): Promise<SimNode<T>> {
     this.#called(`sim.node(${JSON.stringify(name)})`);
     if (this.#nodes.has(name)) {
       throw new MycnetError(
@@ -133,13 +139,16 @@ export class Simulation {
         `node ${name} already exists; restart it instead`,
       );
     }
-    this.network.machine(name); // Throws for an invalid name.
+    const machine = this.#machineOf(options.machine ?? name);
+    this.network.machine(machine); // Throws for an invalid name.
+    const neighbour = this.nodes.find((it) => it.machine === machine);
     const random = this.#root.fork(`machine/${name}`);
     const startMonotonic = 1000 * (1 + random.below(1_000_000));
-    const clock = new MachineClock(this.scheduler, this.#startWallTime, startMonotonic);
+    const clock = neighbour?.clock ??
+      new MachineClock(this.scheduler, this.#startWallTime, startMonotonic);
     const note = (line: string) => this.#trace.add(`${this.now.toFixed(3)} ${name} ${line}`);
-    const disk = new SimDisk(this.scheduler, random.fork("disk"), note);
-    const node = new SimNode(name, clock, disk, this.#world, start);
+    const disk = new SimDisk(this.scheduler, random.fork("disk"), note, neighbour?.disk);
+    const node = new SimNode(name, clock, disk, this.#world, start, machine);
     this.#nodes.set(name, node as unknown as SimNode);
     await node.start();
     return node;
@@ -148,6 +157,11 @@ export class Simulation {
   /** Crashes a node immediately. */
   crash(name: string, options?: CrashOptions): void {
     this.#node(name).crash(options);
+  }
+
+  /** Deletes a node's files and databases. A running node is crashed first. */
+  wipe(name: string): void {
+    this.#node(name).wipe();
   }
 
   /** Restarts a node. A running node is crashed first. */
@@ -176,12 +190,12 @@ export class Simulation {
 
   /** Partitions groups of nodes from each other, until disposed of or healed. */
   partition(...groups: readonly (readonly string[])[]): Disposable {
-    return this.network.partition(groups);
+    return this.network.partition(groups.map((it) => this.#machinesOf(it)));
   }
 
   /** Blocks traffic from the first group to the second, but not in the other direction. */
   partitionOneWay(from: readonly string[], to: readonly string[]): Disposable {
-    return this.network.partitionOneWay(from, to);
+    return this.network.partitionOneWay(this.#machinesOf(from), this.#machinesOf(to));
   }
 
   /** Removes all partitions. */
@@ -191,13 +205,13 @@ export class Simulation {
 
   /** Resets every connection between two nodes. They may reconnect at once. */
   reset(a: string, b: string): void {
-    this.network.reset(a, b);
+    this.network.reset(this.#machineOf(a), this.#machineOf(b));
   }
 
   /** Changes the conditions between two nodes in both directions. */
   link(a: string, b: string, conditions: Partial<LinkConditions>): void {
-    this.network.setConditions(a, b, conditions);
-    this.network.setConditions(b, a, conditions);
+    this.network.setConditions(this.#machineOf(a), this.#machineOf(b), conditions);
+    this.network.setConditions(this.#machineOf(b), this.#machineOf(a), conditions);
   }
 
   /** Advances virtual time by `ms`. */
@@ -300,6 +314,15 @@ export class Simulation {
   /** Internal. Halts everything immediately. */
   abandon(): void {
     for (const node of this.#nodes.values()) node.abandon();
+  }
+
+  /** Returns the host name for the name of a node or a machine. */
+  #machineOf(name: string): string {
+    return this.#nodes.get(name)?.machine ?? name;
+  }
+
+  #machinesOf(names: readonly string[]): string[] {
+    return names.map((it) => this.#machineOf(it));
   }
 
   #node(name: string): SimNode {

@@ -1,5 +1,5 @@
 /**
- * The persistent state of a simulated machine: its disk, the store plugin on it, and its databases.
+ * The persistent state of a simulated machine: its disk, and the store plugin on it.
  *
  * The disk survives crashes and restarts. Operations take virtual time and run one at a time. After
  * a crash:
@@ -10,10 +10,7 @@
  *   others read as written until the machine loses its page cache, unless they are written again. A
  *   later sync does not save them, as on Linux.
  */
-import { DatabaseSync } from "node:sqlite";
 import {
-  type Databases,
-  databases,
   type FilePart,
   type ReservedFile,
   type Store,
@@ -23,6 +20,7 @@ import {
 import { codeOf, MycnetError } from "../core/kernel/errors.ts";
 import type { Plugin } from "../core/kernel/plugin.ts";
 import { bindMethods } from "../core/kit/bind_methods.ts";
+import { SimDatabases } from "./databases.ts";
 import type { Random } from "./random.ts";
 import type { Loop, Scheduler } from "./scheduler.ts";
 
@@ -44,11 +42,22 @@ interface File {
   readonly unsure: Map<number, Uint8Array>;
 }
 
+/** The state that the nodes of one machine share. */
+interface Device {
+  full: boolean;
+  failing: boolean;
+  delayMs: number;
+  readonly databases: SimDatabases[];
+}
+
 /** The files of a disk, with their synced and unsynced contents. */
 class Files {
   readonly #files = new Map<string, File>();
-  /** True while the disk is full. */
-  full = false;
+  readonly #device: Device;
+
+  constructor(device: Device) {
+    this.#device = device;
+  }
 
   get names(): string[] {
     return [...this.#files.keys()].sort();
@@ -128,7 +137,7 @@ class Files {
     }
     let others = 0;
     for (const [other, { bytes }] of this.#files) if (other !== name) others += bytes.length;
-    if ((!this.full || added === 0) && others + size <= maxDiskBytes) return;
+    if ((!this.#device.full || added === 0) && others + size <= maxDiskBytes) return;
     throw new MycnetError("unavailable", `${name} cannot be written: no space left on the disk`);
   }
 }
@@ -150,7 +159,15 @@ interface Effect<T> {
   readonly reads?: boolean;
 }
 
-/** A machine's simulated disk. */
+/** Not a member of {@linkcode SimDisk}, whose members are public. */
+const diskDatabases = new WeakMap<SimDisk, SimDatabases>();
+
+/** Returns the databases on a disk. */
+export function databasesOn(disk: SimDisk): SimDatabases {
+  return diskDatabases.getOrInsertComputed(disk, () => new SimDatabases());
+}
+
+/** A node's simulated disk. Nodes on one machine have their own files, and share the faults. */
 export class SimDisk {
   static {
     bindMethods(this);
@@ -158,27 +175,58 @@ export class SimDisk {
 
   readonly #scheduler: Scheduler;
   readonly #random: Random;
-  readonly #files = new Files();
+  readonly #device: Device;
+  readonly #files: Files;
   readonly #note: (line: string) => void;
   #waiting: Operation[] = [];
-  /** While true, writes reject with `unavailable` and may be partially applied. */
-  failing = false;
-  /** Extra latency for each new operation, in ms. */
-  delayMs = 0;
 
-  /** Creates an empty disk. */
-  constructor(scheduler: Scheduler, random: Random, note: (line: string) => void) {
+  /** Creates an empty disk, or an empty folder on the same device as `neighbour`. */
+  constructor(
+    scheduler: Scheduler,
+    random: Random,
+    note: (line: string) => void,
+    neighbour?: SimDisk,
+  ) {
     this.#scheduler = scheduler;
     this.#random = random;
     this.#note = note;
+    this.#device = neighbour === undefined
+      ? { full: false, failing: false, delayMs: 0, databases: [] }
+      : neighbour.#device;
+    this.#files = new Files(this.#device);
+    this.#device.databases.push(databasesOn(this));
+    databasesOn(this).setFull(this.full);
   }
 
-  /** While true, operations that grow a file reject with `unavailable`. */
+  /** While true, writes reject with `unavailable` and may be partially applied. */
+  get failing(): boolean {
+    return this.#device.failing;
+  }
+  set failing(failing: boolean) {
+    this.#device.failing = failing;
+  }
+
+  /** Extra latency for each new operation, in ms. */
+  get delayMs(): number {
+    return this.#device.delayMs;
+  }
+  set delayMs(delayMs: number) {
+    this.#device.delayMs = delayMs;
+  }
+
+  /** While true, growing a file fails with `unavailable`, and a database with SQLITE_FULL. */
   get full(): boolean {
-    return this.#files.full;
+    return this.#device.full;
   }
   set full(full: boolean) {
-    this.#files.full = full;
+    this.#device.full = full;
+    for (const databases of this.#device.databases) databases.setFull(full);
+  }
+
+  /** Internal. Use `sim.wipe()`, which first ends the process that has the files open. */
+  erase(): void {
+    for (const name of this.#files.names) this.#files.remove(name);
+    databasesOn(this)[Symbol.dispose]();
   }
 
   /** Returns a file's current contents, synced or not, for use in assertions. */
@@ -368,63 +416,5 @@ export function simulatedStore(
     schema: () => original?.schema() ?? { type: "object" },
     permissions: () => ({}),
     setup: (scope) => disk.open(scope.id, loop, scope.signal),
-  };
-}
-
-// The databases of a simulated machine, which are kept in memory and outlive its processes.
-//
-// They are real SQLite, whose code is synchronous and deterministic. A commit with
-// `synchronous=FULL` survives any crash, so a crash only rolls back the open transaction. Commits
-// take no virtual time.
-
-/** A machine's in-memory SQLite databases. */
-export class SimDatabases implements Databases {
-  readonly unavailable: string | undefined = undefined;
-  /** The databases by name. */
-  protected readonly files: Map<string, DatabaseSync> = new Map<string, DatabaseSync>();
-
-  /** Opens a database, rolling back a transaction that an earlier process left open. */
-  open(name: string) {
-    let database = this.files.get(name);
-    if (database === undefined) this.files.set(name, database = new DatabaseSync(":memory:"));
-    if (database.isTransaction) database.exec("ROLLBACK");
-    return { database, path: `:memory:/${name}`, [Symbol.dispose]: () => {} };
-  }
-
-  /** Whether a database has been created. */
-  exists(name: string): boolean {
-    return this.files.has(name);
-  }
-
-  /** Renames a database, and replaces any that has the new name. */
-  rename(name: string, newName: string): void {
-    this.remove(newName);
-    this.files.set(newName, this.files.get(name)!);
-    this.files.delete(name);
-  }
-
-  /** Deletes a database, if it exists. */
-  remove(name: string): void {
-    this.files.get(name)?.close();
-    this.files.delete(name);
-  }
-
-  /** Closes and discards all databases. */
-  [Symbol.dispose](): void {
-    for (const database of this.files.values()) database.close();
-    this.files.clear();
-  }
-}
-
-/** Returns a databases plugin that provides `kept`. */
-export function simulatedDatabases(
-  kept: SimDatabases,
-  original: Plugin<unknown>,
-): Plugin<Databases> {
-  return {
-    ...original,
-    provides: databases,
-    permissions: () => ({}),
-    setup: () => kept,
   };
 }

@@ -6,7 +6,7 @@ import type { DatabaseSync } from "node:sqlite";
 import type { ArrivedMessage, MessageVerdict } from "../../../../core/contracts/messenger.ts";
 import type { ErrorCode, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Sealer } from "../../../../core/contracts/store.ts";
-import { SimDatabases } from "../../../../simulator/store.ts";
+import { SimDatabases } from "../../../../simulator/databases.ts";
 import { bytes, text } from "../../../shared/network/fakes.ts";
 import { FakeNet, FakeNode, type FakeNodeOptions } from "../../../shared/network/net_fakes.ts";
 import { SuspectLimiter } from "../../../cluster/suspects/limiter.ts";
