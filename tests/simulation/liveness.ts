@@ -4,7 +4,12 @@ import { transactions } from "../../core/contracts/transactions.ts";
 import type { Node } from "../../mod.ts";
 import type { SimNode, Simulation } from "../../simulation.ts";
 
-const running = (nodes: readonly SimNode<Node>[]) => nodes.filter((it) => it.state === "running");
+/** Whether a node's plugins run. A node that leaves stops them by itself. */
+export function isUp(node: SimNode<Node>): boolean {
+  return node.state === "running" && (node.value.ready || node.value.draining);
+}
+
+const running = (nodes: readonly SimNode<Node>[]) => nodes.filter(isUp);
 
 /** Returns what is wrong with each shard, by `log/shard`. It looks into all hosts at once. */
 function shardFaults(nodes: readonly SimNode<Node>[], copies: number): Map<string, string> {

@@ -1,0 +1,14 @@
+/** Three new machines join, and the old nodes leave without a wait for health or for the copies. */
+import { retire } from "../operator.ts";
+import type { LifeEvent } from "../types.ts";
+
+export const blueGreen: LifeEvent = {
+  kind: "planned",
+  async run(life) {
+    const { sim, cluster } = life;
+    const old = [...cluster.hosts];
+    for (let count = 0; count < 3; count++) await cluster.addHost();
+    await sim.run(5000);
+    for (const host of old) await retire(life, host);
+  },
+};

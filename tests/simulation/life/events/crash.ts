@@ -1,0 +1,14 @@
+/** A process is killed, or its machine loses power. */
+import type { LifeEvent } from "../types.ts";
+
+export const crash: LifeEvent = {
+  kind: "fault",
+  async run(life) {
+    const { sim, cluster } = life;
+    await life.load.rush();
+    const connections = sim.random.pick(["reset", "clean", "silent"] as const);
+    const victims = await cluster.crash(cluster.anyHost(), { connections });
+    await sim.run(life.drawDurationMs());
+    for (const host of victims) await cluster.start(host);
+  },
+};

@@ -1,0 +1,24 @@
+/** Each node in turn is drained, gets a changed configuration, and is restarted. */
+import { reconfigure, restart } from "../operator.ts";
+import { drawChanges } from "../settings.ts";
+import type { LifeEvent } from "../types.ts";
+
+export const drain: LifeEvent = {
+  kind: "planned",
+  async run(life) {
+    const { sim, cluster } = life;
+    for (const host of cluster.hosts.slice(0, 3)) {
+      await life.load.rush();
+      const node = await cluster.whenRunning(host);
+      const changes = drawChanges(sim.random, node, 0.3);
+      life.note(`${host.name} drains`);
+      await cluster.whileAlive(node, node.drain());
+      life.drained.add(node);
+      await reconfigure(life, changes);
+      await sim.run(3000);
+      life.load.burst();
+      await sim.run(sim.random.pick([1000, 6000]));
+      await restart(life, [host]);
+    }
+  },
+};

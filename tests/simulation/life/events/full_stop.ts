@@ -1,0 +1,14 @@
+/** All full nodes get SIGTERM within a second, and start again later. */
+import { staggered } from "../operator.ts";
+import type { LifeEvent } from "../types.ts";
+
+export const fullStop: LifeEvent = {
+  kind: "outage",
+  async run(life) {
+    const { sim, cluster } = life;
+    await life.load.rush();
+    await staggered(life, 900, (host) => cluster.stop(host));
+    await sim.run(life.drawDurationMs());
+    await staggered(life, 5000, (host) => cluster.start(host));
+  },
+};

@@ -1,0 +1,17 @@
+/** One machine is cut off, in one direction or in both. */
+import type { LifeEvent } from "../types.ts";
+
+export const partition: LifeEvent = {
+  kind: "fault",
+  async run(life) {
+    const { sim, cluster } = life;
+    await life.load.rush();
+    const { machine } = sim.random.pick(cluster.members);
+    const others = cluster.members.map((it) => it.machine).filter((it) => it !== machine);
+    const isOneWay = sim.random.chance(0.3);
+    const forMs = life.drawDurationMs();
+    life.note(`${machine} ${isOneWay ? "cannot send" : "is cut off"} for ${forMs} ms`);
+    using _cut = (isOneWay ? sim.partitionOneWay : sim.partition)([machine], others);
+    await sim.run(forMs);
+  },
+};

@@ -1,0 +1,12 @@
+/** The full nodes cannot reach each other, for longer than health may take to say so. */
+import type { LifeEvent } from "../types.ts";
+
+export const quorumLoss: LifeEvent = {
+  kind: "outage",
+  async run(life) {
+    const { sim } = life;
+    await life.load.rush();
+    using _cut = sim.partition(...life.cluster.hosts.map((it) => [it.name]));
+    await sim.run(45_000);
+  },
+};

@@ -1,0 +1,73 @@
+/** Checks that health is bad while something is wrong, and good again afterwards. */
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { isUp, watchHealth } from "../liveness.ts";
+import type { Member } from "./cluster.ts";
+import type { Life } from "./life.ts";
+
+/** The time that health may take to notice a fault, in ms. */
+const noticeMs = 30_000;
+/** The time that health may take to recover, apart from copying, in ms. */
+const recoverMs = 150_000;
+
+function reasonsOf(member: Member): string[] {
+  if (!isUp(member)) return [];
+  return member.value.health().reasons.map((it) => `${member.name}: ${it}`);
+}
+
+function delaysOf(member: Member): string[] {
+  if (!isUp(member)) return [`${member.name} is down`];
+  const { waitingFor } = member.value.health();
+  return waitingFor === undefined ? [] : [`${member.name} waits ${waitingFor}`];
+}
+
+export class Health {
+  readonly #life: Life;
+  #lastBadMs = 0;
+
+  constructor(life: Life) {
+    this.#life = life;
+  }
+
+  /** Samples health, and compares it with the true state of the shards. */
+  monitor(): Disposable {
+    const { sim, cluster } = this.#life;
+    const stack = new DisposableStack();
+    stack.use(watchHealth(sim, cluster.hosts));
+    const sample = () => {
+      if (!this.#life.isDisturbed) return;
+      if (cluster.members.some((it) => reasonsOf(it).length > 0)) this.#lastBadMs = sim.now;
+    };
+    stack.adopt(setInterval(sample, 1000), clearInterval);
+    return stack;
+  }
+
+  /** Fails unless a recent fault or bad health explains why something that began then has failed. */
+  explainFailure(problem: string, beganMs: number, cause: unknown): void {
+    const { sim, disturbedAtMs } = this.#life;
+    if (disturbedAtMs === undefined) return this.#life.failUnlessDisturbed(problem, cause);
+    if (beganMs - Math.max(disturbedAtMs, this.#lastBadMs) < noticeMs) return;
+    sim.fail(`every node has been healthy for ${noticeMs / 1000} s, but ${problem}`, cause);
+  }
+
+  /** Waits as an operator does: until every node is healthy and waits for nothing. */
+  async untilGood(): Promise<void> {
+    const { sim, cluster, copySeconds, ledgers } = this.#life;
+    const problems = () => cluster.members.flatMap((it) => [...reasonsOf(it), ...delaysOf(it)]);
+    await sim.run(1000);
+    await this.#life.eventually("health stays bad", recoverMs + 3000 * copySeconds, problems);
+    ledgers.noteRecovery();
+    if (!this.#life.isDisturbed) await this.#checkVoters();
+  }
+
+  /** Healthy means that the next node may stop, so no voter may be gone. */
+  async #checkVoters(): Promise<void> {
+    const { hosts, worker } = this.#life.cluster;
+    try {
+      const { voters } = await worker.value.get(coordination).status();
+      const gone = voters.filter((id) => !hosts.some((it) => it.name === id));
+      if (gone.length > 0) this.#life.failUnlessDisturbed(`health is good without voter ${gone}`);
+    } catch (error) {
+      this.#life.failUnlessDisturbed("health is good, but the voters are unknown", error);
+    }
+  }
+}

@@ -1,0 +1,71 @@
+/** The record of acknowledged writes, and of the events that are documented to lose some. */
+import type { Life } from "./life.ts";
+
+/**
+ * - `restore`: the data goes back to a backup.
+ * - `crash`, `wipe`: a node dies, or loses its disk, before it has passed a write on.
+ * - `memory`: a second node goes down before a fault or an outage is repaired.
+ */
+type Hazard = "restore" | "crash" | "wipe" | "memory";
+
+interface Write {
+  readonly atMs: number;
+  /** The node that took the write, until a check has found it. */
+  onlyOn: string | undefined;
+}
+
+/** The acknowledged writes of one workload. */
+export class Ledger {
+  readonly writes = new Map<string, Write>();
+
+  constructor(readonly hazards: readonly Hazard[], readonly now: () => number) {}
+
+  acknowledge(id: string, onlyOn?: string): void {
+    this.writes.set(id, { atMs: this.now(), onlyOn });
+  }
+
+  /** Names the acknowledged writes that are not stored, and any that is stored twice. */
+  compare(stored: readonly string[]): string[] {
+    const problems = stored.filter((id, index) => stored.indexOf(id) !== index)
+      .map((id) => `${id} was applied twice`);
+    for (const [id, write] of this.writes) {
+      if (stored.includes(id)) write.onlyOn = undefined;
+      else problems.push(`${id} is lost, but was acknowledged at ${Math.round(write.atMs)} ms`);
+    }
+    return problems;
+  }
+}
+
+/** All ledgers of a life. */
+export class Ledgers {
+  readonly #life: Life;
+  readonly #ledgers: Ledger[] = [];
+  /** The nodes that have lost their memory since the cluster was last healthy. */
+  readonly #emptied = new Set<string>();
+
+  constructor(life: Life) {
+    this.#life = life;
+  }
+
+  /** Starts a ledger whose writes must survive everything but these hazards. */
+  open(...hazards: Hazard[]): Ledger {
+    const ledger = new Ledger(hazards, () => this.#life.sim.now);
+    this.#ledgers.push(ledger);
+    return ledger;
+  }
+
+  allowLoss(hazard: Hazard, isAffected: (write: Write) => boolean): void {
+    for (const { writes } of this.#ledgers.filter((it) => it.hazards.includes(hazard))) {
+      for (const [id, write] of writes) if (isAffected(write)) writes.delete(id);
+    }
+  }
+
+  noteLostMemory(node: string): void {
+    this.#emptied.add(node);
+    if (this.#life.isDisturbed && this.#emptied.size > 1) this.allowLoss("memory", () => true);
+  }
+
+  noteRecovery(): void {
+    this.#emptied.clear();
+  }
+}

@@ -1,0 +1,74 @@
+/** Runs one life: starts the cluster, goes through the steps, and checks after each. */
+import { type SimLogLine, simulate, type Simulation } from "../../../simulation.ts";
+import { assertHeals } from "../liveness.ts";
+import * as events from "./events/mod.ts";
+import { Life } from "./life.ts";
+import { commandOf, type Plan } from "./plan.ts";
+import * as workloads from "./workloads/mod.ts";
+
+/** The time for jobs, runs and watches to finish once the cluster is healthy, in ms. */
+const settleMs = 60_000;
+
+async function check(life: Life): Promise<void> {
+  await life.health.untilGood();
+  await life.load.pause();
+  await assertHeals(life.sim, life.cluster.hosts);
+  for (const [name, workload] of life.workloads) {
+    const problems = () => workload.check(life.cluster.anyHost().value);
+    await life.eventually(`${name} fails its check`, settleMs, problems);
+  }
+  await life.health.untilGood();
+  life.endDisturbance();
+}
+
+async function runStep(life: Life, step: Plan["steps"][number]): Promise<void> {
+  const { sim, load } = life;
+  load.resume();
+  load.burst();
+  await sim.run(1500);
+  await Promise.all(step.map(async (name, index) => {
+    if (index > 0) await sim.run(sim.random.below(sim.random.pick([500, 4000, 12_000])));
+    life.note(`EVENT ${name}`);
+    if (events[name].kind !== "planned") life.disturb();
+    await events[name].run(life);
+  }));
+  await life.health.untilGood();
+  load.burst();
+  await check(life);
+}
+
+async function live(life: Life, plan: Plan): Promise<void> {
+  if (plan.copySeconds > 0) life.cluster.slowDown();
+  for (const name of plan.workloads) life.workloads.set(name, workloads[name](life));
+  for (let count = 0; count < 3; count++) await life.cluster.addHost();
+  await life.cluster.addWorker();
+  using _monitor = life.health.monitor();
+  await check(life);
+  life.copySeconds = plan.copySeconds;
+  for (const step of plan.steps) await runStep(life, step);
+}
+
+function printLogs(sim: Simulation): void {
+  const isShown = (line: SimLogLine) => line.level !== "debug";
+  for (const { at, node, level, message, fields } of sim.logs.filter(isShown)) {
+    console.log((at / 1000).toFixed(3), node, level, message, JSON.stringify(fields));
+  }
+}
+
+/** Runs a life. Its error has the seed, the timeline and the command that repeats it. */
+export async function runLife(plan: Plan): Promise<void> {
+  let life!: Life;
+  try {
+    await simulate({ seed: plan.seed, runs: 1, stopNodes: false }, (sim) => {
+      life = new Life(sim);
+      return live(life, plan);
+    });
+  } catch (error) {
+    const { cause } = error as Error;
+    life.note("FAILED");
+    const lines = [`seed ${plan.seed}: ${cause}`, ...life.timeline, `Repeat: ${commandOf(plan)}`];
+    throw new Error(lines.join("\n"), { cause });
+  } finally {
+    if (plan.logs) printLogs(life.sim);
+  }
+}

@@ -1,0 +1,26 @@
+/** What a file in workloads/ or events/ implements. */
+import type { Node } from "../../../mod.ts";
+import type { Life } from "./life.ts";
+
+/** One feature's part of the application, with its load and its checks. */
+export interface Workload {
+  /** Runs at each start of a full node. `release` is 1 at first, and rises with each deploy. */
+  host?(node: Node, release: number): void;
+  /** Runs at each start of any node, including the worker. */
+  start?(node: Node): void;
+  /** Makes one request through a node. It is never retried, and `id` is unique. */
+  request?(node: Node, id: string): Promise<void>;
+  /** Returns what is wrong. After each event the load pauses, and this must soon return nothing. */
+  check(node: Node): Promise<string[]> | string[];
+}
+
+/** Something that happens to the cluster. It ends with at least three running full nodes. */
+export interface LifeEvent {
+  /**
+   * - `planned`: it may fail no request and end no watch.
+   * - `outage`: it interrupts the service, and happens alone.
+   * - `fault`: it may interrupt the service, and also strikes during planned events.
+   */
+  readonly kind: "planned" | "outage" | "fault";
+  run(life: Life): Promise<void>;
+}

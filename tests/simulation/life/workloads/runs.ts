@@ -1,0 +1,43 @@
+/** Workflow runs with steps, a sleep and a signal. Release 2 adds a step. */
+import { z } from "zod";
+import { defineWorkflow } from "../../../../mod.ts";
+import { Effects, unfinished } from "../effects.ts";
+import type { Life } from "../life.ts";
+import type { Workload } from "../types.ts";
+
+const shipment = defineWorkflow("shipment", {
+  version: 1,
+  shards: 1,
+  input: z.string(),
+  signals: { paid: z.boolean() },
+});
+const retries = { attempts: 20 };
+
+export function runs(life: Life): Workload {
+  const ledger = life.ledgers.open("restore");
+  const effects = new Effects(life);
+  return {
+    host(node, release) {
+      node.host(shipment, async (id, run) => {
+        await run.step("pack", () => effects.perform(node, `packing of ${id}`), retries);
+        if (release > 1) await run.step("label", () => {}, retries);
+        // A request that fails between its two calls sends no signal.
+        if (!await run.signal("paid", { timeout: "40s" })) return;
+        await run.sleep("transit", "1s");
+        await run.step("deliver", () => effects.perform(node, id), retries);
+      });
+    },
+    async request(node, id) {
+      await node.workflow(shipment, id).start(id);
+      await node.workflow(shipment, id).signal("paid", true);
+      ledger.acknowledge(id);
+    },
+    async check(node) {
+      const { counts } = await node.workflows(shipment).status();
+      return [
+        ...unfinished(counts, ["running", "waiting", "blocked", "stuck", "failed"]),
+        ...ledger.compare(effects.done),
+      ];
+    },
+  };
+}
