@@ -24,6 +24,7 @@ import { messenger } from "../../core/contracts/messenger.ts";
 import { peers } from "../../core/contracts/peers.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../core/kernel/reload_guard.ts";
 import { ReplicaManager } from "./replication/replica_manager.ts";
 import { controlClient, controlHandler } from "./replication/control_messages.ts";
 import { Evacuation } from "./replication/evacuation.ts";
@@ -88,6 +89,9 @@ const plugin: Plugin<Replication> = definePlugin({
     contribute(healthSources, () => memoryHealth(replicas, records));
     const evacuation = own(new Evacuation(dependencies, replicas, regions));
     for (const holder of evacuation.holders) contribute(holders, holder);
+    contribute(reloadGuards, {
+      holds: () => replicas.all().length > 0 || regions.isInUse ? "replicated memory" : undefined,
+    });
     for (const family of memoryFamilies(replicas)) contribute(metricFamilies, family);
     return {
       keep: (kind, prepare) => replicas.keep(kind, { prepare }),

@@ -39,6 +39,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { nodePaths } from "../../shared/storage/state_files.ts";
 import {
@@ -124,6 +125,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
       return toJson(await machines.obey(wanted));
     }));
     own({ [Symbol.asyncDispose]: () => machines.evacuate() });
+    contribute(reloadGuards, { holds: () => machines.isEmpty ? undefined : "virtual machines" });
     contribute(adminRoutes, vmRoutes(machines));
     contribute(metricsSources, {
       category: "failover",
@@ -158,6 +160,10 @@ class Machines implements VirtualMachines, AsyncDisposable {
     this.#environment = environment;
     this.#replication = replication;
     this.#messenger = messenger;
+  }
+
+  get isEmpty(): boolean {
+    return this.#here.size === 0 && this.#preparing.size === 0;
   }
 
   async run(given: VmOptions): Promise<void> {

@@ -116,6 +116,11 @@ export class Regions {
     }
   }
 
+  /** True while the program has a region open, or waits for one. */
+  get isInUse(): boolean {
+    return this.#claims.size > 0;
+  }
+
   claimOf(name: string): Readonly<Claim> | undefined {
     return this.#claims.get(name);
   }
