@@ -49,8 +49,9 @@ export class Cluster {
     return this.hosts.map((it) => this.#addresses.get(it.name)!);
   }
 
+  /** Picks a full node that has a process. */
   anyHost(): Member {
-    return this.#life.sim.random.pick(this.hosts);
+    return this.#life.sim.random.pick(this.hosts.filter((it) => !isDown(it)));
   }
 
   isServing(node: Node): boolean {

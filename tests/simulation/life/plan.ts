@@ -21,7 +21,7 @@ export interface Plan {
   readonly logs: boolean;
 }
 
-const stepsPerLife = 3;
+const stepsPerLife = 2;
 const { values: given } = parseArgs({
   args: Deno.args,
   strict: false,

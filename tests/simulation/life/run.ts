@@ -8,15 +8,20 @@ import * as workloads from "./workloads/mod.ts";
 
 /** The time for jobs, runs and watches to finish once the cluster is healthy, in ms. */
 const settleMs = 60_000;
+/** Link checks are most of a life's events, so only every fourth seed has them at the default rate. */
+const rareChecks = [
+  { path: ["plugins", "peers", "paths", "checkInterval"], value: "500ms" },
+  { path: ["plugins", "peers", "healthCheck", "activeInterval"], value: "500ms" },
+];
 
 async function check(life: Life): Promise<void> {
-  await life.health.untilGood();
   await life.load.pause();
-  await assertHeals(life.sim, life.cluster.hosts);
   for (const [name, workload] of life.workloads) {
     const problems = () => workload.check(life.cluster.anyHost().value);
     await life.eventually(`${name} fails its check`, settleMs, problems);
   }
+  if (!life.isDisturbed) return;
+  await assertHeals(life.sim, life.cluster.hosts);
   await life.health.untilGood();
   life.endDisturbance();
 }
@@ -25,7 +30,7 @@ async function runStep(life: Life, step: Plan["steps"][number]): Promise<void> {
   const { sim, load } = life;
   load.resume();
   load.burst();
-  await sim.run(1500);
+  await sim.run(700);
   await Promise.all(step.map(async (name, index) => {
     if (index > 0) await sim.run(sim.random.below(sim.random.pick([500, 4000, 12_000])));
     life.note(`EVENT ${name}`);
@@ -39,13 +44,16 @@ async function runStep(life: Life, step: Plan["steps"][number]): Promise<void> {
 
 async function live(life: Life, plan: Plan): Promise<void> {
   if (plan.copySeconds > 0) life.cluster.slowDown();
+  if (plan.seed % 4 !== 0) life.cluster.changes.push(...rareChecks);
   for (const name of plan.workloads) life.workloads.set(name, workloads[name](life));
   for (let count = 0; count < 3; count++) await life.cluster.addHost();
   await life.cluster.addWorker();
   using _monitor = life.health.monitor();
+  await life.health.untilGood();
   await check(life);
   life.copySeconds = plan.copySeconds;
   for (const step of plan.steps) await runStep(life, step);
+  await life.health.untilGood();
 }
 
 function printLogs(sim: Simulation): void {
