@@ -13,10 +13,10 @@ const health = (node) => node.value.health().reports["replication-log"];
 const answers = (world, down: string) => () =>
   world.applied.every((_, shard) => world.primaries(shard).some((it) => it !== down));
 
-scenario("one node hosts a log, and health says that it has one copy", once, async (sim) => {
+scenario("a cluster's only node is healthy with one copy", once, async (sim) => {
   const world = await LogWorld.start(sim, "a");
   await world.appendToAll();
-  assert.match(health(world.nodes.a).reason, /only one copy of 4 shards/);
+  assert.equal(health(world.nodes.a).status, "healthy");
   await sim.restart("a");
   await world.assertIntact();
   await world.add("b");
