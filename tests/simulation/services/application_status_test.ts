@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { admin } from "../../../core/contracts/admin.ts";
 import { backups } from "../../../core/contracts/backups.ts";
 import { NonRetryableError } from "../../../mod.ts";
-import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { Cluster, hostOrders, once, queueOf } from "../queues/fixture.ts";
@@ -71,8 +70,7 @@ scenario("a single host in a cluster says once that it has only one copy", once,
   });
   await sim.run(10_000);
   assert.equal(cluster.reasons, "", "the only node has nowhere to copy to");
-  const joining = { raft: { bootstrap: false }, file: {}, static: { seeds: ["a:7000"] } };
-  await sim.node("b", simulatedNode({ plugins: joining }));
+  await cluster.add("b", undefined, "sclerotia");
   await sim.run(1000);
   assert.equal(cluster.reasons.match(/has only one copy/g).length, 1);
   assert.doesNotMatch(cluster.reasons, /plugins\./, "a setting would reach production too");
