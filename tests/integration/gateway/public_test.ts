@@ -289,6 +289,9 @@ Deno.test("the gateway speaks TLS, and takes a renewed certificate over once its
   await stalled.read(new Uint8Array(1000));
   await Deno.copyFile(second.tls.keyPath, first.tls.keyPath);
   await passes(() => trusting(second.cert));
+  const third = await issue("third");
+  assert.deepEqual((await it.change({ tls: third.tls })).stopped, []);
+  await passes(() => trusting(third.cert));
   await it.front.stop(); // Though the server of the first certificate cannot end.
 });
 

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { peers } from "../../../core/contracts/peers.ts";
+import { shardsTable } from "../../../core/contracts/replication_log.ts";
 import { defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -78,4 +79,12 @@ scenario("the Raft group follows a changed number of voters", once, async (sim) 
   const nodes = await start(sim, { voters: 1 });
   await reload(sim, nodes, { plugins: { raft: { voters: 3 } } });
   assert.equal((await nodes[0].get(coordination).status()).voters.length, 3);
+});
+
+scenario("a host of shards registers its changed rack", once, async (sim) => {
+  const [a, b] = await start(sim);
+  await b.reconfigure({ node: { rack: "rack-7" } });
+  await sim.run(5000);
+  const { entries } = await a.get(coordination).read(shardsTable);
+  assert.ok(entries.some((it) => new TextDecoder().decode(it.value).includes("rack-7")));
 });
