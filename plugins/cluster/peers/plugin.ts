@@ -102,13 +102,6 @@ const plugin: Plugin<Peers> = definePlugin({
     const config = liveConfig(scope);
     const { settings, identity, databases, transports, sources, states, gossips } = scope.needs;
     const { self } = identity;
-    const interfaces = (): readonly LocalAddress[] => {
-      try {
-        return Deno.networkInterfaces();
-      } catch {
-        return []; // No permission. The local addresses of links are used instead.
-      }
-    };
     const left = new Map<string, number>();
     scope.own(scope.needs.authenticators.each(({ id }) => ({
       [Symbol.dispose]: () => void left.set(id, host.now()),
@@ -243,6 +236,14 @@ const plugin: Plugin<Peers> = definePlugin({
 });
 
 export default plugin;
+
+function interfaces(): readonly LocalAddress[] {
+  try {
+    return Deno.networkInterfaces();
+  } catch {
+    return []; // No permission. The local addresses of links are used instead.
+  }
+}
 
 // Connects discovery sources to the address book: their nodes become hints, and this node is
 // registered with them.

@@ -22,6 +22,7 @@ import { spores } from "../../../core/contracts/spores.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { duration } from "../../../core/kernel/config.ts";
 import { definePlugin, live, type Permissions, type Plugin } from "../../../core/kernel/plugin.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
 import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
@@ -119,7 +120,18 @@ const plugin: Plugin<Backups> = definePlugin({
   config: config.meta({ "x-remote": [] }),
   permissions,
   async setup({ config, needs, host, signal, own, contribute }): Promise<Backups> {
-    const dependencies = { ...needs, host, signal, openedStores: own(new OpenedStores(host)) };
+    const running = { count: 0 };
+    contribute(reloadGuards, {
+      holds: () => running.count > 0 ? "a running backup or restore" : undefined,
+      uses: [replicationLog, sessionShards, outboxReceivers],
+    });
+    const dependencies = {
+      ...needs,
+      running,
+      host,
+      signal,
+      openedStores: own(new OpenedStores(host)),
+    };
     const { folder, s3 } = config;
     const { baseDir } = needs.settings;
     for (const path of keyPaths(s3)) contribute(privatePaths, resolve(baseDir, path));

@@ -43,6 +43,8 @@ export interface BackupDependencies {
   readonly comparisons: LiveList<() => RestoreComparison>;
   /** The stores that this node's program has opened. */
   readonly openedStores: OpenedStores;
+  /** The number of runs on this node. */
+  readonly running: { count: number };
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
 }
@@ -109,13 +111,17 @@ function runWith(
   const line = { node: id, type, act, what: "backup", reason: `started a ${kind}` } as const;
   for (const audit of audits) audit.note({ ...line, allowed: true, token: by });
   const signal = anySignal(wanted, dependencies.signal, lock?.signal);
+  const owned = new AsyncDisposableStack();
+  dependencies.running.count++;
+  owned.defer(() => void dependencies.running.count--);
+  // A release that fails is retried in the background, and does not undo the work.
+  owned.defer(() => lock?.release().catch(() => {}));
   return {
     ...dependencies,
     lock,
     signal,
     open: async (type, own = signal) => await first(dependencies.shards)(type, { signal: own, by }),
-    // A release that fails is retried in the background, and does not undo the work.
-    [Symbol.asyncDispose]: async () => await lock?.release().catch(() => {}),
+    [Symbol.asyncDispose]: () => owned.disposeAsync(),
   };
 }
 

@@ -86,7 +86,7 @@ Deno.test("secrets in addresses and lists are hidden, and that one was changed i
   };
   const override = { key: "plugins.mine.token", value: "other s3cret", by: "eve" };
   for (const it of [undefined, override, override]) {
-    await recorder.configure({ plugins: { mine } }, it, () => Promise.resolve());
+    await recorder.configure({ plugins: { mine } }, it, () => Promise.resolve({ pending: [] }));
   }
   const config: ConfigView = recorder.config;
   assert.doesNotMatch(JSON.stringify(config), /s3cret/);

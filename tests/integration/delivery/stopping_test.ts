@@ -113,7 +113,7 @@ clusterTest("messages that are sent during a reload arrive, each once", async ()
       "http-gateway": false,
       "services": { maxResults: 5000 },
     },
-  });
+  }, { force: true });
   const sends = [1, 2, 3].map((it) =>
     sender.send(receiver.id, "custom.count", new Uint8Array([it]), { reliability: "high" })
   );

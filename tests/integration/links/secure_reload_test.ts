@@ -27,7 +27,13 @@ async function applyLive(node: Node, plugins): Promise<void> {
 /** Returns the certificate that the node's port presents. */
 async function presented(node: Node, options = {}) {
   const port = Number(node.addresses[0].split(":").at(-1));
-  const socket = connect({ host: "127.0.0.1", port, rejectUnauthorized: false, ...options });
+  const socket = connect({
+    host: "127.0.0.1",
+    port,
+    rejectUnauthorized: false,
+    ALPNProtocols: ["mycnet"],
+    ...options,
+  });
   try {
     await once(socket, "secureConnect");
     return socket.getPeerCertificate().fingerprint256;
