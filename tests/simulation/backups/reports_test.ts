@@ -248,12 +248,12 @@ scenario("latent stores beyond one writer's quota are refused up front", once, a
   assert.equal(await bank.session("ada").add(1), 1);
 });
 
-scenario("a changed backup option does not interrupt a restore", once, async (sim) => {
+scenario("switching backups off does not interrupt a restore", once, async (sim) => {
   const bank = await Bank.start(sim, "a");
   await prices(bank).set("tea", 1);
   const restored = bank.restore(await bank.backUp(), overwrite);
   await sim.run(500);
-  const config = { plugins: { "mycnet.backups": { keep: 3 } } };
+  const config = { plugins: { "mycnet.backups": false } };
   assert.equal((await bank.node.reconfigure(config)).pending.length, 1);
   await restored;
   assert.deepEqual((await bank.node.reconfigure(config)).pending, []);
