@@ -164,6 +164,8 @@ export interface LogRoutes {
   readonly shards: number | undefined;
   /** The cluster's format: 3 until this node knows that an upgrade is finalized. */
   readonly format?: number;
+  /** The nodes that are recorded as hosts. Some may be down. */
+  readonly hosts?: readonly { readonly node: string }[];
   /** Returns the shard of a key, or undefined while this node does not know the log. */
   shardOf(key: string): number | undefined;
   /** Returns the id of the node that is recorded as a shard's primary. It may have failed. */

@@ -34,6 +34,11 @@ export interface IndexDefinition<
   readonly unique?: boolean | undefined;
   /** Accepts that the values of `orderBy` are on disk unencrypted, even with a state key. */
   readonly plaintextOrder?: boolean | undefined;
+  /**
+   * Declares that `migrate` leaves the indexed values of states of this `stateVersion` and later
+   * ones as they are. After a deploy, the index then answers without waiting for them to be read.
+   */
+  readonly unchangedSince?: number | undefined;
 }
 
 /** The indexes of a session type, by name. */

@@ -17,12 +17,13 @@ const indexRules: OptionRules<IndexDefinition> = {
   orderBy: { expected: 'one field, such as "createdAt"', accepts: isPath },
   unique: option.boolean,
   plaintextOrder: option.boolean,
+  unchangedSince: option.count,
 };
 
 /** @throws `invalid_argument`, naming the index and what is wrong with it. */
 export function checkIndexes(
   type: string,
-  { state, durability, indexes = {} }: SessionDefinition["session"],
+  { state, stateVersion = 1, durability, indexes = {} }: SessionDefinition["session"],
 ): void {
   const count = Object.keys(indexes).length;
   if (count > indexLimits.indexes) {
@@ -37,6 +38,12 @@ export function checkIndexes(
       );
     }
     validateStrictly(place, index, indexRules);
+    if ((index.unchangedSince ?? 1) > stateVersion) {
+      throw invalidOption(
+        place,
+        `"unchangedSince" must be at most the stateVersion, ${stateVersion}`,
+      );
+    }
     const problem = shapeProblem(index, durability === "memory") ?? fieldProblem(index, state);
     if (problem !== undefined) throw invalidOption(place, problem);
   }

@@ -8,6 +8,7 @@ const reasons = [
   "not_connected",
   "process_lost",
   "memory_short",
+  "newer_state",
 ] as const;
 
 /** The value of an error's `details.reason`. */

@@ -38,3 +38,16 @@ Deno.test("new indexes answer after a rollback", async () => {
   await Runtime.current.run("write_indexes.ts", [folder.path], optionsFor("plain"));
   await assertOpens(previous, "plain", folder.path);
 });
+
+Deno.test("an index that release 5 left half migrated answers once finalized", async () => {
+  await using folder = await tempFolder();
+  await using fifth = await Runtime.of(5);
+  await unpackFixture(5, "plain", folder.path, "indexes");
+  const run = async (runtime: Runtime, step: string) => {
+    const child = await runtime.run("migrate_indexes.ts", [folder.path, step], optionsFor("plain"));
+    return await child.event<{ team: unknown; email: unknown }>("answers");
+  };
+  assert.equal((await run(fifth, "stay")).team, "unavailable");
+  const { team, email } = await run(Runtime.current, "finalize");
+  assert.deepEqual([team, email], [["cleo", "ada"], "unique_violation"]);
+});

@@ -14,9 +14,10 @@ import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
 import type { OpenShards } from "../../shared/backup/shard_requests.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
-import type { ClientDependencies } from "./data/client.ts";
+import type { ClientDependencies, OpenClient } from "./data/client.ts";
 import { entryOf, listSessions, queryOf, totalOf } from "./data/listing.ts";
 import { answer } from "./data/server.ts";
+import { inVersion } from "./data/state_conversion.ts";
 import { deleteOne, detailsOf, pageOf, retryTimers } from "./data/views.ts";
 
 /** How long the admin endpoint waits for a shard, in ms. Its clients wait for 30 s. */
@@ -53,7 +54,7 @@ export function dataHandler(dependencies: ClientDependencies): MessageHandler {
 }
 
 /** See `Node.sessions`. */
-export function collectionOf(open: OpenShards, definition: SessionDefinition): SessionCollection {
+export function collectionOf(open: OpenClient, definition: SessionDefinition): SessionCollection {
   const shardsFor = ({ timeout, signal }: SessionQueryOptions) =>
     open(definition.name, {
       signal,
@@ -65,8 +66,11 @@ export function collectionOf(open: OpenShards, definition: SessionDefinition): S
   };
   async function* list(options: SessionListOptions = {}) {
     validateStrictly("list", options, listRules);
-    for await (const batch of listSessions(await shardsFor(options), queryOf(options))) {
-      for (const session of batch) yield entryOf(definition, session);
+    const shards = await shardsFor(options);
+    const { stateVersion = 1 } = definition.session;
+    for await (const batch of listSessions(shards, { ...queryOf(options), stateVersion })) {
+      const sessions = await inVersion(shards, stateVersion, batch);
+      for (const session of sessions) yield entryOf(definition, session);
     }
   }
   return {

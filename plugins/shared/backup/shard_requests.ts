@@ -25,8 +25,10 @@ export interface PageQuery {
   /** The number of sessions to look at. */
   readonly limit: number;
   readonly maxBytes: number;
-  /** `migrated` converts older states to the host's `stateVersion`. */
+  /** `migrated` converts older states to the host's `stateVersion`, if that is the caller's. */
   readonly states: "none" | "stored" | "migrated";
+  /** The caller's version. Default: the host's. */
+  readonly stateVersion?: number;
   /** Returns only due, failing and parked timers, and only the sessions that have one. */
   readonly hasLateTimer: boolean;
   /** Waits for prepared transactions first, which may have been answered already. */

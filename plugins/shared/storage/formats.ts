@@ -31,7 +31,7 @@ export const formatVersions = {
   "seed file": 1,
   "transaction record": 2,
   "prepared sessions": 1,
-  "session indexes": 1,
+  "session indexes": 2,
   "encrypted data": 1,
   "routing rules": 1,
   "cluster backup": 1,

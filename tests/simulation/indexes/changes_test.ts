@@ -74,7 +74,7 @@ scenario("a session beyond a limit blocks a new index, and is named", once, asyn
 });
 
 scenario(
-  "a higher stateVersion has all sessions migrated before the index answers",
+  "an index follows migrate, and a session that fails affects only itself",
   once,
   async (sim) => {
     const items = await Items.start(sim, "abc", item({ byOwner, byEmail }));
@@ -84,9 +84,11 @@ scenario(
       return { ...state, owner: state.owner.toUpperCase(), email: state.email.toUpperCase() };
     };
     await items.deploy(item({ byOwner, byEmail }, { stateVersion: 2 }));
+    assert.deepEqual(await items.keys("byOwner", { owner: "O0" }), even(600));
+    assert.match(items.reasons, /session "k00007" of "item" cannot be migrated/);
     await assert.rejects(
-      items.index("byOwner", { owner: "O0" }).page({ timeout: "3s" }),
-      /"k00007".*it is odd/,
+      items.index("byOwner", { owner: "o1" }).page({ timeout: "3s" }),
+      /item\/k00007.*it is odd/,
     );
     assert.deepEqual((await items.status("byOwner")).problems.map((it) => it.key), [keyOf(7)]);
     await items.session(keyOf(7)).remove();
@@ -98,15 +100,13 @@ scenario(
   },
 );
 
-scenario("status and health say why an index fails after a rollback", once, async (sim) => {
+scenario("health says why some queries fail after a rollback", once, async (sim) => {
   const newer = item({ byOwner }, { stateVersion: 2 });
   const items = await Items.start(sim, "a", newer);
   await items.fill(20, owned);
   await items.deploy(item({ byOwner }));
-  const { state, reason, remedy } = await items.status("byOwner");
-  assert.equal(state, "blocked");
-  assert.match(reason, /has sessions of state version 2/);
-  assert.match(remedy, /Deploy the newer code/);
+  await assert.rejects(items.keys("byOwner", { owner: "o0" }), /has state version 2/);
+  assert.deepEqual(await items.keys("byOwner", { owner: "nobody" }), []);
   assert.match(items.reasons, /"byOwner" of "item" has sessions of state version 2/);
   await items.deploy(newer);
   await items.until("byOwner");
@@ -133,7 +133,10 @@ scenario(
 
     await items.deploy(older);
     await items.set("after the rollback", { a: 1 });
-    assert.equal(await items.index("byStatus", open).count(), 40);
+    const all = await Array.fromAsync(items.node.sessions(older).list());
+    const changed = all.filter((it) => it.state.info.status === "open").map((it) => it.key);
+    assert.ok(changed.length > 0 && changed.length < 40, "only the canary's calls store it");
+    assert.deepEqual(await items.keys("byStatus", open), changed);
     assert.equal((await items.status("byStatus")).state, "ready");
   },
 );

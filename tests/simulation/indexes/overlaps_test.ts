@@ -238,6 +238,7 @@ scenario("older code gets no partial answer once sessions are migrated", once, a
   await items.fill(10, owned);
   items.migrate = (state) => ({ ...state, owner: "Ada" });
   await items.deploy(item({ byOwner }, { stateVersion: 2 }));
+  await items.set(keyOf(0), { note: "it is stored migrated" });
   const counting = items.node.sessions(older).index("byOwner", { owner: "ada" }).count({
     timeout: "1s",
   });

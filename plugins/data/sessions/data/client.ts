@@ -11,6 +11,7 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import { statedReason } from "../../../../core/kit/error_reason.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort, orAborted } from "../../../../core/kit/timeout.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
@@ -23,6 +24,8 @@ import type {
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
 import type {
+  ConvertedState,
+  ConvertInput,
   HostAnswer,
   IndexHosts,
   IndexInput,
@@ -37,6 +40,7 @@ import {
   notHosted,
   type ServerDependencies,
 } from "./server.ts";
+import { needsNewerCode } from "./state_conversion.ts";
 
 /** The first release whose hosts answer these requests. */
 const firstRelease = 4;
@@ -53,6 +57,9 @@ const retries = { initial: 20, cap: 500, least: 0.5 };
 export const concurrentShards = 32;
 /** The codes with which a host asks for a retry. */
 const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed"];
+
+/** For each type: the host that has last converted states. */
+const lastConverters = new WeakMap<LogRoutes, string>();
 
 /** The dependencies of {@linkcode shardOpener}. */
 export interface ClientDependencies extends ServerDependencies {
@@ -156,6 +163,34 @@ class ShardClient implements TypeShards, IndexHosts {
     return result as IndexResult<R>;
   }
 
+  async convert(input: ConvertInput, preferred?: string): Promise<ConvertedState[]> {
+    const { host, identity: { self }, peers, signal } = this.#dependencies;
+    const { timeoutMs = defaultTimeoutMs, isOnce } = this.#options;
+    const untilMs = host.now() + timeoutMs;
+    const message = `no running host of "${this.type}" has the code of state version ` +
+      `${input.stateVersion}, which has to convert older states`;
+    const remedy = "Deploy the same definition on a host and on this node.";
+    for (let failures = 0;; failures++) {
+      const all = this.#routes.hosts?.map((it) => it.node) ?? [];
+      const likely = [preferred, self.id, lastConverters.get(this.#routes), ...all]
+        .filter((it) => it !== undefined)
+        .filter((it) => all.includes(it) && peers.link(it) !== undefined);
+      let isAnswered = all.length > 0;
+      for (const node of new Set([...likely, ...all])) {
+        const results = await this.askNode(node, "convert", input).catch(() => this.#checkWanted());
+        isAnswered &&= results === null;
+        if (!results) continue;
+        lastConverters.set(this.#routes, node);
+        return results;
+      }
+      if (isAnswered) throw needsNewerCode(message, remedy);
+      if (isOnce || host.now() >= untilMs) {
+        throw new MycnetError("unavailable", message, { remedy });
+      }
+      await backOff(host, retries, failures, signal);
+    }
+  }
+
   /** Asks the owner of each shard, and asks again for the shards of a host that has failed. */
   async #askOwners(
     shards: readonly number[],
@@ -177,6 +212,7 @@ class ShardClient implements TypeShards, IndexHosts {
       } catch (error) {
         this.#checkWanted();
         if (!transientCodes.includes(codeOf(error)) || this.#options.isOnce) throw error;
+        if (statedReason(error) === "newer_state") throw error;
         if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
         await backOff(host, retries, failures, signal);
         await askAll(shards, failures + 1);
@@ -253,8 +289,11 @@ class ShardClient implements TypeShards, IndexHosts {
     const sent = withoutCallContext(() => this.#deliver(owner, body, options));
     const response = decodeViews(await sent) as DataResponse;
     if ("results" in response) return response.results;
-    const { code, message, remedy } = response;
-    throw new MycnetError(code, `on "${owner}": ${message}`, { remedy });
+    const { code, message, remedy, reason } = response;
+    throw new MycnetError(code, `on "${owner}": ${message}`, {
+      remedy,
+      details: reason && { reason },
+    });
   }
 
   async #deliver(

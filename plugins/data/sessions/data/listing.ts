@@ -4,7 +4,6 @@ import type {
   SessionEntry,
   SessionListOptions,
 } from "../../../../core/contracts/sessions.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import type {
   ListedSession,
@@ -15,6 +14,7 @@ import { byOrder, keyOrder } from "../host/row_order.ts";
 import { fillDefaults } from "../host/state_defaults.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { concurrentShards } from "./client.ts";
+import { needsNewerCode } from "./state_conversion.ts";
 
 /** Pages start small, so that a short listing is cheap. */
 const [firstPageSessions, maxPageSessions] = [16, 512];
@@ -22,7 +22,10 @@ const [firstPageSessions, maxPageSessions] = [16, 512];
 const roundBytes = 4 * 1024 * 1024;
 
 /** What to list. */
-export type ListQuery = Pick<PageQuery, "prefix" | "after" | "states" | "hasLateTimer">;
+export type ListQuery = Pick<
+  PageQuery,
+  "prefix" | "after" | "states" | "stateVersion" | "hasLateTimer"
+>;
 
 /** The position of a listing in one shard. */
 interface Cursor {
@@ -86,7 +89,7 @@ export function entryOf(
     const message = `${name}/${key} has state version ${stateVersion} on its host, but this ` +
       `program has version ${expected}`;
     const remedy = "Finish the deploy, or list with states: false.";
-    throw new MycnetError("unavailable", message, { remedy });
+    throw needsNewerCode(message, remedy);
   }
   const decoded = state && decodeState(state);
   if (decoded !== undefined) fillDefaults(schema, decoded);

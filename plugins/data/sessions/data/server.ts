@@ -8,6 +8,7 @@ import { logLimits, type ReplicationLog } from "../../../../core/contracts/repli
 import type { Databases } from "../../../../core/contracts/store.ts";
 import { codeOf, type ErrorCode, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { LiveList } from "../../../../core/kernel/plugin.ts";
+import { type ErrorReason, statedReason } from "../../../../core/kit/error_reason.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import type { HostedType } from "../host/hosted_type.ts";
@@ -67,7 +68,12 @@ export interface DataRequest {
 /** The result of each shard, or the first error. */
 export type DataResponse =
   | { readonly results: readonly unknown[] }
-  | { readonly code: ErrorCode; readonly message: string; readonly remedy?: string };
+  | {
+    readonly code: ErrorCode;
+    readonly message: string;
+    readonly remedy?: string;
+    readonly reason?: ErrorReason;
+  };
 
 /** The bounds of a page, which nodes other than full nodes may ask for too. */
 const pageSchema = z.lazy(() =>
@@ -102,7 +108,12 @@ export async function answer(
     return encode({ results: await resultsOf(dependencies, from, body) });
   } catch (error) {
     const { remedy } = partsOf(error, "remedy");
-    return encode({ code: codeOf(error) ?? "internal", message: textOf(error), remedy });
+    return encode({
+      code: codeOf(error) ?? "internal",
+      message: textOf(error),
+      remedy,
+      reason: statedReason(error),
+    });
   }
 }
 
@@ -145,8 +156,9 @@ function authorize(
   { type, shards, request, operation }: DataRequest,
 ): void {
   // The hosts of a type maintain its indexes together, and may be workers.
-  const isStatus = operation === "status" && policy.refusal(from, "read", "sessions") === undefined;
-  if (request === "index" && isWrite(operation!) && !isStatus) {
+  const isOpen = (operation === "status" || operation === "convert") &&
+    policy.refusal(from, "read", "sessions") === undefined;
+  if (request === "index" && isWrite(operation!) && !isOpen) {
     return policy.demand(from, "serve", type);
   }
   policy.demand(from, "read", "sessions");

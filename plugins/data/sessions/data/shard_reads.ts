@@ -1,8 +1,6 @@
 /** Lists, counts and shows the committed sessions of a shard, without caching them. */
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
 import type { ListedSession, PageQuery } from "../../../shared/backup/shard_requests.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
@@ -14,12 +12,12 @@ import {
   rowPrefix,
   sortable,
 } from "../host/row_order.ts";
-import type { SessionType } from "../host/session_type.ts";
 import type { Primary } from "../host/shard.ts";
 import type { ShardCopy } from "../host/shard_copy.ts";
 import { isParked } from "../host/timers.ts";
 import { imageOf } from "./images.ts";
 import { checkServing, type ShardHandlers } from "./shard_handlers.ts";
+import { cannotMigrate } from "./state_conversion.ts";
 
 /** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
 const outcomesMs = 5000;
@@ -56,6 +54,8 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
     checkServing(primary);
     const { rows, hasMore } = recordsAfter(term.copy, query);
     const time = type.host.wallTime();
+    const migrates = query.states === "migrated" &&
+      (query.stateVersion ?? type.stateVersion) === type.stateVersion;
     const sessions: ListedSession[] = [];
     for (const row of rows) {
       const record = viewRecord(row.value);
@@ -65,9 +65,9 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
       if (query.hasLateTimer && shown.length === 0) continue;
       const key = sessionOfRow(row.key)!;
       const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
-      const { stateVersion, state } = query.states === "migrated" && type.isOlder(record)
+      const { stateVersion, state } = migrates && type.isOlder(record)
         ? await inCleanContext(() => type.migrate(key, record)).catch((error) =>
-          cannotMigrate(type, key, error)
+          Promise.reject(cannotMigrate(type.name, key, error))
         )
         : record;
       const [bytes, changedAt] = [record.state.length, record.changedAt ?? 0];
@@ -131,11 +131,4 @@ export function recordsAfter(
     return { rows: [...earlier.map((it) => it.row), row], hasMore };
   }
   return { rows: found.sort(byOrder).map((it) => it.row), hasMore };
-}
-
-function cannotMigrate({ name }: SessionType, key: string, cause: unknown): never {
-  const message = `the state of ${name}/${key} cannot be migrated: ${textOf(cause)}`;
-  throw new MycnetError("internal", message, {
-    remedy: "Fix the migrate handler, delete the session, or list without states.",
-  });
 }

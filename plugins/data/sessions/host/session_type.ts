@@ -77,6 +77,8 @@ export interface Outcome {
   readonly claims?: Disposable | undefined;
 }
 
+type VersionedState = Pick<SessionRecord, "state" | "stateVersion">;
+
 /** A state that cannot be decoded or migrated. */
 interface Unreadable {
   readonly error: unknown;
@@ -153,6 +155,11 @@ export class SessionType {
     return this.#version;
   }
 
+  /** The source text of `migrate`. */
+  get migrateSource(): string {
+    return String(this.#handlers.migrate);
+  }
+
   /** True if the type has `expireAfter`. */
   get expires(): boolean {
     return this.#expireMs !== Infinity;
@@ -169,7 +176,7 @@ export class SessionType {
   }
 
   /** Returns an older record as this host would store it. It throws if `migrate` does. */
-  async migrate(key: string, record: SessionRecord): Promise<SessionRecord> {
+  async migrate<R extends VersionedState>(key: string, record: R): Promise<R> {
     const state = await this.#migrated(key, record);
     if (state instanceof Uint8Array) return { ...record, stateVersion: this.#version, state };
     throw state.error;
@@ -236,7 +243,7 @@ export class SessionType {
 
   #migrated(
     key: string,
-    { state, stateVersion }: SessionRecord,
+    { state, stateVersion }: VersionedState,
   ): Eventual<Uint8Array | Unreadable> {
     if (stateVersion > this.#version) {
       const message = `${this.name}/${key} has state version ${stateVersion}, but its ` +

@@ -6,10 +6,12 @@ import { backOff } from "../../../../core/kit/time.ts";
 import { onAbort, orAborted } from "../../../../core/kit/timeout.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { type Entries, entriesOf, isExclusive, noEntries } from "./entries.ts";
+import { levelOf } from "./catalog.ts";
+import { entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
+import { declaredEqual, needsProjection, projectionAt } from "./projections.ts";
 import type { Claimant, OpenHosts } from "./requests.ts";
 import type { ShardIndexes, StoredState } from "./shard_indexes.ts";
-import { indexesFormat, type IndexSpec, labelOf, specsOf } from "./spec.ts";
+import { indexesFormat, type IndexSpec, labelOf, levelIn, specsOf } from "./spec.ts";
 import { type Attempt, strongest, type UniqueTerms, type WantedTerm } from "./unique_terms.ts";
 
 const finalCodes: readonly unknown[] = ["unique_violation", "too_large", "invalid_argument"];
@@ -93,7 +95,8 @@ export class Admission {
     const after = indexes.derive(change.after);
     const wanted: WantedTerm[] = [];
     for (let at = 0; at < after.length; at++) {
-      const { spec } = indexes.catalog.active[at];
+      const index = indexes.catalog.active[at];
+      const { spec } = index;
       const { problem } = after[at];
       // A session that was stored before the index must stay usable, so that it can be corrected.
       if (problem !== undefined && before[at].problem === undefined) {
@@ -102,7 +105,8 @@ export class Admission {
           remedy: "Nothing was changed. Store a value that fits.",
         });
       }
-      const term = spec.unique ? gainedTerm(before[at], after[at]) : undefined;
+      if (!spec.unique) continue;
+      const term = gainedTerm(indexes.ownPlaces(index, change.key, before[at]), after[at]);
       if (term !== undefined) wanted.push({ spec, term });
     }
     return wanted;
@@ -151,6 +155,11 @@ export class Admission {
   ): Promise<Attempt | undefined> {
     // An index may have been added or dropped during any wait.
     let wanted = this.#check(change);
+    const unconfirmed = wanted.filter(({ spec }) => this.#awaitsProjection(spec));
+    if (unconfirmed.length > 0) {
+      for (const { spec } of unconfirmed) await this.#confirmProjection(spec, signal);
+      wanted = this.#check(change);
+    }
     for (let rival = this.#rivalOf(wanted); rival !== undefined; rival = this.#rivalOf(wanted)) {
       await orAborted(rival.ended, signal);
       wanted = this.#check(change);
@@ -166,12 +175,48 @@ export class Admission {
     return attempt;
   }
 
+  /** A conversion may give a session any term, so none is handed out before all are claimed. */
+  #awaitsProjection(spec: IndexSpec): boolean {
+    const index = this.#indexes.catalog.find(spec.signature)!;
+    const level = levelIn(this.#indexes.type.definition, spec);
+    if (index.projections === undefined || !needsProjection(level)) return false;
+    const equal = declaredEqual(index, level);
+    if (equal === "stored") return false;
+    const rounds = [equal?.confirmedRound, projectionAt(index, level)?.confirmedRound];
+    return index.round === undefined || !rounds.includes(index.round);
+  }
+
+  /** @throws unless all shards have claimed the terms that this host's code sees. */
+  async #confirmProjection(spec: IndexSpec, signal: AbortSignal): Promise<void> {
+    const { catalog, type } = this.#indexes;
+    const { signature } = spec;
+    const hosts = await this.#open({ signal, isOnce: true });
+    const index = catalog.find(signature);
+    if (index === undefined) return;
+    const own = levelIn(type.definition, spec);
+    for (const projection of [projectionAt(index, own), declaredEqual(index, own)]) {
+      if (typeof projection !== "object" || !projection.hasClaimed) continue;
+      const input = { signature, level: levelOf(projection) };
+      const answers = await hosts.askHosts(hosts.all, "hasClaimed", () => input);
+      if (answers.some((it) => !it.result)) continue;
+      return catalog.updateProjection(index, projection.id, { confirmedRound: index.round });
+    }
+    throw new Error(
+      `it is reading the sessions with the code of state version ${own.stateVersion}`,
+    );
+  }
+
   #rivalOf(wanted: readonly WantedTerm[]): Attempt | undefined {
     return wanted.map((it) => this.#unique.attemptAt(it)).find(Boolean);
   }
 
-  #claimantOf({ transaction }: StateChange): Claimant {
-    return { shard: this.#indexes.term.primary.shard, transaction };
+  #claimantOf({ transaction }: StateChange, spec: IndexSpec): Claimant {
+    const { type, term } = this.#indexes;
+    return {
+      shard: term.primary.shard,
+      transaction,
+      level: levelOf(levelIn(type.definition, spec)),
+    };
   }
 
   /** @throws `unique_violation`. */
@@ -179,7 +224,7 @@ export class Admission {
     const answers = wanted.map(({ spec, term }) => {
       const index = this.#indexes.catalog.find(spec.signature)!;
       if (index.filled === undefined) throw new Error("the index is being built");
-      const holding = this.#unique.holding(index, term, this.#claimantOf(change), change.key);
+      const holding = this.#unique.holding(index, term, this.#claimantOf(change, spec), change.key);
       if (holding === "taken") throw this.#violation(spec);
       return holding;
     });
@@ -194,7 +239,12 @@ export class Admission {
   ): Promise<boolean> {
     const hosts = await this.#open({ signal, isOnce: true });
     const answers = await Promise.all(wanted.map(async ({ spec, term }) => {
-      const [holding] = await this.#unique.claim(hosts, spec, [term], this.#claimantOf(change));
+      const [holding] = await this.#unique.claim(
+        hosts,
+        spec,
+        [term],
+        this.#claimantOf(change, spec),
+      );
       if (holding === "taken") throw this.#violation(spec);
       return holding;
     }));
@@ -231,7 +281,7 @@ export class Admission {
   }
 }
 
-function gainedTerm(before: Entries, { terms: [term] }: Entries): string | undefined {
+function gainedTerm(before: Places, { terms: [term] }: Places): string | undefined {
   return term !== undefined && term !== before.terms[0] && isExclusive(term) ? term : undefined;
 }
 

@@ -2,8 +2,15 @@
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { recordRows } from "../host/row_order.ts";
 import { levelOf, type ShardIndex } from "./catalog.ts";
-import { isExclusive, noEntries } from "./entries.ts";
-import { indexRows, rowsOfSameIndex, writeOf } from "./rows.ts";
+import { isExclusive } from "./entries.ts";
+import {
+  indexRows,
+  projectionMarks,
+  projectionOfMark,
+  rowsOfKind,
+  rowsOfSameIndex,
+  writeOf,
+} from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 
 /** One step reads or writes about this many rows, or this many bytes. */
@@ -29,8 +36,8 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
   for (const { key, value } of own.scan([index.position!, recordRows[1]], stepRows)) {
     const firstRow = rows.length;
     const entries = indexes.entriesOfRow(index, value);
-    indexes.addWrites(index, sessionOfRow(key)!, noEntries, entries, rows);
-    if (index.spec.unique) terms.push(...entries.terms.filter(isExclusive));
+    const found = indexes.addFound(index, sessionOfRow(key)!, entries, rows);
+    if (index.spec.unique) terms.push(...found.filter(isExclusive));
     sessions++;
     bytes += rows.slice(firstRow).reduce((sum, it) => sum + it.key.length, value.length);
     if (sessions < stepRows && bytes < stepBytes) continue;
@@ -64,4 +71,23 @@ export function deleteSomeGarbage(
     term.append({ time: type.host.wallTime(), rows: keys.map((it) => writeOf(it, undefined)) });
     return keys.at(-1);
   }
+}
+
+/** Deletes some marks of format 5, or of a former projection. Returns false if there are none. */
+export function deleteSomeMarks({ type, term }: ShardIndexes, index: ShardIndex): boolean {
+  const time = type.host.wallTime();
+  for (const kind of ["outdated", "lacksDefault"] as const) {
+    if (term.deleteSome(rowsOfKind(index, kind), time)) return true;
+  }
+  for (const kind of ["changed", "failed"] as const) {
+    const [start, end] = rowsOfKind(index, kind);
+    let [mark] = term.copy.scan([start, end], 1);
+    while (mark !== undefined) {
+      const id = projectionOfMark(mark.key);
+      const marks = projectionMarks(index, kind, id);
+      if (!index.projections!.some((it) => it.id === id)) return term.deleteSome(marks, time);
+      [mark] = term.copy.scan([marks[1], end], 1);
+    }
+  }
+  return false;
 }

@@ -1,5 +1,5 @@
 /**
- * Runs the background work on a shard's indexes: the backfill, the migration of marked sessions,
+ * Runs the background work on a shard's indexes: the backfill, the projections,
  * the update of claims, and the deletion of garbage. It has no timer while there is no such work.
  */
 import { decode } from "@mycnet/protocols/codec";
@@ -7,16 +7,17 @@ import { textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
 import type { RowRange } from "../host/row_order.ts";
-import type { Semaphore } from "../host/semaphore.ts";
-import { backfillSome, deleteSomeGarbage, stepRows } from "./backfill.ts";
+import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";
 import { Migrator } from "./migrator.ts";
 import { afterStep, currentIndex, stepsOf } from "./pacing.ts";
-import type { IndexHosts, OpenHosts } from "./requests.ts";
+import { type Projection, projectionAt } from "./projections.ts";
+import { Projector, type ProjectorDependencies } from "./projector.ts";
+import type { IndexHosts } from "./requests.ts";
 import { indexRows, rowsOfKind } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
-import { labelOf } from "./spec.ts";
+import { labelOf, levelIn } from "./spec.ts";
 import type { UniqueTerms } from "./unique_terms.ts";
 
 /** The delay before work whose session or term is in use, in ms. */
@@ -26,12 +27,8 @@ const retryMs = 2000;
 const requestMs = 5000;
 
 /** The dependencies of a {@linkcode Builder}. */
-export interface BuilderDependencies {
-  readonly indexes: ShardIndexes;
+export interface BuilderDependencies extends ProjectorDependencies {
   readonly unique: UniqueTerms;
-  readonly open: OpenHosts;
-  /** Few shards of the host take a step at a time, which leaves most of the time to calls. */
-  readonly steps: Semaphore;
   /** Resolves when the transactions that are prepared now have ended. */
   readonly transactionsEnded: () => Promise<unknown>;
 }
@@ -39,6 +36,7 @@ export interface BuilderDependencies {
 /** The background work of one term. */
 export class Builder {
   readonly migrator: Migrator;
+  readonly projector: Projector;
   /** What keeps an index from being correct or complete, as of the last pass. */
   problem: string | undefined;
   /** A problem that stopping a deploy or a rollback would not help with. */
@@ -58,6 +56,7 @@ export class Builder {
     this.#dependencies = dependencies;
     this.#indexes = dependencies.indexes;
     this.migrator = new Migrator(dependencies.indexes, dependencies.steps);
+    this.projector = new Projector(dependencies);
   }
 
   /** Makes sure of a pass within some time. */
@@ -111,6 +110,28 @@ export class Builder {
     while (await this.#backfillSome(signature));
     const index = currentIndex(indexes, signature);
     if (index === undefined) return;
+    if (index.projections === undefined) await this.#migrate(index);
+    else if (index.filled !== undefined) await this.#project(index);
+  }
+
+  async #project(before: ShardIndex): Promise<void> {
+    const indexes = this.#indexes;
+    const { signature, unique } = before.spec;
+    this.wake(await this.projector.run(before));
+    const index = currentIndex(indexes, signature);
+    if (!unique || index?.round === undefined) return;
+    const endsRound = index.position === undefined && index.round !== index.claimedRound;
+    await this.#updateClaims(index, endsRound && { claimedRound: index.round });
+    for (const projection of index.projections!.filter((it) => it.isFilled && !it.hasClaimed)) {
+      const isSame = currentIndex(indexes, signature)?.projections!.includes(projection);
+      if (isSame) indexes.catalog.updateProjection(index, projection.id, { hasClaimed: true });
+      else this.wake();
+    }
+  }
+
+  /** At format 5, stores the marked sessions migrated, as the hosts of release 5 expect. */
+  async #migrate(index: ShardIndex): Promise<void> {
+    const indexes = this.#indexes;
     const { isUnfinished, isGivenUp, retryInMs } = await this.migrator.run(index);
     this.wake(isUnfinished ? busyMs : retryInMs);
     if (!index.spec.unique || index.round === undefined) return;
@@ -186,10 +207,27 @@ export class Builder {
     if (problem !== undefined) {
       return [`${label} cannot hold a session: ${decode(problem.value!)}; ${remedy}`];
     }
+    if (index.projections !== undefined) {
+      const own = projectionAt(index, levelIn(type.definition, index.spec));
+      return own === undefined ? [] : this.#faultsOf(index, own);
+    }
     if (this.migrator.failuresOf(index).length > 0) {
       return [`${label} waits for a session that cannot be migrated; ${remedy}`];
     }
     return [];
+  }
+
+  #faultsOf(index: ShardIndex, projection: Projection): string[] {
+    const { name } = this.#indexes.type;
+    const { stateVersion, unchangedSince, counterexample } = projection;
+    const faults = this.projector.failuresOf(index, projection, 1).map(({ key }) =>
+      `the session ${JSON.stringify(key)} of "${name}" cannot be migrated to state version ` +
+      `${stateVersion}; ${remedyFor(name)}`
+    );
+    if (counterexample === undefined) return faults;
+    const misdeclared = `${labelOf(name, index.spec)} has unchangedSince: ${unchangedSince}, but ` +
+      `migrate changes its values for ${JSON.stringify(counterexample)}; correct one of the two`;
+    return [...faults, misdeclared];
   }
 
   #warningsOf(signature: string): string[] {
@@ -198,6 +236,12 @@ export class Builder {
     if (index === undefined) return [];
     const label = labelOf(type.name, index.spec);
     const remedy = remedyFor(type.name);
+    const own = projectionAt(index, levelIn(type.definition, index.spec));
+    const newer = index.projections?.filter((it) =>
+      it !== own && it.stateVersion >= type.stateVersion
+    );
+    const faults = newer?.flatMap((it) => this.#faultsOf(index, it)) ?? [];
+    if (faults.length > 0) return faults;
     const newest = this.#indexes.newestVersion(index);
     if (newest > type.stateVersion) {
       return [`${label} has sessions of state version ${newest}, which this code lacks; ${remedy}`];
@@ -209,7 +253,9 @@ export class Builder {
 
   async #sweep(): Promise<void> {
     const indexes = this.#indexes;
-    const ids = indexes.catalog.active.map((it) => it.id).join();
+    const ids = indexes.catalog.active.map((it) =>
+      `${it.id} ${it.projections?.map(({ id }) => id)}`
+    ).join();
     if (ids === this.#sweptIds || !indexes.catalog.exists) return;
     // Pending rows of an index that has just been given up are garbage too.
     await afterStep(indexes);
@@ -220,6 +266,12 @@ export class Builder {
       after = deleteSomeGarbage(indexes, after);
       if (after !== undefined) await afterStep(indexes);
       if (this.#nextMs + retryMs < indexes.type.host.now()) return;
+    }
+    for (const { spec } of indexes.catalog.active) {
+      const index = currentIndex(indexes, spec.signature);
+      if (index?.lastProjection !== undefined && deleteSomeMarks(indexes, index)) {
+        return this.wake();
+      }
     }
     this.#sweptIds = ids;
   }

@@ -10,11 +10,20 @@ import type { Row } from "@mycnet/protocols/sessions";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { recordRows } from "../host/row_order.ts";
+import { recordRows, type RowRange } from "../host/row_order.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { Term } from "../host/term.ts";
-import { catalogRow, idLength, type RowSpace, writeOf } from "./rows.ts";
-import { covers, type IndexSpec, labelOf, mergeSpecs, type StateLevel } from "./spec.ts";
+import {
+  isSameLevel,
+  maxProjections,
+  needsProjection,
+  newProjection,
+  type Projection,
+  projectionAt,
+  projectionsFormat,
+} from "./projections.ts";
+import { catalogRow, idLength, rowsOfKind, type RowSpace, writeOf } from "./rows.ts";
+import { covers, type IndexSpec, labelOf, levelIn, mergeSpecs, type StateLevel } from "./spec.ts";
 
 /** Leaves room for a second definition of each index during a deploy. */
 const maxIndexes = 2 * indexLimits.indexes;
@@ -27,8 +36,8 @@ export interface ShardIndex extends RowSpace {
   /** The number of sessions that the backfill has read. */
   readonly sessionsRead: number;
   /**
-   * Set once a backfill has ended, so that every session has its entries. All sessions that are not
-   * up to date for this level are marked.
+   * Set once a backfill has ended, so that every session has its entries. At format 5, all sessions
+   * that are not up to date for this level are marked.
    */
   readonly filled: StateLevel | undefined;
   /** True once a drop has begun. The index is then neither maintained nor enforced. */
@@ -36,12 +45,14 @@ export interface ShardIndex extends RowSpace {
   /** For a unique index: the latest round of claims that it has started, and that it has finished. */
   readonly round: string | undefined;
   readonly claimedRound: string | undefined;
-  /** Rises when a migration may change unique terms, which then needs a new round. */
+  /** Format 5: rises when a migration may change unique terms, which then needs a new round. */
   readonly migrations: number;
-  /** True if it has finished its round without a host that could migrate its sessions. */
+  /** Format 5: true if it has finished its round without a host that could migrate its sessions. */
   readonly awaitsMigration: boolean;
   /** True once all shards have stored their claims of the terms that hash to this one. */
   readonly hasAllClaims: boolean;
+  /** The id of its latest projection. */
+  readonly lastProjection?: number;
 }
 
 interface StoredCatalog {
@@ -97,7 +108,7 @@ export class Catalog {
    */
   install(specs: readonly IndexSpec[]): void {
     const indexes = this.all.map((it) =>
-      this.isVoid && !it.isDropping ? this.#create(it.spec) : it
+      this.isVoid && !it.isDropping ? this.#create(it.spec) : this.#upgraded(it)
     );
     let refused: IndexSpec | undefined;
     for (const spec of specs) {
@@ -116,6 +127,29 @@ export class Catalog {
   update({ id }: ShardIndex, change: Partial<ShardIndex>, rows: readonly Row[] = []): void {
     const indexes = this.all.map((it) => it.id === id ? { ...it, ...change } : it);
     this.#store(indexes, this.#stored!.lineage, rows);
+  }
+
+  /** Changes a projection, if it still exists. */
+  updateProjection({ id }: ShardIndex, projection: number, change: Partial<Projection>): void {
+    const index = this.active.find((it) => it.id === id);
+    if (index?.projections === undefined) return;
+    const projections = index.projections.map((it) =>
+      it.id === projection ? { ...it, ...change } : it
+    );
+    this.update(index, { projections });
+  }
+
+  /** Adds a level's projection, if it needs one. At the limit, the oldest of other code goes. */
+  project(index: ShardIndex, level: StateLevel): void {
+    if (index.projections === undefined || !needsProjection(level)) return;
+    if (projectionAt(index, level) !== undefined || !covers(index.spec, level)) return;
+    const own = levelIn(this.#type.definition, index.spec);
+    const isFull = index.projections.length >= maxProjections;
+    const evicted = isFull ? index.projections.find((it) => !isSameLevel(it, own)) : undefined;
+    const id = (index.lastProjection ?? 0) + 1;
+    const kept = index.projections.filter((it) => it !== evicted);
+    const projections = [...kept, newProjection(id, level, this.#hasNone(recordRows))];
+    this.update(index, { projections, lastProjection: id });
   }
 
   /** Has an index built again from scratch. */
@@ -138,8 +172,30 @@ export class Catalog {
     return this.#term.primary.lineage ?? 0;
   }
 
+  /** An earlier primary may have learned of the format before this node. */
+  get #hasProjections(): boolean {
+    return this.#type.format() >= projectionsFormat || (this.#stored?.version ?? 1) > 1;
+  }
+
+  #hasNone(rows: RowRange): boolean {
+    return this.#term.scan(rows, 1).next().done === true;
+  }
+
+  /** Takes an index from format 5 to projections. One whose migration had ended keeps answering. */
+  #upgraded(index: ShardIndex): ShardIndex {
+    if (index.projections !== undefined || !this.#hasProjections) return index;
+    const { spec, filled, round, hasAllClaims } = index;
+    const isMigrated = filled !== undefined && covers(filled, spec) &&
+      this.#hasNone(rowsOfKind(index, "outdated")) &&
+      this.#hasNone(rowsOfKind(index, "lacksDefault"));
+    const confirmedRound = isMigrated && hasAllClaims ? round : undefined;
+    const first = { ...newProjection(1, spec, isMigrated), confirmedRound };
+    const projections = needsProjection(spec) ? [first] : [];
+    return { ...index, projections, lastProjection: 1, awaitsMigration: false };
+  }
+
   #create(spec: IndexSpec): ShardIndex {
-    const isEmpty = this.#term.scan(recordRows, 1).next().done === true;
+    const isEmpty = this.#hasNone(recordRows);
     return {
       spec,
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
@@ -154,6 +210,7 @@ export class Catalog {
       migrations: 0,
       awaitsMigration: false,
       hasAllClaims: false,
+      ...this.#hasProjections && { projections: [] },
     };
   }
 
@@ -161,7 +218,7 @@ export class Catalog {
     if (index.isDropping) return this.#create(given);
     const spec = mergeSpecs(index.spec, given);
     if (spec === index.spec) return index;
-    if (covers(index.spec, spec)) return { ...index, spec };
+    if (index.projections !== undefined || covers(index.spec, spec)) return { ...index, spec };
     const migration = spec.stateVersion > index.spec.stateVersion && beforeMigration(index);
     return { ...index, spec, position: recordRows[0], sessionsRead: 0, ...migration };
   }
@@ -171,7 +228,8 @@ export class Catalog {
     lineage: number | undefined,
     rows: readonly Row[] = [],
   ): void {
-    const stored = { version: formatVersions["session indexes"], lineage, indexes };
+    const version = this.#hasProjections ? formatVersions["session indexes"] : 1;
+    const stored = { version, lineage, indexes };
     const write = writeOf(catalogRow, encode(stored));
     this.#term.append({ time: this.#type.host.wallTime(), rows: [...rows, write] });
     this.#adopt(stored);
@@ -183,9 +241,9 @@ export class Catalog {
   }
 }
 
-/** Returns the level that a backfill reaches. */
-export function levelOf({ stateVersion, defaulted }: IndexSpec): StateLevel {
-  return { stateVersion, defaulted };
+/** Returns only the level of a spec or a projection. */
+export function levelOf({ stateVersion, defaulted, unchangedSince }: StateLevel): StateLevel {
+  return { stateVersion, defaulted, unchangedSince };
 }
 
 /** Returns the change after which no unique term is handed out until all sessions are migrated. */

@@ -56,12 +56,12 @@ export async function updateClaims(
   const claimant = { shard: own.primary.shard, isPassive: true };
   const terms = rows.map(termInRow);
   const todos = terms.map((it) => own.peek(termRow(index, "todo", it)));
-  const holders = new Map(terms.map((it) => [it, unique.holdersOf(index, it).take(1).toArray()]));
-  const held = terms.filter((it) => holders.get(it)!.length > 0);
-  const unused = terms.filter((it) =>
-    holders.get(it)!.length === 0 && !unique.isPending(index, it)
-  );
-  const here = held.map((it) => unique.holding(index, it, claimant, holders.get(it)![0]));
+  const held = terms.filter((it) => unique.isHeld(index, it));
+  const unused = terms.filter((it) => !held.includes(it) && !unique.isPending(index, it));
+  const here = held.map((term) => {
+    const [holder] = unique.holdersOf(index, term, claimant);
+    return holder === undefined ? undefined : unique.holding(index, term, claimant, holder);
+  });
   const stamp = unique.stamp();
   // A term must not be released for a change that may still be lost.
   await own.answer(null);
@@ -70,7 +70,8 @@ export async function updateClaims(
     unique.release(hosts, index.spec, unused, stamp),
   ]);
   const outcomes = new Map<string, readonly Holding[]>(unused.map((it) => [it, []]));
-  held.forEach((term, at) => outcomes.set(term, [here[at], elsewhere[at]]));
+  // A term that only older code sees here is claimed, but is no duplicate.
+  held.forEach((term, at) => outcomes.set(term, here[at] ? [here[at], elsewhere[at]] : []));
   const writes: Row[] = [];
   let isSettled = true;
   for (const [at, term] of terms.entries()) {

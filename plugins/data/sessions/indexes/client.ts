@@ -25,6 +25,7 @@ import {
 import { backOff } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort } from "../../../../core/kit/timeout.ts";
 import { entryOf } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { queryPage } from "./pages.ts";
@@ -86,11 +87,9 @@ export class IndexClient {
     const entries = entriesFor(definition.name, spec, conditions);
     const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
       const input = pageInputOf(entries, options);
-      const { sessions, next } = await queryPage(
-        await this.#open(definition, options),
-        input,
-        spec.unique,
-      );
+      const hosts = await this.#open(definition, options);
+      const { sessions: stored, next } = await queryPage(hosts, input, spec.unique);
+      const sessions = await inVersion(hosts, spec.stateVersion, stored);
       return {
         items: sessions.map((it) => entryOf(definition, it)),
         next: next && cursorOf(spec.signature, next),

@@ -24,7 +24,7 @@ const rangeRules: OptionRules<IndexRange> = { gt: bound, gte: bound, lt: bound, 
 
 /** Returns the entries that match. @throws `invalid_argument`, naming the field. */
 export function entriesFor(type: string, spec: IndexSpec, conditions: object): EntriesInput {
-  const { signature, name, on, orderBy, stateVersion, defaulted } = spec;
+  const { signature, name, on, orderBy, stateVersion, defaulted, unchangedSince } = spec;
   const label = labelOf(type, spec);
   const given = new Map<string, unknown>(Object.entries(conditions));
   const fields = orderBy === undefined ? on : [...on, orderBy];
@@ -46,7 +46,7 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   });
   const bounds = orderBy === undefined ? undefined : given.get(orderBy);
   const range = bounds === undefined ? allPositions : rangeOf(`${label}: "${orderBy}"`, bounds);
-  return { signature, name, term: termOf(values), range, stateVersion, defaulted };
+  return { signature, name, term: termOf(values), range, stateVersion, defaulted, unchangedSince };
 }
 
 function rangeOf(place: string, bounds: unknown): PositionRange {

@@ -10,12 +10,16 @@ export interface Unindexable {
   readonly message: string;
 }
 
-/** What an index holds of one session. */
-export interface Entries {
+/** Where a session is in an index. */
+export interface Places {
   /** One _term_ for each entry: the encoded values of the `on` fields, separated by spaces. */
   readonly terms: readonly string[];
   /** The encoded value of the ordered field, or "". */
   readonly order: string;
+}
+
+/** What an index holds of one session. */
+export interface Entries extends Places {
   /** The version of the state, or 0 if there is none. */
   readonly stateVersion: number;
   /** True if the state has to be migrated, which may change its entries. */
@@ -61,7 +65,7 @@ export function entriesOf(spec: IndexSpec, state: unknown, stateVersion: number)
 }
 
 /** True if two sessions' entries have the same terms and order. */
-export function haveSamePlaces(a: Entries, b: Entries): boolean {
+export function haveSamePlaces(a: Places, b: Places): boolean {
   return a.order === b.order && a.terms.length === b.terms.length &&
     a.terms.every((term, at) => term === b.terms[at]);
 }

@@ -10,9 +10,11 @@ import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { statedReason } from "../../../../core/kit/error_reason.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import { inVersion } from "../data/state_conversion.ts";
 import { Semaphore } from "../host/semaphore.ts";
 import { mergePages } from "./pages.ts";
 import type { OpenHosts, PageInput } from "./requests.ts";
@@ -177,6 +179,7 @@ export class LiveQueries {
       );
       await orAborted(query.reading, signal);
       query.ended.signal.throwIfAborted();
+      if (statedReason(query.problem) === "newer_state") throw query.problem;
       if (query.problem !== undefined && !retried.includes(codeOf(query.problem))) {
         throw query.problem;
       }
@@ -218,7 +221,7 @@ export class LiveQueries {
     });
     for (const { shards, result } of answers) this.#confirm(feeds.get(shards)!, result.instance!);
     const { sessions } = mergePages(answers.map((it) => it.result), query.input);
-    query.page = { version, sessions };
+    query.page = { version, sessions: await inVersion(hosts, query.input.stateVersion, sessions) };
   }
 
   /** A new primary knows no watcher, and an old one may be unable to say so. */

@@ -1,6 +1,6 @@
 /**
  * Stores the sessions that an index has marked as this host's code sees them: migrated, and with
- * their defaults. Calls do that only for the sessions that they change.
+ * their defaults. It runs only at format 5, whose hosts know no projections.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { encode } from "@mycnet/protocols/codec";

@@ -5,10 +5,9 @@ import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
 import { dropIndex, readIndexes } from "./coordinator.ts";
 import { queryPage } from "./pages.ts";
-import { asStored } from "./readiness.ts";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
 import { allPositions } from "./rows.ts";
-import { type IndexSpec, labelOf } from "./spec.ts";
+import { asStored, type IndexSpec, labelOf } from "./spec.ts";
 
 const maxReported = 20;
 /** One request checks for this long, or until it has found so many faults. */
@@ -52,8 +51,8 @@ export async function listIndexes({ hosts, declared }: IndexOperator): Promise<I
   return views.sort((a, b) => a.name.localeCompare(b.name));
 }
 
-function isBlocked({ problems, remedy }: ShardIndexStatus): boolean {
-  return problems.length > 0 || remedy !== undefined;
+function isBlocked({ problems, waitsFor, remedy }: ShardIndexStatus): boolean {
+  return (problems.length > 0 && waitsFor !== undefined) || remedy !== undefined;
 }
 
 function stateOf(parts: readonly ShardIndexStatus[], isReady: boolean): IndexView["state"] {

@@ -26,7 +26,7 @@ export async function queryPage(
     [home],
     (terms) => ({ signature, terms }),
   );
-  const page = await readShards(hosts, claimants ?? [], input);
+  const page = await readShards(hosts, claimants ?? [], { ...input, isProbe: true });
   // Claims are hints, so only all shards together can tell that no session has a value.
   return page.sessions.length > 0 ? page : await readShards(hosts, hosts.all, input);
 }

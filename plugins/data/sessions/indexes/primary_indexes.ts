@@ -14,6 +14,8 @@ import { type StagedChanges, UniqueTerms } from "./unique_terms.ts";
 export interface IndexDependencies extends SharedIndexState {
   readonly open: OpenHosts;
   readonly steps: Semaphore;
+  /** See `ProjectionSource.code`. */
+  readonly code: string;
   /** Has the indexes of all shards compared, and completed. */
   coordinate(): void;
 }
@@ -56,6 +58,7 @@ export class PrimaryIndexes {
       unique: this.unique,
       open: shared.open,
       steps: shared.steps,
+      code: shared.code,
       transactionsEnded: () => transactions().outcomes.all(),
     });
     term.primary.signal.addEventListener("abort", () => shared.watchers.notifyAll(), {

@@ -6,27 +6,26 @@ import type { ListedSession, ShardsOptions } from "../../../shared/backup/shard_
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { PositionRange } from "./rows.ts";
-import type { IndexSpec } from "./spec.ts";
+import type { IndexSpec, StateLevel } from "./spec.ts";
 
 /** The longest wait of a feed's poll, in ms. */
 export const pollMs = 10_000;
 
-/** Some entries of one term. */
-export interface EntriesInput {
+/** Some entries of one term, as the caller's code sees them. */
+export interface EntriesInput extends StateLevel {
   readonly signature: string;
   /** Names the index in errors. */
   readonly name: string;
   readonly term: string;
   readonly range: PositionRange;
-  /** The caller's `stateVersion`, or 0 for states as they are stored, and the defaults that it expects. */
-  readonly stateVersion: number;
-  readonly defaulted: readonly string[];
 }
 
 /** A request for a page. */
 export interface PageInput extends EntriesInput {
   readonly isBackward: boolean;
   readonly limit: number;
+  /** True if the caller asks again when it finds nothing, so that the answer may lack sessions. */
+  readonly isProbe?: boolean;
   /** Set if the caller wants to be told when the page changes. `read` rises with each of its reads. */
   readonly watch?:
     | { readonly feed: string; readonly id: number; readonly read: number }
@@ -77,13 +76,15 @@ export interface Claimant {
   readonly transaction?: string | undefined;
   /** True if it only looks for duplicates, and so gives way to every change. */
   readonly isPassive?: boolean | undefined;
+  /** How its code sees the index. */
+  readonly level?: StateLevel | undefined;
 }
 
 /** Whether a shard has a unique term. `busy` means that a change is undecided. */
 export type Holding = "free" | "busy" | "taken";
 
 /** One shard's part of an index, without its secret. */
-export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position"> {
+export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position" | "projections"> {
   readonly shard: number;
   /** True if the shard's host declares it. */
   readonly isDeclared: boolean;
@@ -106,6 +107,24 @@ export interface CheckStep {
   readonly next: string | undefined;
 }
 
+/** A stored state. */
+export interface KeyedState {
+  readonly key: string;
+  readonly stateVersion: number;
+  readonly state: Uint8Array;
+}
+
+/** States for the code of a version to convert. */
+export interface ConvertInput {
+  readonly stateVersion: number;
+  /** Set if that code must also have an index with these defaults. */
+  readonly index?: Pick<IndexSpec, "signature" | "defaulted"> | undefined;
+  readonly states: readonly KeyedState[];
+}
+
+/** A converted state, or why there is none. */
+export type ConvertedState = Uint8Array | string;
+
 /** The requests that need the permission to read sessions, by name. */
 export interface IndexReads {
   page(input: PageInput): HostPage;
@@ -124,6 +143,12 @@ export interface IndexWrites {
   /** Like `describe`, but without the keys of sessions. */
   status(input: null): ShardIndexStatus[];
   install(input: { specs: readonly IndexSpec[] }): void;
+  /** Like `install`, from a host that has started. @param code see `ProjectionSource`. */
+  announce(input: { specs: readonly IndexSpec[]; code: string }): void;
+  /** Names no shard, and is open to readers too. Returns null if the host has other code. */
+  convert(input: ConvertInput): ConvertedState[] | null;
+  /** True once the shards have claimed the unique terms of a level's projection. */
+  hasClaimed(input: { signature: string; level: StateLevel }): boolean;
   /** Has the shards store all their claims again. @param ids the `partId` of each shard. */
   startRound(input: { signature: string; ids: readonly string[] }): void;
   /** Tells the shards that all have finished that round. */
@@ -162,6 +187,8 @@ export interface IndexHosts {
     request: R,
     inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
   ): Promise<HostAnswer<IndexResult<R>>[]>;
+  /** Has any host with the right code convert states. @throws `unavailable` if none does. */
+  convert(input: ConvertInput, preferredNode?: string): Promise<ConvertedState[]>;
   /** Asks one host, once. */
   askNode<R extends keyof IndexRequests>(
     node: string,

@@ -23,8 +23,8 @@ import {
   rebuildIndex,
 } from "./operations.ts";
 import { queryPage } from "./pages.ts";
-import { asStored } from "./readiness.ts";
 import type { EntriesInput, IndexHosts } from "./requests.ts";
+import { asStored } from "./spec.ts";
 
 /** How long the admin endpoint waits for a shard, in ms. Its clients wait for 30 s. */
 const adminTimeoutMs = 10_000;

@@ -6,8 +6,12 @@
  * | `x`                        | the catalog                                                    |
  * | `x<id>e<hash><position>`   | an entry. Its _position_ is its ordered value, a space and key |
  * | `x<id>v`                   | the highest state version of its sessions, unless that is 1    |
- * | `x<id>o<version> <key>`    | the session has an older state, and waits for `migrate`        |
- * | `x<id>f <key>`             | the session lacks the default of an indexed field              |
+ * | `x<id>u`                   | the highest state version that has replaced converted values   |
+ * | `x<id>m <key>`             | the session's entries in the projections where they differ     |
+ * | `x<id>n<projection> <key>` | the session has changed, and has to be converted again         |
+ * | `x<id>b<projection> <key>` | the session cannot be converted, and why                       |
+ * | `x<id>o<version> <key>`    | format 5: the session has an older state                       |
+ * | `x<id>f <key>`             | format 5: the session lacks the default of an indexed field    |
  * | `x<id>p <key>`             | the session cannot be indexed, and why                         |
  * | `x<id>c<hash>`             | the shards that have claimed a unique term                     |
  * | `x<id>t<hash>`             | this shard's claim of a unique term has to be updated          |
@@ -21,7 +25,8 @@ import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { groupedRowsMark, groupLength, type RowRange } from "../host/row_order.ts";
 import { decodeText, encodeText } from "./encoding.ts";
-import type { Entries } from "./entries.ts";
+import type { Entries, Places } from "./entries.ts";
+import type { Projection } from "./projections.ts";
 
 export const catalogRow: string = groupedRowsMark;
 export const idLength = 6;
@@ -32,6 +37,9 @@ const kinds = {
   entry: "e",
   outdated: "o",
   lacksDefault: "f",
+  conversions: "m",
+  changed: "n",
+  failed: "b",
   problem: "p",
   claim: "c",
   todo: "t",
@@ -43,10 +51,13 @@ const headLength = catalogRow.length + idLength + 1;
 const hashLength = groupLength - headLength;
 const versionDigits = `${Number.MAX_SAFE_INTEGER}`.length;
 const noRows: readonly Row[] = [];
-const present = Uint8Array.of(1);
+/** The value of a row that only has to exist. */
+export const present: Uint8Array = Uint8Array.of(1);
 
 /** The kinds of row that are about one session. */
 export type SessionMark = "outdated" | "lacksDefault" | "problem";
+/** The kinds of row that are about one session in one projection. */
+export type ProjectionMark = "changed" | "failed";
 /** The kinds of row that are about one term. */
 export type TermRowKind = "entry" | "claim" | "todo" | "duplicate";
 
@@ -54,6 +65,8 @@ export type TermRowKind = "entry" | "claim" | "todo" | "duplicate";
 export interface RowSpace {
   readonly id: string;
   readonly secret: string;
+  /** Undefined at format 5, where sessions are marked in order to be stored migrated. */
+  readonly projections?: readonly Projection[] | undefined;
 }
 
 /** The positions between two bounds, which are both left out. */
@@ -102,6 +115,41 @@ export function versionRow({ id }: RowSpace): string {
   return `${catalogRow}${id}v`;
 }
 
+/** Returns the key of the row with the highest state version that has replaced converted values. */
+export function divergenceRow({ id }: RowSpace): string {
+  return `${catalogRow}${id}u`;
+}
+
+/** Returns the key of the row with a session's conversions. */
+export function conversionsRow({ id }: RowSpace, key: string): string {
+  return `${catalogRow}${id}${kinds.conversions} ${encodeText(key)}`;
+}
+
+/** Returns a projection's marks of one kind. */
+export function projectionMarks(
+  { id }: RowSpace,
+  kind: ProjectionMark,
+  projection: number,
+): RowRange {
+  const head = `${catalogRow}${id}${kinds[kind]}${projection}`;
+  return [head, `${head}!`];
+}
+
+/** Returns the key of a projection's mark of a session. */
+export function projectionMark(
+  space: RowSpace,
+  kind: ProjectionMark,
+  projection: number,
+  key: string,
+): string {
+  return `${projectionMarks(space, kind, projection)[0]} ${encodeText(key)}`;
+}
+
+/** Returns the id of the projection that a mark belongs to. */
+export function projectionOfMark(row: string): number {
+  return Number.parseInt(row.slice(headLength));
+}
+
 /** Returns all rows of one kind. */
 export function rowsOfKind({ id }: RowSpace, kind: keyof typeof kinds): RowRange {
   const letter = kinds[kind];
@@ -128,7 +176,7 @@ export function entryRows(
 }
 
 /** Returns the position of a session's entries. */
-export function positionOf({ order }: Entries, key: string): string {
+export function positionOf({ order }: Places, key: string): string {
   return `${order} ${encodeText(key)}`;
 }
 
@@ -142,7 +190,7 @@ export function sessionIn(row: string): string {
   return decodeText(row.slice(row.lastIndexOf(" ") + 1));
 }
 
-/** Adds the writes that replace a session's entries and marks to `rows`. */
+/** Adds the writes that replace a session's entries to `rows`, if it has no conversions. */
 export function addEntryWrites(
   space: RowSpace,
   key: string,
@@ -159,6 +207,20 @@ export function addEntryWrites(
     if (!hasMoved && before.terms.includes(term)) continue;
     rows.push(writeOf(termRow(space, "entry", term) + positionOf(after, key), present));
   }
+}
+
+/** Adds the writes that replace a session's marks to `rows`. */
+export function addMarkWrites(
+  space: RowSpace,
+  key: string,
+  before: Entries,
+  after: Entries,
+  rows: Row[],
+): void {
+  // It may have had a problem while its version was the newest.
+  if (before.isOutdated && before.terms.length === 0) {
+    rows.push(writeOf(markRow(space, "problem", key, 0), undefined));
+  }
   const oldMarks = marksOf(space, key, before);
   const newMarks = marksOf(space, key, after);
   for (const { key } of oldMarks) {
@@ -174,9 +236,10 @@ function marksOf(space: RowSpace, key: string, entries: Entries): readonly Row[]
     kind: SessionMark,
     value: Uint8Array,
   ) => [writeOf(markRow(space, kind, key, stateVersion), value)];
-  if (isOutdated) return mark("outdated", present);
+  const isEager = space.projections === undefined;
+  if (isOutdated) return isEager ? mark("outdated", present) : noRows;
   if (problem !== undefined) return mark("problem", encode(problem.message));
-  return lacksDefault ? mark("lacksDefault", present) : noRows;
+  return lacksDefault && isEager ? mark("lacksDefault", present) : noRows;
 }
 
 /** Returns the write that stores or deletes a row. */

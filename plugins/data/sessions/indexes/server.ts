@@ -4,11 +4,13 @@ import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { checkServing } from "../data/shard_handlers.ts";
+import { convertHere } from "../data/state_conversion.ts";
 import { recordRows } from "../host/row_order.ts";
 import type { Eventual } from "../host/session_type.ts";
 import type { Primary } from "../host/shard.ts";
 import { changeClaims, claimantsOf } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
+import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";
 import type {
   Holding,
   IndexInput,
@@ -19,7 +21,7 @@ import type {
   ShardTerm,
 } from "./requests.ts";
 import { checkSome } from "./shard_check.ts";
-import { countEntries, indexOn, readPage } from "./shard_queries.ts";
+import { countEntries, indexFor, indexOn, readPage } from "./shard_queries.ts";
 import { statusOf } from "./shard_status.ts";
 import { indexesFormat, labelOf } from "./spec.ts";
 import type { TypeIndexes } from "./type_indexes.ts";
@@ -78,6 +80,28 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
 
   install: ({ primaries }, { specs }) => change(primaries, (it) => it.indexes.own.install(specs)),
 
+  announce: ({ primaries, from }, { specs, code }) =>
+    change(primaries, (primary) => {
+      const { own } = primary.indexes;
+      if (own.type.format() < projectionsFormat) throw notFinalized(projectionsFormat, "An index");
+      own.install(specs);
+      for (const spec of specs) {
+        own.catalog.project(indexOn(primary, spec.signature), spec);
+        const index = indexOn(primary, spec.signature);
+        const projection = projectionAt(index, spec)!;
+        const started = afterStart(projection, spec, { node: from, code });
+        own.catalog.updateProjection(index, projection.id, started);
+      }
+    }),
+
+  convert: ({ shared }, input) => convertHere(shared.type, input),
+
+  async hasClaimed({ primaries }, { signature, level }) {
+    const projections = primaries.map((it) => projectionAt(indexFor(it, signature, level), level));
+    await Promise.all(primaries.map((it) => it.term.answer(null)));
+    return projections.every((it) => it?.hasClaimed);
+  },
+
   startRound: ({ primaries }, { signature, ids }) =>
     change(primaries, (primary) => {
       const { own, unique } = primary.indexes;
@@ -107,7 +131,9 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
   claim: ({ primaries }, input) =>
     forEachShard(primaries, input.terms, async (primary, terms) => {
       const index = indexOn(primary, input.signature);
-      const isComplete = index.hasAllClaims && index.spec.stateVersion >= input.stateVersion;
+      const isMigrated = index.projections !== undefined ||
+        index.spec.stateVersion >= input.stateVersion;
+      const isComplete = index.hasAllClaims && isMigrated;
       if (input.needsAll && !isComplete) {
         throw new MycnetError(
           "unavailable",

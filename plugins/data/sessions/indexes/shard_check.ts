@@ -1,4 +1,5 @@
 /** Compares a shard's part of an index with its sessions, in both directions and in small steps. */
+import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { type LiveRow, recordRows, type RowRange } from "../host/row_order.ts";
@@ -6,8 +7,10 @@ import type { Primary } from "../host/shard.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
+import { placesIn, rowsOfEntries } from "./projected_entries.ts";
+import { newestProjection } from "./projections.ts";
 import { askAboutTerms, type CheckStep, type IndexHosts } from "./requests.ts";
-import { positionOf, rowsOfKind, sessionIn, termRow } from "./rows.ts";
+import { rowsOfKind, sessionIn, termRow } from "./rows.ts";
 import { indexOn } from "./shard_queries.ts";
 import { labelOf } from "./spec.ts";
 
@@ -70,11 +73,14 @@ async function checkSessions(
   for (const row of rows) {
     const key = sessionOfRow(row.key)!;
     const entries = primary.indexes.own.entriesOfRow(index, row.value);
-    const keys = entries.terms.map((it) => termRow(index, "entry", it) + positionOf(entries, key));
-    if (keys.some((it) => primary.term.peek(it) === undefined)) {
+    const isStored = ([row, value]: [string, Uint8Array]) =>
+      sameBytes(primary.term.peek(row) ?? new Uint8Array(), value);
+    const conversions = primary.indexes.own.conversionsOf(index, key, entries);
+    const all = { stored: entries, conversions };
+    if (!rowsOfEntries(index, key, all).entries().every(isStored)) {
       faults.push({ key, reason: "the index lacks an entry of this session" });
     }
-    const [term] = entries.terms;
+    const [term] = placesIn(all, newestProjection(index)?.id).terms;
     if (index.spec.unique && term !== undefined && isExclusive(term)) claimed.push({ key, term });
   }
   if (claimed.length === 0) return faults;
@@ -114,7 +120,7 @@ async function checkClaims(
     questions.filter((_, at) => answers[at] === "taken").map(([, term]) => term),
   );
   return sessions.flatMap(({ key, term }, at): (Fault & { term: string }) | [] => {
-    if (!unique.holdersOf(index, term).some((it) => it === key)) return [];
+    if (!unique.holdersOf(index, term, claimant).some((it) => it === key)) return [];
     if (taken.has(term) || unique.holding(index, term, claimant, key) === "taken") {
       return { key, term, reason: "another session has the same unique value", isDuplicate: true };
     }
@@ -132,8 +138,8 @@ function checkEntries(
   return rows.flatMap((row) => {
     const key = sessionIn(row.key);
     const entries = indexes.own.entriesOfRow(index, term.peek(recordRow(key)));
-    const position = positionOf(entries, key);
-    if (entries.terms.some((it) => termRow(index, "entry", it) + position === row.key)) return [];
+    const conversions = indexes.own.conversionsOf(index, key, entries);
+    if (rowsOfEntries(index, key, { stored: entries, conversions }).has(row.key)) return [];
     return { key, reason: "the index has an entry that this session does not have" };
   });
 }

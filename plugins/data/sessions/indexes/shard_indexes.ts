@@ -18,22 +18,45 @@ import type { SessionType } from "../host/session_type.ts";
 import { fillDefaults } from "../host/state_defaults.ts";
 import type { Term } from "../host/term.ts";
 import { beforeMigration, Catalog, type ShardIndex } from "./catalog.ts";
-import { type Entries, entriesOf, haveSamePlaces, isExclusive, noEntries } from "./entries.ts";
+import {
+  type Entries,
+  entriesOf,
+  haveSamePlaces,
+  isExclusive,
+  noEntries,
+  type Places,
+} from "./entries.ts";
+import {
+  type Conversion,
+  isConvertedBy,
+  placesIn,
+  readConversions,
+  replaceEntries,
+  type SessionEntries,
+  termsOf,
+} from "./projected_entries.ts";
+import { isBehind, needsConversion, type Projection, projectionAt } from "./projections.ts";
 import {
   addEntryWrites,
+  addMarkWrites,
+  divergenceRow,
   entryRows,
   positionOf,
+  present,
+  projectionMark,
+  projectionMarks,
   rowsOfKind,
   termRow,
   versionRow,
   writeOf,
 } from "./rows.ts";
-import { hasDefaultsOf, indexesFormat, type IndexSpec, specsOf } from "./spec.ts";
+import { hasDefaultsOf, indexesFormat, type IndexSpec, levelIn, specsOf } from "./spec.ts";
 import type { ChangedEntry, Watchers } from "./watchers.ts";
 
 /** How long marks and claims wait, to be worked on in batches, in ms. Only marks delay queries. */
 const markMs = 100;
 const todoMs = 1000;
+const noConversions: readonly Conversion[] = [];
 
 /** The part of a record that its entries depend on. */
 export type StoredState = Pick<SessionRecord, "state" | "stateVersion">;
@@ -71,6 +94,8 @@ export class ShardIndexes {
   #recent: readonly Derived[] = [];
   /** The ids of the indexes that are known to have no marked session. */
   readonly #unmarked = new Set<string>();
+  /** The projections that are known to have no changed session. */
+  readonly #settled = new WeakSet<Projection>();
   #stamp = 0;
 
   constructor(type: SessionType, term: Term, shared: SharedIndexState, hooks: MaintenanceHooks) {
@@ -102,6 +127,7 @@ export class ShardIndexes {
       for (const index of this.catalog.active) {
         const canMigrate = this.type.stateVersion >= index.spec.stateVersion;
         if (index.awaitsMigration && canMigrate) this.catalog.update(index, beforeMigration(index));
+        this.catalog.project(index, levelIn(this.type.definition, index.spec));
       }
     } finally {
       if (this.catalog.active !== before) this.#hooks.hasChanged();
@@ -124,35 +150,138 @@ export class ShardIndexes {
     );
     if (known !== undefined) return known.entries;
     const decoded = decodeOrNothing(state);
-    const entries = indexes.map((it) => this.#entriesOf(it.spec, decoded, stored));
+    const entries = indexes.map((it) => this.#entriesOf(it, decoded, stored));
     this.#recent = [{ indexes, state, stateVersion, entries }, ...this.#recent.slice(0, 1)];
     return entries;
   }
 
   /** Returns the entries of a record's row in one index. */
-  entriesOfRow({ spec }: ShardIndex, value: Uint8Array | undefined): Entries {
+  entriesOfRow(index: ShardIndex, value: Uint8Array | undefined): Entries {
     if (value === undefined) return noEntries;
     const record = viewRecord(value);
-    return this.#entriesOf(spec, decodeOrNothing(record.state), record);
+    return this.#entriesOf(index, decodeOrNothing(record.state), record);
   }
 
   /** Returns the highest state version that a session has had since an index was created. */
   newestVersion(index: ShardIndex): number {
-    const value = this.term.read(versionRow(index));
+    return this.#readVersion(versionRow(index));
+  }
+
+  /** True if newer code has stored sessions under values that a version's code does not ask for. */
+  hasDivergedFrom(index: ShardIndex, stateVersion: number): boolean {
+    const newest = this.newestVersion(index);
+    if (newest <= stateVersion) return false;
+    // Code that does not declare the index may have renamed its fields.
+    return newest > index.spec.stateVersion ||
+      this.#readVersion(divergenceRow(index)) > stateVersion;
+  }
+
+  #readVersion(row: string): number {
+    const value = this.term.read(row);
     return value === undefined ? 1 : decode(value) as number;
   }
 
-  /** Adds the writes that replace a session's entries and marks to `rows`. */
-  addWrites(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
-    addEntryWrites(index, key, before, after, rows);
-    const isMarked = after.isOutdated || after.lacksDefault || after.problem !== undefined;
-    if (isMarked) this.#unmarked.delete(index.id);
-    if (isMarked || before.isOutdated || before.problem !== undefined) this.#hooks.hasWork(markMs);
-    if (after.stateVersion > 1 && after.stateVersion > this.newestVersion(index)) {
-      const row = versionRow(index);
-      const earlier = rows.findLast((it) => it.key === row)?.value;
-      const isNewest = earlier === undefined || after.stateVersion > (decode(earlier) as number);
-      if (isNewest) rows.push(writeOf(row, encode(after.stateVersion)));
+  #raiseVersion(row: string, version: number, rows: Row[]): void {
+    if (version <= this.#readVersion(row)) return;
+    const earlier = rows.findLast((it) => it.key === row)?.value;
+    const isNewest = earlier === undefined || version > (decode(earlier) as number);
+    if (isNewest) rows.push(writeOf(row, encode(version)));
+  }
+
+  /** Returns a session's conversions. @param stored the entries of its stored state. */
+  conversionsOf(index: ShardIndex, key: string, stored: Entries): readonly Conversion[] {
+    const mayHaveSome = index.projections !== undefined && isBehind(stored);
+    return mayHaveSome ? readConversions(this.term, index, key) : noConversions;
+  }
+
+  /** Returns where this host's code sees a session. */
+  ownPlaces(index: ShardIndex, key: string, stored: Entries): Places {
+    const conversions = this.conversionsOf(index, key, stored);
+    if (conversions.length === 0) return stored;
+    const own = projectionAt(index, levelIn(this.type.definition, index.spec));
+    return placesIn({ stored, conversions }, own?.id);
+  }
+
+  /** Adds the writes with which a backfill enters a session to `rows`, and returns all its terms. */
+  addFound(index: ShardIndex, key: string, stored: Entries, rows: Row[]): readonly string[] {
+    this.#addMarks(index, key, noEntries, stored, rows);
+    const conversions = this.conversionsOf(index, key, stored);
+    // A session is converted only once it has its entries.
+    if (conversions.length > 0) return termsOf({ stored, conversions });
+    addEntryWrites(index, key, noEntries, stored, rows);
+    return stored.terms;
+  }
+
+  /** Returns the change that gives a session other conversions. */
+  changeOfConversions(
+    index: ShardIndex,
+    key: string,
+    before: SessionEntries,
+    conversions: readonly Conversion[],
+  ): Pick<PendingChange, "rows" | "onCommit"> {
+    const rows: Row[] = [];
+    const watched: ChangedEntry[] = [];
+    const after = { stored: before.stored, conversions };
+    this.#replace(index, key, before, after, rows);
+    // A query may start to watch before this is committed, but then it also reads after that.
+    for (const it of [before.stored, ...before.conversions, ...conversions]) {
+      this.#findWatched(index, key, it, watched);
+    }
+    return { rows, onCommit: () => this.#watchers.notify(watched) };
+  }
+
+  /** True if some session has changed since a projection has converted it. */
+  hasChanged(index: ShardIndex, projection: Projection): boolean {
+    if (this.#settled.has(projection)) return false;
+    const [mark] = this.term.scan(projectionMarks(index, "changed", projection.id), 1);
+    if (mark === undefined) this.#settled.add(projection);
+    return mark !== undefined;
+  }
+
+  #replace(
+    index: ShardIndex,
+    key: string,
+    before: SessionEntries,
+    after: SessionEntries,
+    rows: Row[],
+  ): void {
+    const writes = replaceEntries(index, key, before, after);
+    rows.push(...writes);
+    if (!index.spec.unique || writes.length === 0) return;
+    for (const term of new Set([...termsOf(before), ...termsOf(after)])) {
+      this.addTodo(index, term, rows);
+    }
+  }
+
+  #addMarks(index: ShardIndex, key: string, before: Entries, after: Entries, rows: Row[]): void {
+    const firstRow = rows.length;
+    addMarkWrites(index, key, before, after, rows);
+    if (rows.length > firstRow) {
+      this.#unmarked.delete(index.id);
+      this.#hooks.hasWork(markMs);
+    }
+    if (after.stateVersion > 1) this.#raiseVersion(versionRow(index), after.stateVersion, rows);
+  }
+
+  /** Has a changed session converted again, or removes its marks once it is up to date. */
+  #addProjectionMarks(
+    index: ShardIndex,
+    key: string,
+    before: Entries,
+    after: Entries,
+    rows: Row[],
+  ): void {
+    for (const projection of index.projections ?? []) {
+      const changed = projectionMark(index, "changed", projection.id, key);
+      const failed = projectionMark(index, "failed", projection.id, key);
+      if (needsConversion(projection, after)) {
+        rows.push(writeOf(changed, present));
+        this.#settled.delete(projection);
+        this.#hooks.hasWork(markMs);
+      } else if (needsConversion(projection, before)) {
+        rows.push(writeOf(changed, undefined), writeOf(failed, undefined));
+        this.#hooks.hasWork(todoMs);
+      }
     }
   }
 
@@ -214,9 +343,15 @@ export class ShardIndexes {
   }
 
   /** A spec only says where defaults may be. The code that has them can tell for sure. */
-  #entriesOf(spec: IndexSpec, decoded: unknown, { state, stateVersion }: StoredState): Entries {
+  #entriesOf(
+    { spec, projections }: ShardIndex,
+    decoded: unknown,
+    { state, stateVersion }: StoredState,
+  ): Entries {
     const { definition } = this.type;
     const entries = entriesOf(spec, decoded, stateVersion);
+    // With projections, all hosts must agree on which sessions may have conversions.
+    if (projections !== undefined) return entries;
     if (!entries.lacksDefault || !hasDefaultsOf(definition, spec)) return entries;
     const filled = decodeOrNothing(state);
     fillDefaults(definition.session.state, filled);
@@ -252,15 +387,45 @@ export class ShardIndexes {
     const after = this.derive(newRecord);
     const indexes = this.catalog.active;
     for (let at = 0; at < indexes.length; at++) {
-      this.addWrites(indexes[at], key, before[at], after[at], added);
-      if (indexes[at].spec.unique) this.#addTodos(indexes[at], key, before[at], after[at], added);
+      const conversions = this.#addWrites(indexes[at], key, before[at], after[at], added);
       if (this.#watchers.isEmpty) continue;
-      this.#findWatched(indexes[at], key, before[at], watched);
-      this.#findWatched(indexes[at], key, after[at], watched);
+      for (const places of [before[at], after[at], ...conversions]) {
+        this.#findWatched(indexes[at], key, places, watched);
+      }
     }
   }
 
-  #findWatched({ spec }: ShardIndex, key: string, entries: Entries, found: ChangedEntry[]): void {
+  /** Adds what a session's change means for one index to `rows`. Returns its former conversions. */
+  #addWrites(
+    index: ShardIndex,
+    key: string,
+    before: Entries,
+    after: Entries,
+    rows: Row[],
+  ): readonly Conversion[] {
+    this.#addMarks(index, key, before, after, rows);
+    if (isBehind(before) || isBehind(after)) {
+      this.#addProjectionMarks(index, key, before, after, rows);
+    }
+    const conversions = this.conversionsOf(index, key, before);
+    if (isConvertedBy(index, { stored: before, conversions }, after)) {
+      this.#raiseVersion(divergenceRow(index), after.stateVersion, rows);
+    }
+    if (conversions.length === 0) {
+      addEntryWrites(index, key, before, after, rows);
+      if (index.spec.unique) this.#addTodos(index, key, before, after, rows);
+      return conversions;
+    }
+    // They stay until the session is converted again, so that no query misses it meanwhile.
+    const kept = conversions.filter(({ projection }) =>
+      index.projections!.some((it) => it.id === projection && needsConversion(it, after))
+    );
+    const old = { stored: before, conversions };
+    this.#replace(index, key, old, { stored: after, conversions: kept }, rows);
+    return conversions;
+  }
+
+  #findWatched({ spec }: ShardIndex, key: string, entries: Places, found: ChangedEntry[]): void {
     for (const term of entries.terms) {
       if (!this.#watchers.has(spec.signature, term)) continue;
       found.push({ signature: spec.signature, term, position: positionOf(entries, key) });
@@ -268,7 +433,8 @@ export class ShardIndexes {
   }
 }
 
-function haveSameState(a: StoredState | undefined, b: StoredState | undefined): boolean {
+/** True if two records have the same state, or neither exists. */
+export function haveSameState(a: StoredState | undefined, b: StoredState | undefined): boolean {
   if (a === undefined || b === undefined) return a === b;
   return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
 }

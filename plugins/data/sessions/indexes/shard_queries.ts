@@ -6,14 +6,17 @@ import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { checkServing } from "../data/shard_handlers.ts";
+import { needsNewerCode } from "../data/state_conversion.ts";
 import { type LiveRow, type RowRange, sortable } from "../host/row_order.ts";
 import type { Primary } from "../host/shard.ts";
 import { isParked } from "../host/timers.ts";
 import type { ShardIndex } from "./catalog.ts";
+import { isVisible } from "./projected_entries.ts";
+import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
 import { obstacleTo } from "./readiness.ts";
 import type { EntriesInput, HostPage, PageInput } from "./requests.ts";
 import { entryRows, positionOfEntry, sessionIn } from "./rows.ts";
-import { indexesFormat, labelOf } from "./spec.ts";
+import { indexesFormat, labelOf, type StateLevel } from "./spec.ts";
 
 /** A host's page ends with the session that takes its states beyond this size, in bytes. */
 const pageBytes = 4 * 1024 * 1024;
@@ -29,6 +32,7 @@ interface Part {
   readonly primary: Primary;
   readonly index: ShardIndex;
   readonly range: RowRange;
+  readonly within: Projection | "stored";
 }
 
 /** An entry that was found. */
@@ -52,15 +56,30 @@ export function indexOn(primary: Primary, signature: string): ShardIndex {
   });
 }
 
+/** Like {@linkcode indexOn}, but also adds a level's projection if there is room for it. */
+export function indexFor(primary: Primary, signature: string, level: StateLevel): ShardIndex {
+  const { own, builder } = primary.indexes;
+  const index = indexOn(primary, signature);
+  if (!own.isWritable || (index.projections?.length ?? Infinity) >= maxProjections) return index;
+  own.catalog.project(index, level);
+  const current = own.catalog.find(signature)!;
+  if (current !== index) builder.wake();
+  return current;
+}
+
 /** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
-function partOf(primary: Primary, input: EntriesInput): Part {
+function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe">): Part {
   const { type, term } = primary;
-  const index = indexOn(primary, input.signature);
+  const index = indexFor(primary, input.signature, input);
   const obstacle = obstacleTo(primary, index, input);
-  if (obstacle === undefined) {
-    return { primary, index, range: entryRows(index, input.term, input.range) };
+  if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
+    const range = entryRows(index, input.term, input.range);
+    return { primary, index, range, within: answering(index, input)! };
   }
-  const { code = "unavailable", reason, remedy, needsNewerHost } = obstacle;
+  const { code = "unavailable", reason, remedy, needsNewerHost, needsNewerCaller } = obstacle;
+  if (needsNewerCaller) {
+    throw needsNewerCode(`${labelOf(type.name, index.spec)} ${reason}`, remedy!);
+  }
   if (needsNewerHost) term.primary.requestNewerHost?.();
   throw new MycnetError(code, `${labelOf(type.name, index.spec)} ${reason}`, {
     remedy: remedy ?? `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
@@ -81,28 +100,39 @@ async function untilCurrent(parts: readonly Part[], term: string): Promise<void>
       );
     });
   }
+  const conversions = parts.flatMap(({ primary, index, within }) =>
+    within === "stored" ? [] : primary.indexes.builder.projector.catchUp(index, within) ?? []
+  );
+  if (conversions.length > 0) await Promise.all(conversions);
   await Promise.all(parts.map((it) => it.primary.term.answer(null)));
 }
 
 /** Returns the outcomes of the prepared transactions that change sessions with a term. */
-function outcomesOf({ primary, index }: Part, term: string): Promise<void>[] {
+function outcomesOf({ primary, index, within }: Part, term: string): Promise<void>[] {
   const { participant, indexes: { own } } = primary;
   const outcomes: Promise<void>[] = [];
+  const mayHaveTerm = (value: Uint8Array | undefined): boolean => {
+    const entries = own.entriesOfRow(index, value);
+    return entries.terms.includes(term) ||
+      (within !== "stored" && needsConversion(within, entries));
+  };
   for (const work of participant.staged()) {
     for (const row of work.isPrepared ? work.rows : []) {
       const key = sessionOfRow(row.key);
       const outcome = key === undefined ? undefined : participant.outcomes.of(key);
       if (outcome === undefined) continue;
-      const hasTerm = (value?: Uint8Array) => own.entriesOfRow(index, value).terms.includes(term);
-      if (hasTerm(row.value) || hasTerm(own.term.peek(row.key))) outcomes.push(outcome);
+      if (mayHaveTerm(row.value) || mayHaveTerm(own.term.peek(row.key))) outcomes.push(outcome);
     }
   }
   return outcomes;
 }
 
 /** @throws `unavailable` if a shard has moved, or its entries no longer count. */
-function checkUnchanged({ primary, index }: Part): void {
-  if (indexOn(primary, index.spec.signature).id === index.id) return;
+function checkUnchanged({ primary, index, within }: Part): void {
+  const { id, projections } = indexOn(primary, index.spec.signature);
+  const isKept = within === "stored" ||
+    projections!.some((it) => it.id === within.id && it.isFilled);
+  if (id === index.id && isKept) return;
   throw new MycnetError("unavailable", "the index is being built again");
 }
 
@@ -154,9 +184,11 @@ function firstEntries(parts: readonly Part[], { isBackward, limit }: PageInput):
     const later = heads.findLastIndex((it) => it.entry.order < order === isBackward);
     heads.splice(later + 1, 0, { entry: { primary, position, order }, rest });
   };
-  for (const { primary, range } of parts) {
+  for (const { primary, index, range, within } of parts) {
     const { copy } = primary.term;
-    advance(primary, isBackward ? copy.scanBackward(range) : copy.scan(range));
+    const rows = isBackward ? copy.scanBackward(range) : copy.scan(range);
+    const isPlain = index.lastProjection === undefined;
+    advance(primary, isPlain ? rows : rows.filter((it) => isVisible(it.value, within)));
   }
   const found: Found[] = [];
   while (heads.length > 0 && found.length <= limit) {
@@ -198,8 +230,8 @@ export async function countEntries(
       for (const row of copy.scan([after, part.range[1]], countedRows).take(countedRows)) {
         after = row.key;
         count++;
+        if (isVisible(row.value, part.within)) total++;
       }
-      total += count;
       unpaused += count;
       if (unpaused < countedRows) continue;
       unpaused = 0;

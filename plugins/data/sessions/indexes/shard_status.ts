@@ -3,10 +3,10 @@ import { decode } from "@mycnet/protocols/codec";
 import type { Primary } from "../host/shard.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { termInRow } from "./claim_updates.ts";
-import { asStored, obstacleTo } from "./readiness.ts";
+import { obstacleTo } from "./readiness.ts";
 import type { ShardIndexStatus } from "./requests.ts";
 import { rowsOfKind, sessionIn } from "./rows.ts";
-import { specsOf, type StateLevel } from "./spec.ts";
+import { levelIn, specsOf } from "./spec.ts";
 
 /** The most problems, duplicates, and sessions of a duplicate that one shard reports. */
 const maxReported = 20;
@@ -15,10 +15,11 @@ const maxReported = 20;
 export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexStatus[] {
   const { type, term, indexes } = primary;
   return indexes.own.catalog.all.map((index) => {
-    const { secret: _secret, position: _position, ...known } = index;
+    const { secret: _secret, position: _position, projections: _projections, ...known } = index;
     const isDetailed = namesSessions && !index.isDropping;
+    // An index counts as ready if it answers the code that its host runs.
     const obstacle = isDetailed
-      ? obstacleTo(primary, index, levelOfHost(primary, index))
+      ? obstacleTo(primary, index, levelIn(type.definition, index.spec))
       : undefined;
     return {
       ...known,
@@ -32,15 +33,12 @@ export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexSt
   });
 }
 
-/** An index counts as ready if it answers the code that its host runs. */
-function levelOfHost({ type }: Primary, { spec }: ShardIndex): StateLevel {
-  return specsOf(type.definition).find((it) => it.signature === spec.signature) ?? asStored;
-}
-
 function problemsOf({ term, indexes }: Primary, index: ShardIndex): ShardIndexStatus["problems"] {
   const unindexable = term.scan(rowsOfKind(index, "problem"), maxReported).take(maxReported)
     .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string }));
-  const unmigrated = indexes.builder.migrator.failuresOf(index).slice(0, maxReported)
+  const { migrator, projector } = indexes.builder;
+  const failures = index.projections?.flatMap((it) => projector.failuresOf(index, it, maxReported));
+  const unmigrated = (failures ?? migrator.failuresOf(index)).slice(0, maxReported)
     .map(({ key, reason }) => ({ key, reason: `it cannot be migrated: ${reason}` }));
   return [...unindexable, ...unmigrated];
 }

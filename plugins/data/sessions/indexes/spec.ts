@@ -16,10 +16,12 @@ export interface IndexSpec {
   readonly orderBy: string | undefined;
   readonly unique: boolean;
   readonly plaintextOrder: boolean;
-  /** Sessions with a lower version have to be migrated before the index can answer. */
+  /** The highest version of any code that has declared the index. */
   readonly stateVersion: number;
   /** The paths whose absence a default may fill with an indexed value. */
   readonly defaulted: readonly string[];
+  /** See `IndexDefinition.unchangedSince`. */
+  readonly unchangedSince?: number | undefined;
 }
 
 const known = new WeakMap<SessionDefinition, readonly IndexSpec[]>();
@@ -44,6 +46,7 @@ function specOf(definition: SessionDefinition, name: string, index: IndexDefinit
     plaintextOrder,
     stateVersion: definition.session.stateVersion ?? 1,
     defaulted: [...new Set(fields.flatMap((it) => defaultedPaths(definition, it)))],
+    unchangedSince: index.unchangedSince,
   };
 }
 
@@ -67,7 +70,7 @@ function defaultedPaths({ session: { state } }: SessionDefinition, field: string
 }
 
 /** The part of a spec that says which sessions are up to date. */
-export type StateLevel = Pick<IndexSpec, "stateVersion" | "defaulted">;
+export type StateLevel = Pick<IndexSpec, "stateVersion" | "defaulted" | "unchangedSince">;
 
 /** True if sessions that are up to date for `spec` are so for `other` too. */
 export function covers(spec: StateLevel, other: StateLevel): boolean {
@@ -93,4 +96,12 @@ export function labelOf(type: string, { name }: Pick<IndexSpec, "name">): string
 /** True if a definition has the code that fills in the defaults which an index expects. */
 export function hasDefaultsOf(definition: SessionDefinition, spec: IndexSpec): boolean {
   return specsOf(definition).some((it) => it.signature === spec.signature && covers(it, spec));
+}
+
+/** The level of a caller that sees states as they are stored, such as an operator. */
+export const asStored: StateLevel = { stateVersion: 0, defaulted: [] };
+
+/** Returns the level at which a definition's code sees an index. */
+export function levelIn(definition: SessionDefinition, { signature }: IndexSpec): StateLevel {
+  return specsOf(definition).find((it) => it.signature === signature) ?? asStored;
 }

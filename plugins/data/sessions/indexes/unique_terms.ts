@@ -12,6 +12,8 @@ import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { hasPriority } from "@mycnet/protocols/transactions";
 import type { ShardIndex } from "./catalog.ts";
 import type { Entries } from "./entries.ts";
+import { isVisible } from "./projected_entries.ts";
+import { answering, newestProjection, type Projection } from "./projections.ts";
 import {
   askAboutTerms,
   type Claimant,
@@ -21,7 +23,7 @@ import {
 } from "./requests.ts";
 import { entryRows, sessionIn } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
-import type { IndexSpec } from "./spec.ts";
+import { asStored, covers, type IndexSpec } from "./spec.ts";
 
 /** A transaction's changes to this shard, which are not in its rows yet. */
 export interface StagedWork {
@@ -113,9 +115,16 @@ export class UniqueTerms {
     for (const attempt of this.#attempts.values()) attempt.state = "overtaken";
   }
 
-  /** Returns some of the sessions that have a term, committed or not. */
-  holdersOf(index: ShardIndex, term: string): IteratorObject<string> {
-    return this.#indexes.term.scan(entryRows(index, term), 1).map((it) => sessionIn(it.key));
+  /** True if any code sees a session with a term, committed or not. */
+  isHeld(index: ShardIndex, term: string): boolean {
+    return !this.#indexes.term.scan(entryRows(index, term), 1).next().done;
+  }
+
+  /** Returns the sessions that have a term as far as a claimant is concerned, committed or not. */
+  holdersOf(index: ShardIndex, term: string, claimant: Claimant): IteratorObject<string> {
+    return this.#indexes.term.scan(entryRows(index, term), 1)
+      .filter(({ value }) => projectionsFor(index, claimant).some((it) => isVisible(value, it)))
+      .map((it) => sessionIn(it.key));
   }
 
   /** True if a session may get a term without another attempt. */
@@ -142,7 +151,7 @@ export class UniqueTerms {
     if (index.filled === undefined && !claimant.isPassive) return "busy";
     const staged = this.#stagedSessions(index, term).filter((it) => it.key !== ownKey);
     let holding: Holding = "free";
-    for (const key of this.holdersOf(index, term)) {
+    for (const key of this.holdersOf(index, term, claimant)) {
       if (key === ownKey) continue;
       const leaving = staged.find((it) => it.key === key && !it.hasTerm)?.work;
       if (leaving !== undefined && leaving.id === claimant.transaction) continue;
@@ -220,6 +229,16 @@ export class UniqueTerms {
     }
     return found;
   }
+}
+
+/** A change must be free for its own code and for all newer code. Duplicates are those of the newest. */
+function projectionsFor(
+  index: ShardIndex,
+  { isPassive, level = asStored }: Claimant,
+): (Projection | "stored")[] {
+  if (isPassive) return [newestProjection(index) ?? "stored"];
+  const newer = index.projections?.filter((it) => covers(it, level)) ?? [];
+  return [answering(index, level) ?? "stored", ...newer];
 }
 
 /** Returns the answer that decides among several. */

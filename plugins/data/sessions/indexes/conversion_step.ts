@@ -1,0 +1,96 @@
+/** Records what the conversion of some sessions has given. Their states stay as they are. */
+import { encode } from "@mycnet/protocols/codec";
+import { recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
+import type { ShardIndex } from "./catalog.ts";
+import { type Entries, entriesOf, haveSamePlaces } from "./entries.ts";
+import { placesIn } from "./projected_entries.ts";
+import { needsConversion, type Projection } from "./projections.ts";
+import type { ConvertedState, KeyedState } from "./requests.ts";
+import { type ProjectionMark, projectionMark, writeOf } from "./rows.ts";
+import { haveSameState, type ShardIndexes } from "./shard_indexes.ts";
+
+/** The longest reason that is stored for a failure. */
+const maxReasonLength = 500;
+
+/** One batch of results. It is used within one turn of the event loop. */
+export class ConversionStep {
+  /** True if a session's entries have changed although its state has not. */
+  hasOtherResult = false;
+  /** See `Projection.counterexample`. */
+  counterexample: string | undefined;
+  readonly #indexes: ShardIndexes;
+  readonly #index: ShardIndex;
+  readonly #projection: Projection;
+
+  constructor(indexes: ShardIndexes, index: ShardIndex, projection: Projection) {
+    this.#indexes = indexes;
+    this.#index = index;
+    this.#projection = projection;
+  }
+
+  /** Appends the rows for one session. */
+  record(given: KeyedState, result: ConvertedState): void {
+    const { type, term } = this.#indexes;
+    const { key } = given;
+    const value = term.peek(recordRow(key));
+    const stored = this.#indexes.entriesOfRow(this.#index, value);
+    if (!needsConversion(this.#projection, stored)) return;
+    const changed = this.#markOf("changed", key);
+    const failed = this.#markOf("failed", key);
+    const isMarked = term.peek(changed) !== undefined;
+    const hasFailed = term.peek(failed) !== undefined;
+    const isCurrent = haveSameState(viewRecord(value!), given);
+    if (!isCurrent && !isMarked) return; // A later state has been converted meanwhile.
+    const rows: Row[] = isMarked && isCurrent ? [writeOf(changed, undefined)] : [];
+    const time = type.host.wallTime();
+
+    const entries = this.#entriesOf(result);
+    if (typeof entries === "string") {
+      rows.push(writeOf(failed, encode(entries.slice(0, maxReasonLength).toWellFormed())));
+      return term.append({ time, rows });
+    }
+    if (hasFailed) rows.push(writeOf(failed, undefined));
+    if (isCurrent && this.#contradictsDeclaration(stored, entries)) this.counterexample ??= key;
+    const change = this.#changeTo(key, stored, entries);
+    this.hasOtherResult ||= change !== undefined && !isMarked && !hasFailed;
+    rows.push(...change?.rows ?? []);
+    if (rows.length > 0) term.append({ time, rows, onCommit: change?.onCommit });
+  }
+
+  #markOf(kind: ProjectionMark, key: string): string {
+    return projectionMark(this.#index, kind, this.#projection.id, key);
+  }
+
+  /** Returns the entries of a converted state, or why it has none. */
+  #entriesOf(result: ConvertedState): Entries | string {
+    if (typeof result === "string") return result;
+    const { spec } = this.#index;
+    const entries = entriesOf(spec, decodeState(result), spec.stateVersion);
+    return entries.problem?.message ?? entries;
+  }
+
+  #contradictsDeclaration(stored: Entries, converted: Entries): boolean {
+    const { unchangedSince = Infinity, stateVersion, defaulted } = this.#projection;
+    const isDeclared = stored.stateVersion >= unchangedSince && stored.stateVersion < stateVersion;
+    const mayBeDefault = defaulted.length > 0 && stored.terms.length < converted.terms.length;
+    return isDeclared && !mayBeDefault && !haveSamePlaces(stored, converted);
+  }
+
+  #changeTo(
+    key: string,
+    stored: Entries,
+    { terms, order }: Entries,
+  ): ReturnType<ShardIndexes["changeOfConversions"]> | undefined {
+    const index = this.#index;
+    const { id } = this.#projection;
+    const conversion = { projection: id, terms, order };
+    const before = { stored, conversions: this.#indexes.conversionsOf(index, key, stored) };
+    if (haveSamePlaces(placesIn(before, id), conversion)) return undefined;
+    const conversions = before.conversions.filter(({ projection }) =>
+      projection !== id && index.projections!.some((it) => it.id === projection)
+    );
+    if (!haveSamePlaces(stored, conversion)) conversions.push(conversion);
+    return this.#indexes.changeOfConversions(index, key, before, conversions);
+  }
+}

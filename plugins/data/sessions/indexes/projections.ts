@@ -1,0 +1,150 @@
+/**
+ * A _projection_ is an index as one version of the code sees it: with older states migrated, and
+ * with that code's defaults.
+ *
+ * No migrated state is stored. A session keeps the entries of its stored state, and gets further ones
+ * only in the projections where its values differ (projected_entries.ts). projector.ts finds those.
+ */
+import { recordRows } from "../host/row_order.ts";
+import type { Entries } from "./entries.ts";
+import { covers, type StateLevel } from "./spec.ts";
+
+/** The cluster's format from which indexes have projections. Release 5 stores migrated states. */
+export const projectionsFormat = 6;
+/** The most projections of one index. */
+export const maxProjections = 4;
+
+/** One shard's part of a projection. */
+export interface Projection extends StateLevel {
+  /** Never used again within the index, so rows that name a former projection do no harm. */
+  readonly id: number;
+  /** The host that has last started with this level. */
+  readonly source: ProjectionSource | undefined;
+  /** The record after which the pass over all sessions continues. Undefined between passes. */
+  readonly position: string | undefined;
+  /** True if another pass follows this one. */
+  readonly repeats: boolean;
+  /** True during a pass with a changed `migrate`. Its first other result makes queries wait. */
+  readonly isSuspect: boolean;
+  /** False if the last pass found every session up to date, and none was converted since. */
+  readonly hasConverted: boolean;
+  /** True once a pass has ended, so that the projection answers. */
+  readonly isFilled: boolean;
+  /** For a unique index: true once this shard has claimed the terms which that pass has found. */
+  readonly hasClaimed: boolean;
+  /** The index's round in which all shards were seen to have done so. */
+  readonly confirmedRound: string | undefined;
+  /** A session that contradicts `unchangedSince`. */
+  readonly counterexample: string | undefined;
+}
+
+/** A host that can convert states for a projection. */
+export interface ProjectionSource {
+  readonly node: string;
+  /** The hash of the source text of its `migrate`. */
+  readonly code: string;
+}
+
+/** The part of a shard's index that these functions read. */
+interface Projected {
+  readonly projections?: readonly Projection[] | undefined;
+}
+
+/** False for code that sees every state as it is stored. */
+export function needsProjection({ stateVersion, defaulted }: StateLevel): boolean {
+  return stateVersion > 1 || defaulted.length > 0;
+}
+
+/** True if two versions of the code give the same sessions the same entries. */
+export function isSameLevel(a: StateLevel, b: StateLevel): boolean {
+  return covers(a, b) && covers(b, a);
+}
+
+/** Returns a new projection. @param isFilled true if no session has to be converted. */
+export function newProjection(id: number, level: StateLevel, isFilled: boolean): Projection {
+  return {
+    id,
+    stateVersion: level.stateVersion,
+    defaulted: level.defaulted,
+    unchangedSince: level.unchangedSince,
+    source: undefined,
+    position: isFilled ? undefined : recordRows[0],
+    repeats: false,
+    isSuspect: false,
+    hasConverted: false,
+    isFilled,
+    hasClaimed: isFilled,
+    confirmedRound: undefined,
+    counterexample: undefined,
+  };
+}
+
+/** The change that begins another pass. */
+export const newPass: Partial<Projection> = {
+  position: recordRows[0],
+  repeats: false,
+  hasConverted: false,
+  counterexample: undefined,
+};
+
+/**
+ * Returns the change for a host that has started. `migrate` may call code that has changed, so every
+ * start repeats the pass while older states remain.
+ */
+export function afterStart(
+  projection: Projection,
+  { unchangedSince }: StateLevel,
+  source: ProjectionSource,
+): Partial<Projection> {
+  const known = { source, unchangedSince };
+  if (!projection.hasConverted) return known;
+  if (projection.source !== undefined && projection.source.code !== source.code) {
+    return { ...known, ...newPass, isSuspect: true };
+  }
+  return projection.position === undefined ? { ...known, ...newPass } : { ...known, repeats: true };
+}
+
+/** Returns the projection of a level, whether it is filled or not. */
+export function projectionAt(index: Projected, level: StateLevel): Projection | undefined {
+  return index.projections?.find((it) => isSameLevel(it, level));
+}
+
+/** Returns the projection of the newest code. */
+export function newestProjection({ projections = [] }: Projected): Projection | undefined {
+  return projections.findLast((it) => projections.every((other) => covers(it, other))) ??
+    projections.at(-1);
+}
+
+/** Returns the entries that answer a level's queries, or undefined while they have to wait. */
+export function answering(index: Projected, level: StateLevel): Projection | "stored" | undefined {
+  if (index.projections === undefined || !needsProjection(level)) return "stored";
+  const own = projectionAt(index, level);
+  return own?.isFilled ? own : declaredEqual(index, level);
+}
+
+/** Returns the entries of earlier code that `unchangedSince` declares to be those of a level. */
+export function declaredEqual(
+  index: Projected,
+  level: StateLevel,
+): Projection | "stored" | undefined {
+  const { unchangedSince, stateVersion } = level;
+  if (unchangedSince === undefined) return undefined;
+  if (projectionAt(index, level)?.counterexample !== undefined) return undefined;
+  if (!needsProjection({ ...level, stateVersion: unchangedSince })) return "stored";
+  return index.projections?.findLast((it) =>
+    it.isFilled && it.stateVersion >= unchangedSince && it.stateVersion < stateVersion &&
+    isSameLevel({ ...it, stateVersion }, level)
+  );
+}
+
+/** True if a level's code may see other values than those of a stored state. */
+export function needsConversion(level: StateLevel, stored: Entries): boolean {
+  if (!isBehind(stored)) return false;
+  if (stored.stateVersion !== level.stateVersion) return stored.stateVersion < level.stateVersion;
+  return level.defaulted.length > 0;
+}
+
+/** True if any projection of the index, past or present, may have converted a stored state. */
+export function isBehind({ isOutdated, lacksDefault }: Entries): boolean {
+  return isOutdated || lacksDefault;
+}

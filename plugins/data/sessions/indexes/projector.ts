@@ -1,0 +1,290 @@
+/**
+ * Keeps the projections of a shard's indexes up to date. It converts every session that is behind in
+ * a pass, and again whenever older code has changed it. Without the code, it asks a host that has it.
+ */
+import { decode } from "@mycnet/protocols/codec";
+import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { codeOf } from "../../../../core/kernel/errors.ts";
+import { backoffMs } from "../../../../core/kit/time.ts";
+import type { IndexFault } from "../../../shared/views/index_views.ts";
+import { convertHere } from "../data/state_conversion.ts";
+import { type LiveRow, recordRows, type RowRange } from "../host/row_order.ts";
+import { Semaphore } from "../host/semaphore.ts";
+import { stepBytes, stepRows } from "./backfill.ts";
+import type { ShardIndex } from "./catalog.ts";
+import { ConversionStep } from "./conversion_step.ts";
+import { afterStep, currentIndex } from "./pacing.ts";
+import { isSameLevel, needsConversion, newPass, type Projection } from "./projections.ts";
+import type { ConvertedState, KeyedState, OpenHosts } from "./requests.ts";
+import { projectionMarks, sessionIn } from "./rows.ts";
+import type { ShardIndexes } from "./shard_indexes.ts";
+import { covers, levelIn } from "./spec.ts";
+
+/** A pass takes so many steps before the shard's other work gets its turn. */
+const stepsPerTurn = 16;
+/** The time between two attempts to find a host with a projection's code, in ms. */
+const searchMs = 2000;
+/** How often a projection of newer code checks that a host still has that code, in ms. */
+const probeMs = 15_000;
+/** A projection is given up after this long without such a host, as after a rollback, in ms. */
+const abandonMs = 60_000;
+/** A session that `migrate` has failed for is tried again, since that may depend on other systems. */
+const retries = { initial: 2000, cap: 300_000, least: 0.5 };
+/** The sessions of one retry. If many fail, the code is wrong. */
+const retriedRows = 32;
+
+/** The dependencies of a {@linkcode Projector}. */
+export interface ProjectorDependencies {
+  readonly indexes: ShardIndexes;
+  readonly open: OpenHosts;
+  /** Few shards of the host take a step at a time, which leaves most of the time to calls. */
+  readonly steps: Semaphore;
+  /** This host's `ProjectionSource.code`. */
+  readonly code: string;
+}
+
+/** A projection with its index, as the catalog had them at some time. */
+interface Target {
+  readonly index: ShardIndex;
+  readonly projection: Projection;
+}
+
+/** What a term remembers of a projection. Times are monotonic, in ms. */
+class Progress {
+  /** Changed sessions are converted by one caller at a time, so no result replaces a later one. */
+  readonly turn = new Semaphore(1);
+  /** The conversion that waits for its turn. Later callers share it. */
+  next: Promise<void> | undefined;
+  answeredMs = -Infinity;
+  missingSinceMs: number | undefined;
+  retries = 0;
+  retryMs: number | undefined;
+  /** The mark of the failed session after which the next retry continues. */
+  lastRetried: string | undefined;
+}
+
+/** The projections of one term. */
+export class Projector {
+  readonly #dependencies: ProjectorDependencies;
+  readonly #indexes: ShardIndexes;
+  /** By the ids of the index and of the projection. */
+  readonly #progress = new Map<string, Progress>();
+
+  constructor(dependencies: ProjectorDependencies) {
+    this.#dependencies = dependencies;
+    this.#indexes = dependencies.indexes;
+  }
+
+  /** Does some of the work on an index. Returns the delay until more is due, in ms. */
+  async run(index: ShardIndex): Promise<number> {
+    let delayMs = Infinity;
+    for (const projection of index.projections ?? []) {
+      const target = { index, projection };
+      try {
+        delayMs = Math.min(delayMs, await this.#advance(target));
+      } catch (error) {
+        const { missingSinceMs } = this.#progressOf(target);
+        if (missingSinceMs === undefined) throw error;
+        if (this.#indexes.type.host.now() - missingSinceMs >= abandonMs) this.#abandon(target);
+        delayMs = Math.min(delayMs, searchMs);
+      }
+    }
+    return delayMs;
+  }
+
+  /** Converts the sessions that have changed up to now. Returns undefined if there are none. */
+  catchUp(index: ShardIndex, projection: Projection): Promise<void> | undefined {
+    const target = this.#current({ index, projection });
+    if (target === undefined || !this.#indexes.hasChanged(index, target.projection)) {
+      return undefined;
+    }
+    const progress = this.#progressOf(target);
+    progress.next ??= this.#convertChanged(target, progress);
+    return progress.next;
+  }
+
+  /** Returns some of the sessions that cannot be converted. */
+  failuresOf(index: ShardIndex, { id }: Projection, limit: number): IndexFault[] {
+    return this.#indexes.term.scan(projectionMarks(index, "failed", id), limit).take(limit)
+      .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string })).toArray();
+  }
+
+  async #advance(target: Target): Promise<number> {
+    const { index, projection } = target;
+    const { host, definition } = this.#indexes.type;
+    await this.catchUp(index, projection);
+    for (let steps = 0; await this.#passSome(target); steps++) {
+      if (steps === stepsPerTurn) return 0;
+    }
+    const retryInMs = await this.#retryFailed(target);
+    if (covers(levelIn(definition, index.spec), projection)) return retryInMs;
+    if (host.now() - this.#progressOf(target).answeredMs >= probeMs) {
+      await this.#convert(target, []);
+    }
+    return Math.min(retryInMs, probeMs);
+  }
+
+  /** Takes one step of a pass. Returns false if none is due. */
+  async #passSome(known: Target): Promise<boolean> {
+    const { term, catalog } = this.#indexes;
+    const target = this.#current(known);
+    const from = target?.projection.position;
+    if (target === undefined || from === undefined) return false;
+    using _step = await this.#dependencies.steps.acquire();
+    await term.copy.prefetchRange(from, stepRows);
+    const records = term.scan([from, recordRows[1]], stepRows);
+    const { states, last } = this.#collect(target, records, stepRows, (it) => it);
+    await this.#convertAndRecord(target, states);
+    const now = this.#current(target)?.projection;
+    // A host with another `migrate` may have begun the pass again.
+    if (now?.position === from && now.source?.code === target.projection.source?.code) {
+      const end = {
+        position: undefined,
+        isFilled: true,
+        isSuspect: false,
+        ...now.repeats && newPass,
+      };
+      catalog.updateProjection(target.index, now.id, last === undefined ? end : { position: last });
+    }
+    await afterStep(this.#indexes);
+    return true;
+  }
+
+  async #convertChanged(target: Target, progress: Progress): Promise<void> {
+    using _turn = await progress.turn.acquire();
+    progress.next = undefined;
+    const [start, end] = projectionMarks(target.index, "changed", target.projection.id);
+    let after = await this.#convertMarked(target, [start, end]);
+    while (after !== undefined) {
+      await afterStep(this.#indexes);
+      after = await this.#convertMarked(target, [after, end]);
+    }
+  }
+
+  /** Tries some failed sessions again. Returns the delay until the next are due, in ms. */
+  async #retryFailed(target: Target): Promise<number> {
+    const { term, type: { host } } = this.#indexes;
+    const progress = this.#progressOf(target);
+    const [start, end] = projectionMarks(target.index, "failed", target.projection.id);
+    const [failed] = term.scan([progress.lastRetried ?? start, end], 1);
+    if (failed === undefined && progress.lastRetried === undefined) return Infinity;
+    progress.retryMs ??= host.now() + backoffMs(retries, progress.retries++, host.random());
+    if (progress.retryMs > host.now()) return progress.retryMs - host.now();
+    progress.lastRetried = await this.#convertMarked(
+      target,
+      [progress.lastRetried ?? start, end],
+      retriedRows,
+    );
+    await afterStep(this.#indexes);
+    // After a success, the others follow at once.
+    if (failed !== undefined && term.peek(failed.key) !== undefined) progress.retryMs = undefined;
+    return 0;
+  }
+
+  /** Converts the sessions of the first marks in a range. Returns the last of them if more follow. */
+  async #convertMarked(
+    known: Target,
+    marks: RowRange,
+    limit: number = stepRows,
+  ): Promise<string | undefined> {
+    const { term } = this.#indexes;
+    const target = this.#current(known);
+    if (target === undefined) return undefined;
+    const { states, last } = this.#collect(target, term.scan(marks, limit), limit, (mark) => {
+      const key = recordRow(sessionIn(mark.key));
+      return { key, value: term.peek(key) };
+    });
+    await this.#convertAndRecord(target, states);
+    return last;
+  }
+
+  /** Returns the states of one step that are behind, and the step's last row unless no more follow. */
+  #collect(
+    { index, projection }: Target,
+    rows: Iterable<LiveRow>,
+    limit: number,
+    recordOf: (row: LiveRow) => { key: string; value: Uint8Array | undefined },
+  ): { states: KeyedState[]; last?: string } {
+    const states: KeyedState[] = [];
+    let count = 0;
+    let bytes = 0;
+    for (const row of rows) {
+      const { key, value } = recordOf(row);
+      if (value === undefined) continue;
+      const { stateVersion, state } = viewRecord(value);
+      const isBehind = stateVersion < projection.stateVersion ||
+        needsConversion(projection, this.#indexes.entriesOfRow(index, value));
+      if (isBehind) states.push({ key: sessionOfRow(key)!, stateVersion, state: state.slice() });
+      count++;
+      bytes += value.length;
+      if (count >= limit || bytes >= stepBytes) return { states, last: row.key };
+    }
+    return { states };
+  }
+
+  async #convertAndRecord(known: Target, states: readonly KeyedState[]): Promise<void> {
+    if (states.length === 0) return;
+    const results = await this.#convert(known, states);
+    const target = this.#current(known);
+    if (target === undefined) return;
+    const { index, projection } = target;
+    const update = (change: Partial<Projection>) =>
+      this.#indexes.catalog.updateProjection(index, projection.id, change);
+    if (!projection.hasConverted) update({ hasConverted: true });
+    const step = new ConversionStep(this.#indexes, index, projection);
+    states.forEach((state, at) => step.record(state, results[at]));
+    const { counterexample, hasOtherResult } = step;
+    if (counterexample !== undefined && projection.counterexample === undefined) {
+      update({ counterexample });
+    }
+    if (hasOtherResult && projection.isSuspect && projection.isFilled) {
+      update({ isFilled: false, hasClaimed: false, confirmedRound: undefined });
+    }
+  }
+
+  /** @throws `unavailable` if no host has the code. */
+  async #convert(target: Target, states: readonly KeyedState[]): Promise<ConvertedState[]> {
+    const { type, term } = this.#indexes;
+    const { open, code } = this.#dependencies;
+    const { index: { spec }, projection } = target;
+    const { stateVersion, defaulted, source } = projection;
+    const input = { stateVersion, index: { signature: spec.signature, defaulted }, states };
+    const isOwn = isSameLevel(levelIn(type.definition, spec), projection);
+    if (isOwn && (source?.code ?? code) === code) return (await convertHere(type, input))!;
+    const progress = this.#progressOf(target);
+    try {
+      const hosts = await open({ signal: term.primary.signal, isOnce: true });
+      const results = await hosts.convert(input, source?.node);
+      progress.answeredMs = type.host.now();
+      progress.missingSinceMs = undefined;
+      return results;
+    } catch (error) {
+      if (codeOf(error) === "unavailable" && !isOwn) progress.missingSinceMs ??= type.host.now();
+      throw error;
+    }
+  }
+
+  #abandon(known: Target): void {
+    this.#progress.delete(nameOf(known));
+    const target = this.#current(known);
+    if (target === undefined) return;
+    const projections = target.index.projections!.filter((it) => it !== target.projection);
+    this.#indexes.catalog.update(target.index, { projections });
+  }
+
+  /** Returns a projection as it is now, unless the work on it has to stop. */
+  #current(known: Target): Target | undefined {
+    const index = currentIndex(this.#indexes, known.index.spec.signature);
+    if (index?.id !== known.index.id) return undefined;
+    const projection = index.projections?.find((it) => it.id === known.projection.id);
+    return projection && { index, projection };
+  }
+
+  #progressOf(target: Target): Progress {
+    return this.#progress.getOrInsertComputed(nameOf(target), () => new Progress());
+  }
+}
+
+function nameOf({ index, projection }: Target): string {
+  return `${index.id}${projection.id}`;
+}

@@ -1,0 +1,174 @@
+// Each version of the code gets its own answers from an index, and a deploy stores no state.
+import assert from "node:assert/strict";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import {
+  encodeFormat,
+  formatRecord,
+  upgrade,
+} from "../../../plugins/shared/node/cluster_format.ts";
+import { scenario } from "../harness.ts";
+import { assertHeals } from "../liveness.ts";
+import { byEmail, byOwner, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";
+
+const indexes = { byOwner, byEmail };
+const older = item(indexes);
+const newer = item(indexes, { stateVersion: 2 });
+const declared = item({
+  byOwner: { ...byOwner, unchangedSince: 1 },
+  byEmail: { ...byEmail, unchangedSince: 1 },
+}, { stateVersion: 2 });
+const lowered = (it) => ({ ...it, owner: it.owner.toLowerCase(), email: it.email?.toLowerCase() });
+const needsNewerCode = { code: "unavailable", details: { reason: "newer_state" } };
+
+/** Starts three hosts with 24 sessions, and deploys a definition on c. */
+async function canary(sim, definition, migrate) {
+  const items = await Items.start(sim, "abc", older);
+  await items.fill(24, (at) => ({ owner: "Ada", rank: at, email: `E${at}` }));
+  items.migrate = migrate;
+  await items.deploy(definition, [items.hosts[2]]);
+  const query = (type, name, where) => items.node.sessions(type).index(name, where);
+  const owned = async (type, owner) =>
+    (await query(type, "byOwner", { owner }).page()).items.map((it) => it.key);
+  const keyOn = (isCanary, from = 0) =>
+    keysOf(99).slice(from).find((it) =>
+      (items.ownerOf(items.shardOf(it)).name === "c") === isCanary
+    );
+  return { items, query, owned, keyOn };
+}
+
+scenario("a canary converts for its own queries, and can be rolled back", once, async (sim) => {
+  const { items, query, owned, keyOn } = await canary(sim, newer, lowered);
+  assert.deepEqual([await owned(older, "Ada"), await owned(older, "ada")], [keysOf(24), []]);
+  assert.deepEqual([await owned(newer, "ada"), await owned(newer, "Ada")], [keysOf(24), []]);
+  assert.equal(await query(newer, "byOwner", { owner: "Ada" }).count(), 0);
+  for (const [type, owner] of [[older, "Ada"], [newer, "ada"]]) {
+    const listed = await Array.fromAsync(items.node.sessions(type).list(), (it) => it.state.owner);
+    assert.deepEqual(listed, Array(24).fill(owner));
+  }
+  for (const key of [keyOn(true, 24), keyOn(false, 24)]) {
+    await assert.rejects(items.set(key, { email: "e3" }), { code: "unique_violation" });
+  }
+  await items.deploy(older, [items.hosts[2]]);
+  assert.deepEqual(await owned(older, "Ada"), keysOf(24));
+  await sim.run(80_000);
+  await items.set("late", { email: "e3" });
+  assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
+  await assertHeals(sim, items.hosts);
+});
+
+scenario("newer code sees an older host's change at once, also live", once, async (sim) => {
+  const { items, query, owned, keyOn } = await canary(sim, newer, lowered);
+  const live = query(newer, "byOwner", { owner: "bob" }).watch();
+  assert.deepEqual((await live.next()).value, []);
+  await items.set(keyOn(false), { owner: "Eve" });
+  assert.deepEqual(await owned(newer, "eve"), [keyOn(false)]);
+  await items.set(keyOn(false), { owner: "BOB" });
+  assert.equal((await live.next()).value[0].state.owner, "bob");
+  await live.return();
+});
+
+scenario("an old query fails at once, and only for a newer state", once, async (sim) => {
+  const { items, query, owned, keyOn } = await canary(sim, newer, (it) => ({ ...it, extra: 1 }));
+  const live = query(older, "byOwner", { owner: "Bob" }).watch();
+  await live.next();
+  await items.set(keyOn(true), { owner: "Bob" });
+  const sinceMs = sim.now;
+  await assert.rejects(owned(older, "Bob"), needsNewerCode);
+  await assert.rejects(live.next(), needsNewerCode);
+  assert.ok(sim.now - sinceMs < 500);
+  assert.equal((await owned(older, "Ada")).length, 23);
+});
+
+scenario("old code never misses a session whose field was renamed", once, async (sim) => {
+  const renamed = item({ byMail: { on: ["mail"], unique: true } }, { stateVersion: 2 });
+  const rename = ({ email, ...rest }) => ({ ...rest, mail: email });
+  const { items, query, keyOn } = await canary(sim, renamed, rename);
+  const emailOf = (key) => `E${Number(key.slice(1))}`;
+  const find = (key) => query(older, "byEmail", { email: emailOf(key) }).first();
+  await items.set(keyOn(true), { note: 1 });
+  await assert.rejects(find(keyOn(true)), needsNewerCode);
+  for (const key of keysOf(24)) {
+    assert.equal((await query(renamed, "byMail", { mail: emailOf(key) }).first()).key, key);
+    if (key !== keyOn(true)) assert.equal((await find(key)).key, key);
+  }
+});
+
+scenario("nothing waits for the pass if the values are declared unchanged", once, async (sim) => {
+  const slow = (it) => it.rank === 0 ? it : new Promise(() => {});
+  const { items, query, keyOn } = await canary(sim, declared, slow);
+  const sinceMs = sim.now;
+  assert.equal(await query(declared, "byOwner", { owner: "Ada" }).count(), 24);
+  assert.equal((await query(declared, "byEmail", { email: "E0" }).first()).key, keyOf(0));
+  await items.set(keyOn(true, 24), { email: "new" });
+  assert.ok(sim.now - sinceMs < 500, `${sim.now - sinceMs} ms`);
+});
+
+scenario("a wrong declaration is reported, and the answers are right", once, async (sim) => {
+  const { items, owned } = await canary(sim, declared, lowered);
+  assert.match(items.hosts[2].value.health().reasons.join(), /unchangedSince: 1, but migrate/);
+  assert.deepEqual(await owned(declared, "ada"), keysOf(24));
+  await items.deploy(newer);
+  await assertHeals(sim, items.hosts);
+});
+
+scenario("a corrected migrate repeats the pass", once, async (sim) => {
+  const { items, owned } = await canary(sim, newer, (it) => ({ ...it, owner: "typo" }));
+  items.migrate = lowered;
+  await items.deploy(newer, [items.hosts[2]]);
+  assert.deepEqual([await owned(newer, "ada"), await owned(newer, "typo")], [keysOf(24), []]);
+});
+
+scenario(
+  "the index matches its sessions through deploys and crashes",
+  { ...once, seeds: 2 },
+  async (sim) => {
+    const { items, owned } = await canary(sim, newer, lowered);
+    const third = item(indexes, { stateVersion: 3 });
+    const pick = (values) => values[sim.random.below(values.length)];
+    const change = () => {
+      const key = keyOf(sim.random.below(30));
+      if (sim.random.below(8) === 0) return items.session(key).remove(undefined, patient);
+      const email = `${pick("Ee")}${Number(key.slice(1))}`;
+      return items.set(key, { owner: pick(["Ada", "ada", "Bob"]), rank: 0, email });
+    };
+    const [a, b, c] = items.hosts;
+    for (const [type, host] of [[newer, b], [newer, a], [third, c], [third, b]]) {
+      const changes = Promise.all(Array.from({ length: 6 }, change));
+      await sim.run(sim.random.below(20));
+      b.crash();
+      await b.start();
+      await changes;
+      await items.deploy(type, [host]);
+      await change();
+      const all = await Array.fromAsync(items.node.sessions(type).list());
+      for (const owner of ["Ada", "ada", "Bob", "bob"]) {
+        const expected = all.filter((it) => it.state.owner === owner).map((it) => it.key);
+        assert.deepEqual((await owned(type, owner)).sort(), expected);
+      }
+      assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
+    }
+  },
+);
+
+scenario(
+  "until the upgrade is finalized, a deploy warns and stores its states",
+  once,
+  async (sim) => {
+    const items = await Items.start(sim, "a", item());
+    await items.node.get(coordination).commit({
+      then: [{ ...formatRecord, value: encodeFormat(5) }],
+    });
+    await items.deploy(older);
+    await items.fill(24, (at) => ({ owner: "Ada", rank: at, email: `E${at}` }));
+    items.migrate = lowered;
+    await items.deploy(newer);
+    assert.match(JSON.stringify(sim.logs), /Until the upgrade is finalized/);
+    items.migrate = () => assert.fail("all states are stored");
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(24));
+    await items.node.get(upgrade).finalize();
+    await sim.run(1000);
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(24));
+    await assert.rejects(items.set("new", { email: "e3" }), { code: "unique_violation" });
+    await assertHeals(sim, items.hosts);
+  assert.equal(items.reasons, "");
+});
