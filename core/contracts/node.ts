@@ -183,43 +183,11 @@ export interface NodeReport {
 }
 
 /**
- * The slot for restart blockers. Each returns what the node must still do before it can stop
- * without loss, e.g. `'to back up "orders"'`, or undefined. A rolling restart waits for them.
- * @deprecated Use `holders`, with a holding for a `short` absence.
- */
-export const restartBlockers: Slot<() => string | undefined> = slot("upkeep.duties");
-
-/**
- * The slot for stop blockers. Each returns what stops working while this node is down, even after a
- * drain, or undefined. `mycnet leave` refuses while there is one, and `mycnet drain` warns.
- * @deprecated Use `holders`, with a holding that has a `blocker`.
- */
-export const stopBlockers: Slot<() => string | undefined> = slot("upkeep.stop_blockers");
-
-/**
  * Moves what the cluster needs of a node, such as its Raft vote, to other nodes within `timeoutMs`.
  * `node` is this node when it leaves, or another one that this node is about to remove.
  * @returns the reason if the cluster still depends on the node.
  */
 export type HandoverHook = (node: string, timeoutMs: number) => Promise<string | undefined>;
-
-/**
- * Where plugins register a {@linkcode HandoverHook}.
- * @deprecated Use `holders`, with `handOver` and `release`.
- */
-export const handoverHooks: Slot<HandoverHook> = slot("upkeep.handover");
-
-/**
- * The slot for work that precedes a drain, such as moving shards to other nodes. Each function gets
- * the time that it may take in ms, whether the node is only stopping and expected back, and the time
- * that calls in flight have to finish.
- * @deprecated Use `holders`, with `handOver`.
- */
-export const drainHooks: Slot<
-  (timeoutMs: number, returns: boolean, workMs?: number) => Promise<void>
-> = slot(
-  "upkeep.drain",
-);
 
 /**
  * The slot for keeping a draining node in service while work in the cluster needs it. Each function

@@ -1,14 +1,40 @@
 /** Presents the deprecated slots for blockers and hooks as holders. */
 import { type Holder, holders } from "../contracts/holders.ts";
-import {
-  drainHooks,
-  type HandoverHook,
-  handoverHooks,
-  restartBlockers,
-  stopBlockers,
-} from "../contracts/node.ts";
+import type { HandoverHook } from "../contracts/node.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import { live, type Scope } from "../kernel/plugin.ts";
+import { live, type Scope, type Slot, slot } from "../kernel/plugin.ts";
+
+/**
+ * The slot for restart blockers. Each returns what the node must still do before it can stop
+ * without loss, e.g. `'to back up "orders"'`, or undefined. A rolling restart waits for them.
+ * @deprecated Use `holders`, with a holding for a `short` absence.
+ */
+export const restartBlockers: Slot<() => string | undefined> = slot("upkeep.duties");
+
+/**
+ * The slot for stop blockers. Each returns what stops working while this node is down, even after a
+ * drain, or undefined. `mycnet leave` refuses while there is one, and `mycnet drain` warns.
+ * @deprecated Use `holders`, with a holding that has a `blocker`.
+ */
+export const stopBlockers: Slot<() => string | undefined> = slot("upkeep.stop_blockers");
+
+/**
+ * Where plugins register a {@linkcode HandoverHook}.
+ * @deprecated Use `holders`, with `handOver` and `release`.
+ */
+export const handoverHooks: Slot<HandoverHook> = slot("upkeep.handover");
+
+/**
+ * The slot for work that precedes a drain, such as moving shards to other nodes. Each function gets
+ * the time that it may take in ms, whether the node is only stopping and expected back, and the time
+ * that calls in flight have to finish.
+ * @deprecated Use `holders`, with `handOver`.
+ */
+export const drainHooks: Slot<
+  (timeoutMs: number, returns: boolean, workMs?: number) => Promise<void>
+> = slot(
+  "upkeep.drain",
+);
 
 /** What {@linkcode adaptDeprecatedSlots} needs. */
 export const deprecatedSlots = {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { restartBlockers } from "../../../core/contracts/node.ts";
+import { restartBlockers } from "../../../core/node/deprecated_slots.ts";
 import { capability, definePlugin } from "../../../core/kernel/plugin.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { createNode, defineWorkflow } from "../../../mod.ts";

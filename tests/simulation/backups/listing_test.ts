@@ -84,12 +84,15 @@ scenario("a listing sees a transaction that was just answered", once, async (sim
   assert.deepEqual(keysOf(await bank.list()), keys);
 });
 
-scenario("older states are listed in the current layout", once, async (sim) => {
+scenario("older states are listed in the caller's layout", once, async (sim) => {
   const bank = await Bank.start(sim, "a");
   await bank.session("ada").add(2);
   bank.options.definition = defineSession("account", { ...accountParts, stateVersion: 2 });
   await bank.hosts[0].stop().then(() => bank.hosts[0].start());
   assert.deepEqual(await bank.balances(), { ada: 200 });
+  const { value: stored } = await bank.node.sessions(account).list().next();
+  assert.equal(stored.state.balance, 2);
+  await bank.session("ada").add(1);
   await assert.rejects(bank.node.sessions(account).list().next(), /has state version 2/);
 });
 

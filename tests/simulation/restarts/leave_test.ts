@@ -232,3 +232,21 @@ scenario("no vote moves when all nodes stop together", { ...once, seeds: 3 }, as
   await sim.restart("a");
   await sim.nodes[0].value.store("notes", z.int()).set("count", 1);
 });
+
+scenario(
+  "a node that leaves while it joins the Raft group is no member after",
+  once,
+  async (sim) => {
+    await seededByA(sim, "abc", { swim: false });
+    const start = simulatedNode({ plugins: { raft: true, static: { seeds: ["a:7000"] } } });
+    for (const delayMs of [3, 6, 10, 15, 25, 500]) {
+      const added = await sim.node(`n${delayMs}`, start);
+      await sim.run(delayMs);
+      await added.value.cluster.leave();
+      await added.stop();
+      await sim.run(500);
+      const { voters, learners } = await sim.nodes[0].value.get(coordination).status();
+      assert.deepEqual([voters, learners], [["a", "b", "c"], []], `after ${delayMs} ms`);
+    }
+  },
+);

@@ -22,6 +22,8 @@ const messageName = "consensus.message/coordination/handover";
 const retryMs = 25;
 /** How long the leader has to answer, in ms. */
 const answerMs = 500;
+/** How long a learner waits to be taken out, in ms. */
+const learnerMs = 1000;
 /** The least time between two elections that a handover starts, in ms. */
 const campaignMs = 700;
 
@@ -44,6 +46,8 @@ export interface HandoverSetup {
   member(): Member | undefined;
   /** The members as a leader sees them. */
   placed(member: Member): readonly PlacedMember[];
+  /** Keeps a node from being admitted or promoted while it stops. */
+  exclude(member: Member, node: string): void;
   policy(): PlacementPolicy;
   /** Whether any other full node is linked, which could take over. */
   hasOtherFullNodes(): boolean;
@@ -81,7 +85,7 @@ export class Handover implements Disposable {
    */
   async release(node: string, timeoutMs: number): Promise<string | undefined> {
     const { host, signal, member: running, hasOtherFullNodes } = this.#setup;
-    const untilMs = host.now() + timeoutMs;
+    const sinceMs = host.now();
     for (let attempts = 0; !signal.aborted; attempts++) {
       const member = running();
       if (member !== undefined && rolesOf(member, node).length === 0) return undefined;
@@ -90,8 +94,9 @@ export class Handover implements Disposable {
       if (reason === null) return undefined;
       // A learner counts for no quorum, and the leader drops one that stays silent.
       const isLearner = member !== undefined && !rolesOf(member, node).includes("voter");
-      if (isLearner) return undefined;
-      if (host.now() >= untilMs || !hasOtherFullNodes()) return reason;
+      const limitMs = isLearner ? Math.min(timeoutMs, learnerMs) : timeoutMs;
+      const isOver = host.now() - sinceMs >= limitMs || !hasOtherFullNodes();
+      if (isOver) return isLearner ? undefined : reason;
       await host.sleep(retryMs, signal).catch(() => {});
     }
     return "this node is stopping";
@@ -145,6 +150,7 @@ export class Handover implements Disposable {
     const member = this.#setup.member();
     if (member === undefined) return "the Raft member is not running";
     if (member.raft.role !== "leader") return "the Raft group has no leader";
+    if (!rolesOf(member, node).includes("voter")) this.#setup.exclude(member, node);
     if (rolesOf(member, node).length === 0) return null;
     const pending = "a change of the Raft group is not committed yet";
     if (!member.raft.membership.members.some((it) => it.node === node)) return pending;

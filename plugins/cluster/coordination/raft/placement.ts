@@ -30,7 +30,7 @@ export class Placement {
   readonly #setup: PlacementSetup;
   /** Members whose log is lost: their node has come with another one. */
   readonly #gone = new Set<number>();
-  /** The members' nodes that have said that they stop: in which run, and when in monotonic ms. */
+  /** The nodes that have said that they stop: in which run, and when in monotonic ms. */
   readonly #stopping = new Map<string, { generation: number | undefined; sinceMs: number }>();
 
   constructor(setup: PlacementSetup) {
@@ -71,13 +71,14 @@ export class Placement {
     });
   }
 
-  /** Gives a node no new vote until it has restarted. @returns when that began, in monotonic ms. */
+  /** Gives a node no place or vote until it has restarted. @returns since when, in monotonic ms. */
   noteStopping({ raft }: Member, node: string): number {
+    const { host, peers } = this.#setup;
     for (const other of this.#stopping.keys()) {
       const isMember = raft.membership.members.some((it) => it.node === other);
-      if (!isMember || !this.#isStopping(other)) this.#stopping.delete(other);
+      const isGone = !isMember && peers.link(other) === undefined;
+      if (isGone || !this.#isStopping(other)) this.#stopping.delete(other);
     }
-    const { host, peers } = this.#setup;
     const note = this.#stopping.get(node) ??
       { generation: peers.link(node)?.peer.generation, sinceMs: host.now() };
     this.#stopping.set(node, note);
@@ -106,6 +107,7 @@ export class Placement {
     if (isOutdatedNode(member.state, this.#setup.peers, node)) return false;
     const placed = this.placed(member);
     if (placed.some((it) => it.id === id)) return true;
+    if (this.#isStopping(node) && this.#setup.peers.link(node) !== undefined) return false;
     // A late offer of this node's former member: the leader's own log is not lost.
     if (node === this.#setup.identity.self.id) return false;
     for (const it of placed) if (it.node === node) this.#gone.add(it.id);

@@ -58,6 +58,8 @@ const checkIntervalMs = 2000;
 const groupLookupMs = 1000;
 /** How long a node looks for its group before health says that there is none, in ms. */
 const searchMs = 5000;
+/** A leader also declines a new node while the group changes, so it counts as joining this often. */
+const maxAwaitedOffers = 3;
 /** How long a voter may be silent before health names it, in ms. */
 const absentMs = 5000;
 /** How long a stopping leader waits for its successor, in ms. */
@@ -114,6 +116,10 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   #isLeaving = false;
   /** The leader has dropped this node. It sends nothing more, so the member may never learn that. */
   #hasLeft = false;
+  /** True from a request to join, unless the leader has declined it. */
+  #isOffered = false;
+  /** The requests to join that were declined or not answered. */
+  #failedOffers = 0;
 
   /** Starts the member immediately. */
   constructor(setup: RaftSupervisorDependencies) {
@@ -158,6 +164,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       new Handover({
         ...common,
         placed: (member) => placement.placed(member),
+        exclude: (member, node) => void placement.noteStopping(member, node),
         policy: () => placement.policy,
         hasOtherFullNodes: () => setup.peers.links().some(({ peer }) => peer.type === "sclerotia"),
         reachableMembers: () => forwarding.reachableMembers(),
@@ -204,6 +211,9 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
    * then, the group has no leader until this member has given up waiting for that voter's term.
    */
   get isCatchingUp(): boolean {
+    const isJoining = this.#member !== undefined && !this.#isMember && !this.#isLeaving &&
+      this.#failedOffers <= maxAwaitedOffers && this.#otherGroups.servers.length > 0;
+    if (isJoining) return true;
     const isLoading = this.#setup.isRestart && this.#problem === undefined;
     return this.#member?.isCatchingUp ?? isLoading;
   }
@@ -291,7 +301,13 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     }
     if (this.#hasLeft) return undefined;
     this.#isLeaving = true;
-    const reason = await this.#handover.release(node, timeoutMs);
+    const { host } = this.#setup;
+    const untilMs = host.now() + timeoutMs;
+    // The leader may be adding this node, which learns its role only with the log.
+    while (this.#isOffered && !this.#isMember && untilMs - host.now() > timeoutMs / 2) {
+      await host.sleep(20, this.#closing.signal);
+    }
+    const reason = await this.#handover.release(node, untilMs - host.now());
     this.#hasLeft = reason === undefined;
     this.#isLeaving = this.#hasLeft;
     await this.#updateService();
@@ -495,8 +511,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       what: "the Raft group",
       signal: this.#closing.signal,
     };
-    const isAdmitted = await withTimeout(limit, (signal) => client.join(member.id, signal));
-    if (!isAdmitted) this.#repair.rebuilding = undefined; // The group may not need this node.
+    this.#isOffered = true;
+    this.#failedOffers++;
+    this.#isOffered = await withTimeout(limit, (signal) => client.join(member.id, signal));
+    if (this.#isOffered) this.#failedOffers--;
+    else this.#repair.rebuilding = undefined; // The group may not need this node.
   }
 
   /**
