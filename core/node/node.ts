@@ -298,7 +298,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
       return this.#kernel.get(capability);
     } catch (error) {
       void this.#program.layers; // Throws `closed` if the node is not running.
-      throw error;
+      // Some plugins stop before the program's layers.
+      const { stopStarted, started } = this.#lifecycle;
+      throw stopStarted && !started ? new MycnetError("closed", "The node is stopping") : error;
     }
   }
 
