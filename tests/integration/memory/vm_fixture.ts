@@ -153,8 +153,12 @@ export class Lab implements AsyncDisposable {
 
   /** `mycnet vm`. */
   vm(...args: string[]): Promise<CliResult> {
+    return this.mycnet("vm", ...args);
+  }
+
+  mycnet(...args: string[]): Promise<CliResult> {
     const [{ admin, token }] = this.nodes.values();
-    return cli(["vm", ...args, "--admin", admin, `--token=${token}`], new FakeIo());
+    return cli([...args, "--admin", admin, `--token=${token}`], new FakeIo());
   }
 
   /** The same, which has to succeed; gives what it printed. */

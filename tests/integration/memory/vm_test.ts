@@ -50,6 +50,23 @@ guestTest("a guest lives its life on nodes without privileges", async (t) => {
     await lab.does("failover", "web");
     assert.equal(await Shell.answer("cat word", port), "kept");
   });
+  for (const [command, role] of [["drain", "primary"], ["leave", "backup"]] as const) {
+    await step(t, `a ${command} of its ${role} moves that copy`, async () => {
+      const id = (await lab.backed())[role]!;
+      const { child } = lab.take(id);
+      const { code, out, err } = await lab.mycnet(command, id);
+      assert.equal(code, 0, `${out}${err}`);
+      if (command === "leave") assert.ok(lab.nodes.has((await lab.status("it", Boolean)).backup!));
+      await lab.status(
+        "the move",
+        (it) => [it.primary, it.backup].every((it) => lab.nodes.has(it!)),
+      );
+      assert.equal(await Shell.answer("cat word", port), "kept");
+      await (command === "drain" ? child.stop() : child.ended());
+      await lab.start(id);
+      await lab.agreed();
+    });
+  }
   await step(t, "it reboots at a node that has taken it over", async () => {
     await using _shell = await Shell.run("reboot -f", port);
     await lab.booted(2);

@@ -2,124 +2,11 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { holders } from "../../../core/contracts/holders.ts";
-import { type Region, replication } from "../../../core/contracts/memory.ts";
-import { maintenance } from "../../../core/contracts/node.ts";
-import { untilAborted } from "../../../core/kit/timeout.ts";
-import { defineService, type Node } from "../../../mod.ts";
 import { capability, definePlugin } from "../../../plugin.ts";
-import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
+import { bytes, Site } from "./site.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
-const bytes = 1 << 20;
-const tickets = defineService("tickets", {
-  version: 1,
-  methods: { next: { input: z.null(), output: z.number() } },
-});
-
-/** The full node `a` operates and calls. The others are workers that may hold regions. */
-class Site {
-  readonly nodes: Record<string, SimNode<Node>> = {};
-  constructor(readonly sim: Simulation) {}
-
-  static async start(sim: Simulation, workers: string, more = {}): Promise<Site> {
-    const site = new Site(sim);
-    const names = ["a", ...workers];
-    for (const name of names) {
-      const plugins = {
-        static: { seeds: names.map((it) => `${it}:7000`) },
-        policy: { allow: [{ types: ["rhizomorph"], hold: ["*"], serve: ["*"] }] },
-        file: {},
-        raft: { found: name === "a" },
-        replication: { tracking: "comparison", ...(name === "a" && { maxRegionBytes: 0 }) },
-        "memory-exchange": { maxConnectionsPerNode: 1, compression: "never" },
-        ...more,
-      };
-      const type = name === "a" ? "sclerotia" : "rhizomorph";
-      site.nodes[name] = await sim.node(name, simulatedNode({ node: { type }, plugins }));
-    }
-    await sim.run(3000);
-    return site;
-  }
-
-  get operator() {
-    return this.nodes.a.value.get(maintenance);
-  }
-
-  /** The primary and the backup. */
-  async holders(): Promise<string> {
-    const [{ primary, backup = "" }] = await this.nodes.a.value.get(replication).list();
-    return primary + backup;
-  }
-
-  stop = (name: string) => this.sim.stop(name);
-  drain = (name: string) => this.nodes[name].value.drain({ timeout: "1m" });
-  leave = async (name: string) => {
-    await this.operator.leave(name, false);
-    await this.nodes[name].value.closed;
-    await this.sim.stop(name);
-  };
-
-  /** Opens and fills a region on x, with y as its backup. */
-  async write(options = {}): Promise<Region> {
-    const region = await this.nodes.x.value.memory("orders", { bytes, backup: "y", ...options });
-    region.bytes.fill(7);
-    await region.commit();
-    return region;
-  }
-
-  async assertIntact(name: string): Promise<void> {
-    await using region = await this.nodes[name].value.memory("orders", { bytes });
-    assert.ok(region.bytes.every((it) => it === 7));
-  }
-
-  /** Makes a copy of the region to z take this long. */
-  slowCopy(seconds: number): void {
-    for (const from of "xy") this.sim.link(from, "z", { bytesPerSecond: bytes / seconds });
-  }
-
-  /** Runs a hot standby on every worker, and calls it until the result is disposed of. */
-  async sellTickets(isWatching = true): Promise<AsyncDisposable> {
-    const { a, ...workers } = this.nodes;
-    for (const { value } of Object.values(workers)) {
-      this.#sell(value, isWatching).catch((error) => assert.equal(error.code, "closed"));
-      await this.sim.run(500);
-    }
-    assert.equal(await this.holders(), "xy");
-    const sold: unknown[] = [];
-    let isCalling = true;
-    const callers = [1, 2, 3].map(async () => {
-      while (isCalling) sold.push(await a.value.client(tickets).next(null).catch(String));
-    });
-    await this.sim.run(500);
-    return {
-      [Symbol.asyncDispose]: async () => {
-        await this.sim.run(1000);
-        isCalling = false;
-        await Promise.all(callers);
-        assert.deepEqual(sold.filter((it) => typeof it !== "number"), []);
-        assert.deepEqual(new Set(sold), new Set(sold.map((_, at) => at + 1)));
-      },
-    };
-  }
-
-  async #sell(node: Node, isWatching: boolean): Promise<void> {
-    while (true) {
-      const options = { bytes: 4096, wait: Infinity, requireBackup: true, backup: "y" };
-      await using region = await node.memory("tickets", options);
-      const sold = new Uint32Array(region.bytes.buffer, 0, 1);
-      await using _serving = node.serve(tickets, {
-        next: async () => {
-          await new Promise((resume) => setTimeout(resume, 100 + 200 * Math.random()));
-          const ticket = ++sold[0];
-          await region.commit();
-          return ticket;
-        },
-      });
-      await (isWatching ? untilAborted(region.signal) : new Promise(() => {}));
-    }
-  }
-}
 
 for (const operation of ["stop", "drain", "leave"] as const) {
   for (const [who, names] of [["primary", "x"], ["backup", "y"], ["two holders", "xy"]]) {
@@ -157,6 +44,19 @@ scenario("a standby takes over while the drain still moves other data", once, as
   const site = await Site.start(sim, "xyz", { slow });
   await using _load = await site.sellTickets();
   await site.drain("x");
+});
+
+scenario("a reload of all nodes keeps the region open and its standbys", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  await using _load = await site.sellTickets();
+  await Promise.all([..."xyz"].map(async (name) => {
+    const { pending } = await site.nodes[name].value.reconfigure({
+      plugins: { replication: false },
+    });
+    assert.match(pending[0].reason, /holds replicated memory/);
+  }));
+  await site.stop("x");
+  await site.drain("y");
 });
 
 scenario("a region moves to no drained node, unless a program opens it", once, async (sim) => {
