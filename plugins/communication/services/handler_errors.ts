@@ -1,6 +1,7 @@
 /** Decides how much of a handler's error is revealed to the caller. */
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../../core/kernel/errors.ts";
+import { statedReason } from "../../../core/kit/error_reason.ts";
 import { type Failure, ownRemedy } from "../../../core/kit/failure.ts";
 import { isNotOwner } from "../../../core/kit/session_call.ts";
 
@@ -22,6 +23,14 @@ const coordinationMessages: Partial<Record<string, string>> = {
   no_quorum: "the service cannot reach a quorum",
 };
 
+/** The original message names a session. */
+const needsNewerServer = {
+  code: "unavailable",
+  message: "the server's code is older than the data that it has read",
+  remedy: "Try again. If it lasts, finish the deploy.",
+  details: { reason: "newer_state" },
+} as const;
+
 /**
  * Returns the failure that a caller may see for an error thrown on the server. Undefined means
  * `internal`: the text stays on the server, because it may be confidential.
@@ -33,6 +42,7 @@ const coordinationMessages: Partial<Record<string, string>> = {
  *   `invalid_argument` is this server's own fault.
  * - `lock_held` and `no_quorum` keep their code, because `internal` would open the circuit breaker
  *   of a healthy server.
+ * - A read that needs newer code keeps its reason, so that the caller tries another server.
  */
 export function meantForCaller(
   error: unknown,
@@ -43,6 +53,7 @@ export function meantForCaller(
   if (code === undefined || code === "application" || !Object.hasOwn(errorCodes, code)) {
     return undefined;
   }
+  if (statedReason(error) === "newer_state") return { ...needsNewerServer, mayHaveRun: started };
   const { name, message, method, details } = partsOf(error, "name", "message", "method", "details");
   const told = coordinationMessages[code];
   if (told !== undefined && (name !== "CallError" || method !== undefined)) {

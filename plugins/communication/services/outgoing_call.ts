@@ -7,6 +7,8 @@
  * - If the node failed and the method is idempotent, it does so too, within its budget
  *   ({@linkcode Retries}). After a lost link it prefers another rack, because a whole rack may have
  *   failed unnoticed.
+ * - If the node has read a state that needs newer code, an idempotent call tries all others, free of
+ *   that budget.
  * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
  *   of the same node, which knows whether it ran. Later calls with that key go there too
  *   ({@linkcode PinnedNode}).
@@ -35,6 +37,7 @@ import type { Exchange, ExchangeHandlers, PeerLink } from "../../../core/contrac
 import { callRetried } from "../../../core/contracts/services.ts";
 import type { Span } from "../../../core/contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../../core/kernel/errors.ts";
+import { statedReason } from "../../../core/kit/error_reason.ts";
 import { type CallError, decodeFailure } from "../../../core/kit/failure.ts";
 import { type Deadline, defaultTimeoutMs } from "../../../core/kit/time.ts";
 import { onAbort } from "../../../core/kit/timeout.ts";
@@ -436,7 +439,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #attemptFailed(failure: AttemptFailure): void {
-    this.#blame(failure.code);
+    if (statedReason(failure) !== "newer_state") this.#blame(failure.code);
     this.#leaveExchange();
     if (this.#mayRepeat(failure)) this.#repeat(failure);
     else this.#reject(failure);
@@ -462,6 +465,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (!this.#replayable || parking.closed) return false;
     // That node's directory record is stale, but other nodes may have the method.
     if (failure.code === "not_found" && !failure.mayHaveRun) return this.#offeredElsewhere(false);
+    const seeksNewerCode = this.plan.target.idempotent && statedReason(failure) === "newer_state";
+    if (seeksNewerCode && this.#offeredElsewhere(false)) return true;
     return this.#retries.allowed(failure, host.now(), this.#link?.peer);
   }
 

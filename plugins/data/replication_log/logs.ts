@@ -62,7 +62,7 @@ const definitionRules: OptionRules<LogDefinition> = {
   },
   durability: oneOf(["disk", "memory"]),
   ifLost: oneOf(["fail", "empty"]),
-  version: { expected: "an integer", accepts: Number.isSafeInteger },
+  version: { expected: "a number", accepts: Number.isFinite },
   keepsEpochs: { expected: "true or false", accepts: (it) => typeof it === "boolean" },
 };
 

@@ -1,11 +1,12 @@
 /**
- * Lets a start of a new version outlast a rolling deploy.
+ * Lets a start of a new version, or a new signal, outlast a rolling deploy.
  *
- * Its shard must first move to a host of that version. The move waits for the running steps, which
+ * Its shard must first move to a host with that code. The move waits for the running steps, which
  * may take longer than a request is tried.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
+import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
 import { codeOf, partsOf } from "../../../core/kernel/errors.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 
@@ -15,6 +16,16 @@ export const movingNote = "the shard moves to a newer host when its running step
 const moveMs = 6 * 60_000;
 /** Longer than the move itself, during which the refusals have other reasons, in ms. */
 const handoverMs = 2000;
+
+/** Orders the code of a workflow's hosts: by its highest version, and then by its signals and replies. */
+export function codeVersionOf(definitions: readonly WorkflowDefinition[]): number {
+  const parts = definitions.map((it) => it.workflow);
+  const names = parts.flatMap(({ signals = {}, replies = {} }) =>
+    [signals, replies].flatMap(Object.keys)
+  );
+  const fraction = names.length / (names.length + 1);
+  return Math.max(0, ...parts.map((it) => it.version)) + fraction;
+}
 
 /**
  * Sends a request, and once more if it has timed out: for long if its shard is about to move.

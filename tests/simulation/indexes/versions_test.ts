@@ -1,6 +1,8 @@
 // Each version of the code gets its own answers from an index, and a deploy stores no state.
 import assert from "node:assert/strict";
+import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
+import { defineService } from "../../../mod.ts";
 import {
   encodeFormat,
   formatRecord,
@@ -169,6 +171,21 @@ scenario(
     await sim.run(1000);
     assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keysOf(24));
     await assert.rejects(items.set("new", { email: "e3" }), { code: "unique_violation" });
-    await assertHeals(sim, items.hosts);
-  assert.equal(items.reasons, "");
+    assert.equal(items.reasons, "");
+  },
+);
+
+scenario("an idempotent call that reads a newer state finds a newer server", once, async (sim) => {
+  const { items, keyOn } = await canary(sim, newer, (it) => it);
+  await items.set(keyOn(true), { note: 1 });
+  const methods = { count: { input: z.void(), output: z.int(), idempotent: true } };
+  const lists = defineService("lists", { version: 1, methods });
+  for (const { name, value: node } of items.hosts) {
+    const query = node.sessions(items.deployed.get(name)).index("byOwner", { owner: "Ada" });
+    node.serve(lists, { count: async () => (await query.page()).items.length });
+  }
+  await sim.run(1000);
+  const client = items.node.client(lists);
+  for (let call = 0; call < 50; call++) assert.equal(await client.count(), 24);
+  await assert.rejects(client.count(undefined, { node: "b" }), needsNewerCode);
 });

@@ -34,6 +34,20 @@ export function definitionOf(
   throw notOwner(isMoving ? `${problem}; ${movingNote}` : problem, false);
 }
 
+/** Like {@linkcode definitionOf}, but also waits for a newer host that may know a signal or its reply. */
+export function definitionWith(
+  ref: RunRef,
+  version: number,
+  part: "signals" | "replies",
+  signal: string,
+): WorkflowDefinition {
+  const { workflow, shard } = ref.runs;
+  const definition = definitionOf(ref, version);
+  const isKnown = Object.hasOwn(definition.workflow[part] ?? {}, signal);
+  if (isKnown || !shard.requestNewerHost()) return definition;
+  throw notOwner(`"${workflow.parts.node}" lacks ${part}.${signal}; ${movingNote}`, false);
+}
+
 /** @throws `not_found`. */
 export function existing({ runs, id }: RunRef): RunRecord {
   const run = runs.find(id);

@@ -11,7 +11,7 @@ import { newBatchLimit } from "../receiver.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, signalSchema, storedError } from "../values.ts";
 import { noSuchRun } from "../wire.ts";
-import { type Call, definitionOf, type RunRef } from "./call.ts";
+import { type Call, definitionWith, type RunRef } from "./call.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import type { StagedBatch } from "./store.ts";
 import { checkOpen } from "./signals.ts";
@@ -60,7 +60,10 @@ export class Deliveries {
       throw noSuchRun(runs.workflow.name, id);
     } else if (run !== undefined && signal !== undefined) {
       checkOpen(ref, run);
-      const schema = signalSchema(definitionOf(ref, run.version), signal.name);
+      const schema = signalSchema(
+        definitionWith(ref, run.version, "signals", signal.name),
+        signal.name,
+      );
       encodeParsed(schema, decode(signal.value), () => `the signal "${signal.name}"`);
     }
     const batch = { messages: [...earlier, message], number: runs.store.nextNumber() };
@@ -189,7 +192,7 @@ function runOf(
   }
 }
 
-/** A run whose version is not hosted gets the value that its sender has checked. */
+/** Without the run's version, or a newer host's signal, it stores the value that its sender has checked. */
 function parsedSignal(
   { runs }: RunRef,
   run: RunRecord,
@@ -197,5 +200,7 @@ function parsedSignal(
 ): Uint8Array {
   const definition = runs.workflow.versions.get(run.version)?.definition;
   if (definition === undefined) return value;
+  const isKnown = Object.hasOwn(definition.workflow.signals ?? {}, name);
+  if (!isKnown && runs.shard.requestNewerHost()) return value;
   return encodeParsed(signalSchema(definition, name), decode(value), () => `the signal "${name}"`);
 }

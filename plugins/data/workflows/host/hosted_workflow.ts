@@ -10,6 +10,7 @@ import { markedKeyError } from "../../../../core/kit/marked_keys.ts";
 import { invalidOption } from "../../../../core/kit/options.ts";
 import type { EngineShard, HostEngine, ShardEngine } from "../../../shared/shards/engine.ts";
 import { fromSessions, sumCounts } from "../connection.ts";
+import { codeVersionOf } from "../newer_host.ts";
 import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
 import { answerCommit } from "../run/transaction.ts";
 import { servedMethodsChanged } from "../../../shared/calls/served_methods.ts";
@@ -68,6 +69,7 @@ export class HostedWorkflow implements WorkflowContext {
   /** Opens a shard, by its number. */
   readonly #openers = new Map<number, () => OpenShard>();
   hasWarnedOfSignals = false;
+  #codeVersion = 0;
   #reported: { readonly problem: string; readonly untilMs: number } | undefined;
 
   /** Add a version at once. @throws as `Sessions.host`. */
@@ -95,7 +97,7 @@ export class HostedWorkflow implements WorkflowContext {
       newWork: ["start", "execute", "signalOrStart", "stage"],
       bundling: runBundling,
       repair: (shard) => repairRuns(this, shard),
-      version: () => Math.max(0, ...this.versions.keys()),
+      version: () => this.#codeVersion,
       transactions: {
         create: () => null,
         call: (input, context) => this.#answerTransaction(input, context),
@@ -183,6 +185,7 @@ export class HostedWorkflow implements WorkflowContext {
   }
 
   #versionsChanged(): void {
+    this.#codeVersion = codeVersionOf(Array.from(this.versions.values(), (it) => it.definition));
     this.parts.host.emit(servedMethodsChanged, this.#type);
     for (const it of this.#shards) it.codeChanged();
   }

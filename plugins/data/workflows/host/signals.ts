@@ -7,7 +7,7 @@ import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../values.ts";
 import { interactionsFormat, longPollMs, type ReplyAnswer, type SignalRequest } from "../wire.ts";
-import { type Call, definitionOf, existing, labelOf, type RunRef } from "./call.ts";
+import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { newRun, startRun } from "./starts.ts";
 
 /** The number of a run's latest signals whose idempotency keys are remembered. */
@@ -40,7 +40,7 @@ export function sendSignal<T>(
     (wantsReply && store.replies.get(ticket) !== undefined);
   if (isRepeat) return answer(ticket);
   checkOpen(call, run);
-  const definition = definitionOf(call, run.version);
+  const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
   const bytes = encodeParsed(signalSchema(definition, name), value, () => `the signal "${name}"`);
   if (wantsReply) replySchema(definition, name);
   return store.atomically(() => {
