@@ -32,7 +32,7 @@ async function runStep(life: Life, step: Plan["steps"][number]): Promise<void> {
   load.burst();
   await sim.run(700);
   await Promise.all(step.map(async (name, index) => {
-    if (index > 0) await sim.run(sim.random.below(sim.random.pick([500, 4000, 12_000])));
+    if (index > 0) await sim.run(sim.random.below(sim.random.pick([500, 3000, 7000])));
     life.note(`EVENT ${name}`);
     if (events[name].kind !== "planned") life.disturb();
     await events[name].run(life);
