@@ -41,7 +41,7 @@ export interface Handover {
 export interface Holder {
   /**
    * When it hands over. `data`, the default, is first. `output` is for what the node's work
-   * produces, so a drain asks for it once that work has ended. `vote` is last, has 5 s and cannot
+   * produces, so a drain asks for it once that work has ended. `vote` is last, has a few seconds and cannot
    * be cancelled.
    */
   readonly stage?: "data" | "output" | "vote";

@@ -6,7 +6,6 @@
 import { defined } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { holders } from "../contracts/holders.ts";
 import { type NodeControl, nodeControl, privatePaths } from "../contracts/node.ts";
 import {
   type HealthReport,
@@ -113,7 +112,6 @@ export function controlPlugin(facts: ControlDependencies): Plugin<NodeControl> {
     provides: nodeControl,
     needs: {
       health: live(healthSources),
-      holders: live(holders),
       ...deprecatedSlots,
       metrics: live(metricsSources),
     },

@@ -3,6 +3,7 @@ import { type Holder, holders } from "../contracts/holders.ts";
 import type { HandoverHook } from "../contracts/node.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { live, type Scope, type Slot, slot } from "../kernel/plugin.ts";
+import { firstBlocker, inStage, restartCondition } from "./handover.ts";
 
 /**
  * The slot for restart blockers. Each returns what the node must still do before it can stop
@@ -38,6 +39,7 @@ export const drainHooks: Slot<
 
 /** What {@linkcode adaptDeprecatedSlots} needs. */
 export const deprecatedSlots = {
+  holders: live(holders),
   restartBlockers: live(restartBlockers),
   stopBlockers: live(stopBlockers),
   drainHooks: live(drainHooks),
@@ -51,10 +53,22 @@ export function adaptDeprecatedSlots(
   { needs, contribute }: Pick<Scope<unknown, typeof deprecatedSlots>, "needs" | "contribute">,
   ownId: () => string,
 ): void {
-  needs.restartBlockers.each((it) => contribute(holders, fromRestartBlocker(it)));
-  needs.stopBlockers.each((it) => contribute(holders, fromStopBlocker(it)));
-  needs.drainHooks.each((it) => contribute(holders, fromDrainHook(it)));
-  needs.handoverHooks.each((it) => contribute(holders, fromHandoverHook(it, ownId)));
+  const adapted = new WeakSet<Holder>();
+  const add = (holder: Holder): AsyncDisposable => {
+    adapted.add(holder);
+    return contribute(holders, holder);
+  };
+  // A plugin that reads the slots must still see the built-in blockers.
+  const native = () => [...needs.holders].filter((it) => !adapted.has(it));
+  const ofRestart = () => restartCondition(native());
+  const ofStop = () => firstBlocker(inStage(native(), "data", "output"));
+  contribute(restartBlockers, ofRestart);
+  contribute(stopBlockers, ofStop);
+
+  needs.restartBlockers.each((it) => it === ofRestart ? undefined : add(fromRestartBlocker(it)));
+  needs.stopBlockers.each((it) => it === ofStop ? undefined : add(fromStopBlocker(it)));
+  needs.drainHooks.each((it) => add(fromDrainHook(it)));
+  needs.handoverHooks.each((it) => add(fromHandoverHook(it, ownId)));
 }
 
 function fromRestartBlocker(check: () => string | undefined): Holder {

@@ -12,8 +12,10 @@ export const usualDrainMs = 5000;
 const leaveDrainMs = 90_000;
 /** How long a drain still waits for a holder that has passed its timeout, in ms. */
 const overrunMs = 10_000;
-/** The time that the stages after the work get, even if that has used up the timeout, in ms. */
-const lastStagesMs = 1000;
+/** The time for the output, even if the work has used up the default timeout, in ms. */
+const minOutputMs = 1000;
+/** The time for the vote, which comes on top of the timeout, in ms. */
+const voteMs = 2000;
 
 /** The parts of a node that a drain uses. */
 export interface DrainedNode {
@@ -50,11 +52,20 @@ export async function drainNode(
   if (reason === "drain") {
     await raceTimeout(host, leftMs(), Promise.all([...withdrawals].map((it) => it())), () => []);
   }
-  for (const stage of ["output", "vote"] as const) {
-    const stageMs = limitMs === undefined ? Math.max(leftMs(), lastStagesMs) : leftMs();
-    await runStage(host, kernel, stage, { ...handover, timeoutMs: stageMs });
-  }
+  const outputMs = limitMs === undefined ? Math.max(leftMs(), minOutputMs) : leftMs();
+  await runStage(host, kernel, "output", { ...handover, timeoutMs: outputMs });
+  await runVoteStage(host, kernel, operation);
   host.emit(drained, undefined);
+}
+
+/** Runs the last stage of a stop or a drain. */
+export function runVoteStage(
+  host: Host,
+  kernel: Kernel,
+  operation: "stop" | "drain",
+): Promise<void> {
+  const { signal } = new AbortController();
+  return runStage(host, kernel, "vote", { operation, timeoutMs: voteMs, workMs: 0, signal });
 }
 
 /** Has the holders of a stage hand over. A failure is logged, and stops nothing. */

@@ -9,6 +9,8 @@ export const leaveHandoverMs = 5000;
 export const removalHandoverMs = 2000;
 /** The time between two looks at what a node holds, in ms. */
 export const holdingsCheckMs = 200;
+/** How long a leave waits for an obstacle to pass, in ms: a host may be restarting. */
+export const obstacleMs = 30_000;
 /** The part of the timeout that is reserved for a holder to report why it failed, in ms. */
 const graceMs = 600;
 /** The most holdings that a message names. */

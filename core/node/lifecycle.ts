@@ -1,15 +1,16 @@
 /** The states of a node from boot to stop, and the order of the steps that stop it. */
-import { holders } from "../contracts/holders.ts";
+import { type Holder, holders } from "../contracts/holders.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
-import { drainNode } from "./drain.ts";
+import { drainNode, runVoteStage } from "./drain.ts";
 import {
   describeHoldings,
   handOverVote,
   holdingsCheckMs,
   holdingsOf,
   inStage,
-  obstacleOf,
+  obstacleMs,
+  stageOf,
   tryHandOver,
 } from "./handover.ts";
 import type { Program } from "./program.ts";
@@ -90,17 +91,30 @@ export class NodeLifecycle {
       if (reason !== undefined) host.log.warn("Leaving the cluster without a handover", { reason });
     }
     await this.drain("leave");
-    const rest = inStage(all, "data", "output");
+    await Promise.all(inStage(all, "data", "output").map((it) => this.#handOverRest(it)));
+  }
+
+  /** Waits for what a drain has left, unless it cannot move. */
+  async #handOverRest(holder: Holder): Promise<void> {
+    const { host } = this.#parts;
     const { signal } = new AbortController();
-    for (const holder of rest) {
-      void tryHandOver(holder, { operation: "leave", timeoutMs: Infinity, workMs: 0, signal })
-        .then((failure) => this.#awaitsHandover &&= failure === undefined);
-    }
-    while (this.#awaitsHandover) {
-      const moving = holdingsOf(rest, "permanent").filter((it) => obstacleOf(it) === undefined);
-      if (moving.length === 0) return;
+    let failure: string | undefined;
+    void tryHandOver(holder, { operation: "leave", timeoutMs: Infinity, workMs: 0, signal })
+      .then((reason) => failure = reason);
+    // Data has had the whole drain to get past an obstacle.
+    let movingMs = stageOf(holder) === "data" ? -Infinity : host.now();
+    while (this.#awaitsHandover && failure === undefined) {
+      const movable = holdingsOf([holder], "permanent").filter((it) => it.blocker === undefined);
+      if (movable.some((it) => it.obstacle === undefined)) movingMs = host.now();
+      if (movable.length === 0 || host.now() - movingMs >= obstacleMs) return;
       await host.sleep(holdingsCheckMs);
     }
+  }
+
+  async #prepareRestart(): Promise<void> {
+    const wasDrained = this.drainStarted;
+    await this.drain("restart");
+    if (wasDrained) await runVoteStage(this.#parts.host, this.#parts.kernel, "stop");
   }
 
   #logHoldings(): void {
@@ -116,7 +130,7 @@ export class NodeLifecycle {
     const { host, kernel, owned } = this.#parts;
     if (this.started) {
       host.log.info("The node is stopping", { reason });
-      await (this.leaving ? this.#handOverAll() : this.drain("restart"));
+      await (this.leaving ? this.#handOverAll() : this.#prepareRestart());
       this.#logHoldings();
     }
     this.started = false;

@@ -45,7 +45,11 @@ export class LatentHolder implements Holder, Disposable {
 
   holdings(absence: Absence): Holding[] {
     if (absence === "short") return [];
-    if (this.#links().length === 0 && this.#hasValues()) return [{ name, obstacle: unlinked }];
+    if (this.#links().length === 0 && this.#hasValues()) {
+      const others = this.#dependencies.peers.list().filter((it) => it.type !== "hyphae");
+      const mayReturn = others.some((it) => it.state !== "left");
+      return [mayReturn ? { name, obstacle: unlinked } : { name, blocker: unlinked }];
+    }
     return this.#pending === undefined ? [] : [this.#pending];
   }
 

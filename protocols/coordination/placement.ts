@@ -209,7 +209,8 @@ function rebalanced(members: readonly PlacedMember[]): PlacedMember[] | undefine
 }
 
 /**
- * Swaps a voter that is stopping for a caught-up learner.
+ * Swaps a voter that is stopping for a caught-up learner. One in another datacenter must not give
+ * that a majority, since the swap may never be undone.
  * @returns the new list, or undefined if there is no such learner or the new voters have no quorum.
  */
 export function membersWithSubstitute(
@@ -217,10 +218,17 @@ export function membersWithSubstitute(
   members: readonly PlacedMember[],
 ): readonly PlacedMember[] | undefined {
   const voter = members.find((it) => it.node === node && it.votes);
+  if (voter === undefined) return undefined;
   const staying = members.filter((it) => it.votes && it !== voter);
-  const learners = members.filter((it) => !it.votes && it.isCaughtUp && !it.isGone);
-  const learner = leastCrowded(learners.filter((it) => it.node !== node), staying);
-  if (voter === undefined || learner === undefined) return undefined;
+  const learners = members.filter((it) =>
+    !it.votes && it.isCaughtUp && !it.isGone && it.node !== node
+  );
+  const near = learners.filter((it) => it.datacenter === voter.datacenter);
+  const inMinority = learners.filter((it) =>
+    2 * countIn(staying, "datacenter", it) < staying.length - 1
+  );
+  const learner = leastCrowded(near, staying) ?? leastCrowded(inMinority, staying);
+  if (learner === undefined) return undefined;
   const voters = [...staying, learner];
   if (voters.filter((it) => it.isCaughtUp).length * 2 <= voters.length) return undefined;
   return members.map((it) => ({ ...it, votes: voters.includes(it) }));

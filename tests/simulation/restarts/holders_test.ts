@@ -118,11 +118,39 @@ scenario(
 scenario("a node does not leave with latent values that no peer has", once, async (sim) => {
   const { a, b, operator, report } = await start(sim);
   const flags = ({ value }) => value.store("flags", z.int(), { tier: "latent" });
-  await sim.stop("a");
+  sim.crash("a");
+  await sim.run(5000);
   for (let at = 0; at < 300; at++) await flags(b).set(`${at}`, at);
   await operator.leave("b", false);
   assert.match((await report()).leaveProgress, /no other node is connected/);
   await sim.restart("a");
   await b.value.closed;
   for (let at = 0; at < 300; at++) assert.equal(await flags(a).get(`${at}`), at);
+});
+
+scenario("cluster.leave() outlasts a slow recipient and a failing plugin", once, async (sim) => {
+  const holder = {
+    holdings: () => [{ name: "a file" }],
+    handOver: () => assert.fail("no archive"),
+  };
+  const { a, b } = await start(sim, (it) => it.contribute(holders, holder));
+  let handled = 0;
+  a.value.get(messenger).handle("custom.note", () => sim.run(6000).then(() => void handled++));
+  for (let at = 0; at < 10; at++) {
+    await b.value.get(messenger).send("a", "custom.note", Uint8Array.of(at), {
+      reliability: "guaranteed",
+    });
+  }
+  await b.value.cluster.leave();
+  assert.equal(handled, 10);
+});
+
+scenario("a reader of the deprecated slots sees the holders", once, async (sim) => {
+  const holder = { holdings: () => [{ name: "2 files", blocker: "there is no archive" }] };
+  const { b } = await start(sim, (it) => it.contribute(holders, holder));
+  const seen = [];
+  for (const slot of [restartBlockers, stopBlockers]) {
+    b.value.with(slot, (it) => void seen.push(it()));
+  }
+  assert.deepEqual(seen, ["to hand over 2 files", "there is no archive"]);
 });

@@ -250,3 +250,22 @@ scenario(
     }
   },
 );
+
+scenario("a drained voter gives its vote to a learner that comes later", once, async (sim) => {
+  await seededByA(sim, "a", { swim: false });
+  await sim.nodes[0].value.drain();
+  await seededByA(sim, "b", { swim: false });
+  assert.deepEqual((await sim.nodes[1].value.get(coordination).status()).voters, ["b"]);
+});
+
+scenario("a restart does not move the majority to another datacenter", once, async (sim) => {
+  const plugins = { raft: true, static: { seeds: ["a:7000"] } };
+  for (
+    const [name, datacenter] of Object.entries({ a: "main", b: "main", c: "spare", d: "spare" })
+  ) {
+    await sim.node(name, simulatedNode({ node: { datacenter }, plugins }));
+    await sim.run(4000);
+  }
+  await sim.stop("b");
+  assert.deepEqual((await sim.nodes[0].value.get(coordination).status()).learners, ["d"]);
+});

@@ -116,6 +116,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
   #isLeaving = false;
   /** The leader has dropped this node. It sends nothing more, so the member may never learn that. */
   #hasLeft = false;
+  #isDrained = false;
   /** True from a request to join, unless the leader has declined it. */
   #isOffered = false;
   /** The requests to join that were declined or not answered. */
@@ -316,6 +317,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
 
   /** Gives this node's vote to a learner, if one is ready. */
   async stepDown(timeoutMs: number): Promise<void> {
+    this.#isDrained = true;
     if (this.#handsOver && this.#isMember && !this.#hasLeft) await this.#stepDown.run(timeoutMs);
   }
 
@@ -430,6 +432,8 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
           await this.#repair.joined();
           isJoinRecorded = true;
         }
+        // A learner may have come since the drain, or a leader that does not know of it.
+        if (this.#isDrained && !this.#isLeaving) await this.stepDown(checkIntervalMs);
         if (this.#member?.raft.role === "leader") this.#placement.regroup(this.#member);
         if (this.#member?.raft.role === "leader") void this.#otherGroups.outlast(this.#member);
         if (this.#member !== undefined && this.#isMember) {

@@ -47,12 +47,13 @@ export class SoleIssuer implements Holder, AsyncDisposable {
   /** Since when other full nodes have said that they cannot issue, and none that it can. */
   #refusedSinceMs: number | undefined;
   #isLeaving = false;
+  #isDrained = false;
   #searching: Promise<void> | undefined;
 
   constructor(dependencies: SoleIssuerDependencies) {
     this.#dependencies = dependencies;
     const { host, messenger, issuer } = dependencies;
-    const isAvailable = async () => await issuer.canIssue() && !this.#isLeaving;
+    const isAvailable = async () => await issuer.canIssue() && !this.#isLeaving && !this.#isDrained;
     this.#owned.use(messenger.handle(messageName, async () => encode(await isAvailable())));
     this.#owned.use(host.on(peerDown, ({ peer }) => {
       if (peer.id === this.#other) this.#other = undefined;
@@ -76,6 +77,7 @@ export class SoleIssuer implements Holder, AsyncDisposable {
   }
 
   async handOver({ operation, signal }: Handover): Promise<void> {
+    this.#isDrained ||= operation !== "leave";
     if (operation !== "leave" || this.#isLeaving) return;
     const { host, issuer } = this.#dependencies;
     this.#isLeaving = true;

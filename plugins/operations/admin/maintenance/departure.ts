@@ -20,6 +20,7 @@ import {
   holdingsOf,
   inStage,
   leaveHandoverMs,
+  obstacleMs,
   obstacleOf,
   type Stage,
   stageOf,
@@ -31,8 +32,6 @@ import { takeLock } from "../../../shared/coordination/locks.ts";
 export const maxText = 4096;
 /** The lock by which leaves take turns. */
 const turnLock = "mycnet.leave";
-/** An obstacle that appears during the copy may last this long, in ms: a host may be restarting. */
-const blockedMs = 30_000;
 /** After a long handover, the time for `mycnet leave` to see that it ended without a crash, in ms. */
 const lingerMs = 2000;
 
@@ -162,7 +161,7 @@ export class Departure {
     while (this.#unfinished > 0 || this.#holdings().length > 0) {
       const obstacle = this.#obstacle(turn);
       if (obstacle === undefined) unblockedMs = host.now();
-      else if (host.now() - unblockedMs >= blockedMs) throw this.#dataRefusal(obstacle);
+      else if (host.now() - unblockedMs >= obstacleMs) throw this.#dataRefusal(obstacle);
       await host.sleep(holdingsCheckMs, signal);
     }
     signal.throwIfAborted();
