@@ -22,11 +22,9 @@
  * (`@mycnet/runtime/simulation`).
  * @module
  */
-import type {
-  BackupSource,
-  WorkflowCode,
-  WorkflowFinding,
-} from "./core/contracts/workflow_checks.ts";
+import type { BackupSource } from "./core/contracts/backup_source.ts";
+import type { SessionCode, SessionFinding } from "./core/contracts/session_checks.ts";
+import type { WorkflowCode, WorkflowFinding } from "./core/contracts/workflow_checks.ts";
 import { bindMethods } from "./core/kit/bind_methods.ts";
 import {
   consoleWarnings,
@@ -48,12 +46,13 @@ import {
   type RaftParticipant,
   raftParticipants,
 } from "./plugins/cluster/coordination/raft/formation.ts";
+import { checkStates } from "./plugins/data/sessions/schema/backup_check.ts";
 import { checkRuns } from "./plugins/data/workflows/check/check.ts";
 import { catalog } from "./plugins/mod.ts";
 import { MemoryNetwork } from "./plugins/transports/memory.ts";
 
 export * from "@mycnet/protocols/linearizability";
-export type { BackupSource, WorkflowCode, WorkflowFinding };
+export type { BackupSource, SessionCode, SessionFinding, WorkflowCode, WorkflowFinding };
 export { balancerConformance } from "./conformance/balancer.ts";
 export { discoveryConformance, type DiscoveryConformanceOptions } from "./conformance/discovery.ts";
 export { memoryExchangeConformance } from "./conformance/memory_exchange.ts";
@@ -143,6 +142,19 @@ export function checkWorkflows(
   code: readonly WorkflowCode[],
 ): AsyncIterableIterator<WorkflowFinding> {
   return checkRuns(createHost(), backup, code);
+}
+
+/**
+ * Tries new session definitions and their `migrate` on the states of a backup. It yields the states
+ * that fail, the fields that are lost, and the values that would not be unique. It needs no cluster.
+ * @param code the types to check. The sessions of other types are left out.
+ * @throws `invalid_argument`; `not_found`; `corrupted`; `format_too_new`; `state_key_missing`.
+ */
+export function checkSessions(
+  backup: BackupSource,
+  code: readonly SessionCode[],
+): AsyncIterableIterator<SessionFinding> {
+  return checkStates(createHost(), backup, code);
 }
 
 /** A node's Raft settings; undefined if it switches Raft off or loads a plugin by that id. */

@@ -9,7 +9,7 @@ import { type Command, type CommandContext, defineCommand } from "../command.ts"
 import type { CliWriter } from "../io.ts";
 import { exitCodes, printable, printableJson } from "../output.ts";
 import { saveObject } from "./backup/bucket.ts";
-import { progressBar, showSummary } from "./backup/display.ts";
+import { progressBar, showOmitted, showSummary } from "./backup/display.ts";
 import { linesOf } from "./backup/lines.ts";
 import { listBackups } from "./backup/list.ts";
 import { saveFile } from "./backup/save.ts";
@@ -45,11 +45,13 @@ async function take(context: Context, file: string): Promise<void> {
   if (file === "-" && out.json) throw new MycnetError("usage", "backup -: cannot go with --json");
   const client = await AdminClient.open(context);
   const result = { file, sessions: 0, bytes: 0 };
+  let omittedTypes: readonly string[] | undefined;
+  const onOmitted = (types: readonly string[]) => void (omittedTypes = types);
   async function* parts() {
     using bar = progressBar(context, "Starting the backup…");
     const onProgress = (done: number, total: number) =>
       bar.onProgress(result.sessions = done, total);
-    for await (const part of download(client, { onProgress })) {
+    for await (const part of download(client, { onProgress, onOmitted })) {
       result.bytes += part.length;
       yield part;
     }
@@ -57,11 +59,12 @@ async function take(context: Context, file: string): Promise<void> {
   if (file === "-") await writeOutput(io.stdout, parts());
   else if (isS3Url(file)) result.file = await saveObject(context, client, file, parts());
   else await saveFile(resolve(io.cwd, file), parts());
-  if (out.json) return out.value(result);
+  if (out.json) return out.value(omittedTypes ? { ...result, omittedTypes } : result);
   const place = file === "-" ? "standard output" : printable(result.file);
   out.note(
     `Saved a backup to ${place}. Sessions: ${result.sessions}; ${formatBytes(result.bytes)}.`,
   );
+  showOmitted(out, omittedTypes);
 }
 
 async function exportLines(context: Context, file: string): Promise<void> {

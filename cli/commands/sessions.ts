@@ -16,15 +16,30 @@ import {
   showUnready,
 } from "./session_indexes.ts";
 import { awaitLosses, readLosses, showLosses } from "./session_losses.ts";
+import { migrate, migrationOptions } from "./session_migration.ts";
 
 const options = {
   ...indexOptions,
+  ...migrationOptions,
   shard: {
     type: "string",
     value: "N",
     description: "With accept-loss or losses: only this shard.",
   },
 } as const;
+
+/** The options that apply only to some subcommands. */
+const subcommandOptions = [
+  "prefix",
+  "after",
+  "limit",
+  "states",
+  "order",
+  "count",
+  "shard",
+  "yes",
+  "dry-run",
+] as const;
 
 function lagOf(shards: readonly ShardStatus[]): string {
   const lags = shards.flatMap((it) => it.copies.flatMap(({ lag }) => lag ?? []));
@@ -201,6 +216,7 @@ function checkUsage(context: CommandContext<typeof options>): void {
     ...indexCommands,
     "accept-loss": { options: ["shard", "yes"] },
     "losses": { options: ["shard"] },
+    "migrate": { options: ["dry-run"] },
   };
   // A single argument is a type, even if a subcommand has its name.
   const isView = type === undefined && verb !== "accept-loss";
@@ -218,7 +234,7 @@ function checkUsage(context: CommandContext<typeof options>): void {
   if (surplus !== undefined && !command?.takesConditions) {
     throw new MycnetError("usage", `sessions ${verb}: expected only ${expected}`);
   }
-  const stray = (["prefix", "after", "limit", "states", "order", "count", "shard", "yes"] as const)
+  const stray = subcommandOptions
     .find((it) => (context.options[it] ?? false) !== false && !command?.options.includes(it));
   if (stray === undefined) return;
   throw new MycnetError("usage", `--${stray}: does not apply to sessions ${verb ?? "alone"}`);
@@ -236,6 +252,7 @@ export const sessions: Command = defineCommand({
     "sessions retry <type> <key>",
     "sessions delete <type> <key> --yes",
     "sessions drop <type> --yes",
+    "sessions migrate <type> [--dry-run]",
     "sessions indexes <type>",
     "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count]",
     "sessions check-index <type> <index>",
@@ -248,6 +265,7 @@ export const sessions: Command = defineCommand({
     "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
     "`timers` lists the timers that are due, failing or parked, and `retry` runs a session's parked ones again.\n" +
     "`drop` deletes a type that no node hosts any more.\n" +
+    "`migrate` stores all states in the hosts' stateVersion, which older code cannot read, and counts each version.\n" +
     "`query` takes a value for each field of the index, and bounds of its ordered field such as rank:gte=3\n" +
     "(gt, gte, lt, lte). A value is a number (30), bigint (30n), date (2026-01-31, 2026-01-31T09:30:00Z), true,\n" +
     "false or null. Anything else is a string, and so is text in double quotes: zip='\"30\"'.\n" +
@@ -262,6 +280,7 @@ export const sessions: Command = defineCommand({
     if (type === undefined) await overview(context, name);
     else if (name === "accept-loss") await acceptLoss(context, type);
     else if (name === "losses") await listLosses(context, type);
+    else if (name === "migrate") await migrate(context, type);
     else await (indexCommands[name] ?? dataCommands[name]).run(context, type, operand);
     return exitCodes.ok;
   },

@@ -15,6 +15,8 @@ export interface BackupSummary {
   readonly encrypted: boolean;
   /** The session types. */
   readonly types: readonly { readonly name: string; readonly sessions: number }[];
+  /** The types that the file lacks, because no node hosted them any more. Absent if none. */
+  readonly omittedTypes?: readonly string[];
   /** The stores that have a key. */
   readonly stores: readonly { readonly name: string; readonly keys: number }[];
   /** The number of cron jobs. */

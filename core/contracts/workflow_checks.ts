@@ -1,9 +1,5 @@
 /** The check of new workflow code against the runs of a backup. */
-import type { BackupBytes } from "./backups.ts";
 import type { WorkflowDefinition } from "./workflows.ts";
-
-/** A path, an `s3://` URL, or a function that returns a backup's bytes each time it is called. */
-export type BackupSource = string | (() => BackupBytes | Promise<BackupBytes>);
 
 /** One version of a workflow, with the arguments of `node.host`. */
 export type WorkflowCode = readonly [

@@ -9,6 +9,7 @@ const reasons = [
   "process_lost",
   "memory_short",
   "newer_state",
+  "type_retired",
 ] as const;
 
 /** The value of an error's `details.reason`. */

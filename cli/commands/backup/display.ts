@@ -41,4 +41,12 @@ export function showSummary(out: Output, verb: string, summary: BackupSummary): 
     ...cronJobs > 0 ? [["cron jobs", "", `${cronJobs}`]] : [],
     ...routingRules > 0 ? [["routing rules", "", `${routingRules}`]] : [],
   ]);
+  showOmitted(out, summary.omittedTypes);
+}
+
+/** Names the retired types that a file lacks. */
+export function showOmitted(out: Output, types: readonly string[] = []): void {
+  for (const type of types) {
+    out.note(printable(`The backup does not have "${type}", because no node hosted that type.`));
+  }
 }

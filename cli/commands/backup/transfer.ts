@@ -17,14 +17,21 @@ export const stalledMs: number = 3 * 60_000;
 /** How long an upload may take, in ms. */
 const uploadMs = 24 * 3_600_000;
 
+interface DownloadOptions extends BackupOptions {
+  /** Called if the file lacks types that no node hosts. */
+  readonly onOmitted?: (types: readonly string[]) => void;
+}
+
 /** Yields a new backup in checked parts. It ends without an error only if the file is whole. */
 export async function* download(
   client: AdminClient,
-  { onProgress }: BackupOptions = {},
+  { onProgress, onOmitted }: DownloadOptions = {},
 ): AsyncGenerator<Uint8Array> {
   const { body, headers } = await client.ask(path, { limitMs: stalledMs })
     .catch(explainMissingRoute("mycnet backup"));
   const total = Number(headers.get("mycnet-sessions"));
+  const omitted = headers.get("mycnet-omitted-types");
+  if (omitted !== null) onOmitted?.(omitted.split(","));
   let done = 0;
   try {
     const chunks = client.chunksOf(body!, stalledMs / 1000);

@@ -35,6 +35,8 @@ export interface ClusterCut {
   readonly id: Cut;
   /** True if the shards could not store the cut. */
   readonly isInMemory: boolean;
+  /** The types that it leaves out, because no node hosts them any more. */
+  readonly retired: readonly string[];
   readonly takenAt: number;
   readonly entries: readonly TableEntry[];
   /** Each type, with the prepared transactions that each shard has to count as committed. */
@@ -65,7 +67,7 @@ export async function takeCut(run: BackupRun): Promise<ClusterCut> {
 async function tryCut(
   { host, engine, signal }: BackupRun,
   id: Cut,
-  { logs, types, isInMemory }: CutPlan,
+  { logs, types, retired, isInMemory }: CutPlan,
 ): Promise<ClusterCut> {
   if (engine.readTables === undefined) {
     const message = `the coordination plugin "${engine.id}" does not support backups`;
@@ -97,6 +99,7 @@ async function tryCut(
   return {
     id,
     isInMemory,
+    retired,
     takenAt,
     entries,
     types: types.map((shards, at) => ({ shards, committed: committed[at] })),

@@ -24,6 +24,8 @@ export interface CutPlan {
   /** The names of all replication logs. */
   readonly logs: readonly string[];
   readonly types: readonly TypeShards[];
+  /** The durable logs that no node hosts any more. */
+  readonly retired: readonly string[];
   /** True if the cluster cannot store the backup's lock, or the cut of some shard. */
   readonly isInMemory: boolean;
 }

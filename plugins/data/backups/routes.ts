@@ -67,7 +67,9 @@ async function download(
   const onProgress = (_done: number, expected: number) => void (total = expected);
   const cancelled = new AbortController();
   const cancel = () => cancelled.abort(new MycnetError("cancelled", "the client has gone"));
-  const options = { signal: cancelled.signal, by: visitor.name, onProgress };
+  const headers = new Headers({ "content-type": "application/octet-stream" });
+  const onOmitted = (types: readonly string[]) => headers.set("mycnet-omitted-types", types.join());
+  const options = { signal: cancelled.signal, by: visitor.name, onProgress, onOmitted };
   const parts = takeBackup(dependencies, writer, options);
   signal.addEventListener("abort", cancel);
   const first = await parts.next().finally(() => signal.removeEventListener("abort", cancel));
@@ -99,7 +101,7 @@ async function download(
     },
     cancel: stop,
   });
-  const headers = { "content-type": "application/octet-stream", "mycnet-sessions": `${total}` };
+  headers.set("mycnet-sessions", `${total}`);
   return new Response(body, { headers });
 }
 

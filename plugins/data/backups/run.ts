@@ -3,7 +3,7 @@ import type { BackupOptions } from "../../../core/contracts/backups.ts";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { Identity } from "../../../core/contracts/identity.ts";
 import type { Lock } from "../../../core/contracts/locks.ts";
-import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
+import type { LogStatus, ReplicationLog } from "../../../core/contracts/replication_log.ts";
 import type { Spores } from "../../../core/contracts/spores.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -20,6 +20,7 @@ import {
 import { takeLock } from "../../shared/coordination/locks.ts";
 import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
 import type { OpenedStores } from "./opened_stores.ts";
+import { isRetired } from "./retired_types.ts";
 
 /** Longer than the lease of a node that has crashed with the lock, in ms. */
 const lockWaitMs = 15_000;
@@ -135,25 +136,46 @@ export function checkFullNode({ identity: { self } }: BackupDependencies): void 
 }
 
 /**
- * Returns the names of all replication logs, and the durable session types among them.
+ * Returns the names of all replication logs, the durable session types, and the retired ones apart.
  * @param probe sends a request to every shard, which waits for it to have a primary.
  */
 export async function findTypes(
   run: BackupRun,
   probe = (shards: TypeShards): Promise<unknown> => shards.askAll("isEmpty", null),
-): Promise<{ logs: string[]; types: TypeShards[] }> {
+): Promise<{ logs: string[]; types: TypeShards[]; retired: string[] }> {
   const logs = await first(run.logs).status();
   const types: TypeShards[] = [];
-  for (const { name } of logs.filter((it) => it.durability === "disk")) {
+  const retired: string[] = [];
+  for (const log of logs.filter((it) => it.durability === "disk")) {
     try {
-      const shards = await run.open(name);
-      await probe(shards);
-      types.push(shards);
+      const shards = await run.open(log.name);
+      if (await probeUnlessRetired(run, log, shards, probe)) types.push(shards);
+      else retired.push(log.name);
     } catch (error) {
       if (codeOf(error) !== "not_found") throw error;
     }
   }
-  return { logs: logs.map((it) => it.name), types };
+  return { logs: logs.map((it) => it.name), types, retired };
+}
+
+/** Returns false for a retired type. */
+async function probeUnlessRetired(
+  run: BackupRun,
+  status: LogStatus,
+  shards: TypeShards,
+  probe: (shards: TypeShards) => Promise<unknown>,
+): Promise<boolean> {
+  const isHostedHere = (): boolean => first(run.logs).hosts?.(status.name) ?? false;
+  if (!isHostedHere() && await isRetired(status, shards)) return false;
+  try {
+    await probe(shards);
+    return true;
+  } catch (error) {
+    // A node that had only just started or stopped hosting knows by now.
+    const mayBeRetired = codeOf(error) === "unavailable" && !isHostedHere();
+    if (mayBeRetired && await isRetired(status, shards)) return false;
+    throw error;
+  }
 }
 
 function first<T>([provider]: LiveList<T>): T {

@@ -30,6 +30,8 @@ interface Status {
   readonly scheduledAt: number;
   /** When the last good backup started. */
   readonly takenAt?: number;
+  /** The retired types that it lacks. */
+  readonly omittedTypes?: readonly string[];
   /** Why the latest backup failed, if it did. */
   readonly error?: string;
   /** How many backups in a row have failed. Release 4 stores only `error`. */
@@ -82,7 +84,7 @@ export class ScheduledBackups implements AsyncDisposable {
   health(): HealthReport {
     const { scheduledAt, takenAt, error } = this.#status;
     const isOverdue = this.#ageMs > this.#config.maxAge;
-    if (!isOverdue && error === undefined) return { status: "healthy" };
+    if (!isOverdue && error === undefined) return healthOfGoodBackup(this.#status);
     const what = takenAt ? "the last good backup is from" : "no backup has succeeded since";
     let reason = `${what} ${new Date(takenAt ?? scheduledAt).toISOString()}`;
     if (isOverdue) reason += ", which exceeds maxAge";
@@ -112,6 +114,7 @@ export class ScheduledBackups implements AsyncDisposable {
     const { host, identity: { self } } = this.#dependencies;
     const time = host.wallTime();
     let saved: Pick<Status, "takenAt"> = {};
+    let omitted: Pick<Status, "omittedTypes"> = {};
     let isLoaded = false;
     try {
       await this.#load(signal);
@@ -121,11 +124,12 @@ export class ScheduledBackups implements AsyncDisposable {
       const parts = takeBackup(this.#dependencies, new BackupWriter(host), {
         signal,
         isScheduled: true,
+        onOmitted: (omittedTypes) => void (omitted = { omittedTypes }),
       });
       const name = backupName(self.cluster, time);
       const path = await this.#config.destination.save(name, parts, signal);
       saved = { takenAt: time };
-      host.log.info("Took a backup.", { path });
+      host.log.info("Took a backup.", { path, ...omitted });
       await this.#removeExpired(time, signal);
     } catch (cause) {
       const error = `on "${self.id}": ${textOf(cause)}`;
@@ -134,7 +138,7 @@ export class ScheduledBackups implements AsyncDisposable {
       if (isLoaded) await this.#store(this.#status).catch(() => {});
       throw cause;
     }
-    await this.#store({ scheduledAt: this.#status.scheduledAt, takenAt: time });
+    await this.#store({ scheduledAt: this.#status.scheduledAt, takenAt: time, ...omitted });
   }
 
   /**
@@ -182,4 +186,13 @@ export class ScheduledBackups implements AsyncDisposable {
       then: [{ ...scheduleRecord, value: encode(status) }],
     });
   }
+}
+
+/** A retired type is no reason to stop a deploy, but the older files that have it will expire. */
+function healthOfGoodBackup({ omittedTypes }: Status): HealthReport {
+  if (omittedTypes === undefined) return { status: "healthy" };
+  const names = omittedTypes.map((it) => `"${it}"`).join(", ");
+  const reason = `the last backup lacks ${names}, which no node hosted; after you host or drop ` +
+    `such a type, \`mycnet cron run ${jobName}\` takes a complete one`;
+  return { status: "degraded", reason, allowsDeploy: true };
 }

@@ -14,11 +14,17 @@ import { noteManualBackup } from "./last_backup.ts";
 /** The number of shards that are read at a time. More would take CPU time from calls. */
 const concurrentReads = 3;
 
+interface TakeOptions extends RunOptions {
+  readonly isScheduled?: boolean;
+  /** Called before the first part, if the file lacks some types. */
+  readonly onOmitted?: (types: readonly string[]) => void;
+}
+
 /** Yields the parts of a backup file. Progress is first reported before the first part. */
 export async function* takeBackup(
   dependencies: BackupDependencies,
   writer: BackupWriter,
-  options: RunOptions & { readonly isScheduled?: boolean },
+  options: TakeOptions,
 ): AsyncGenerator<Uint8Array> {
   await using run = await startBackup(dependencies, options);
   // A consumer that has cancelled may never resume this generator.
@@ -27,6 +33,11 @@ export async function* takeBackup(
   await run.spores.loaded;
   const cut = await takeCut(run);
   await noteOwnBackup(run, cut.takenAt);
+  const omittedTypes = cut.retired.length > 0 ? cut.retired : undefined;
+  if (omittedTypes !== undefined) {
+    run.host.log.warn("The backup leaves out session types that no node hosts.", { omittedTypes });
+    options.onOmitted?.(omittedTypes);
+  }
   const records = recordBlocks(cut.entries, run.spores);
   let [done, total] = [0, 0];
   for (const { shards } of options.onProgress && !cut.isInMemory ? cut.types : []) {
@@ -41,6 +52,7 @@ export async function* takeBackup(
     release: currentRelease,
     takenAt: cut.takenAt,
     types,
+    ...omittedTypes && { omittedTypes },
     emptyStores: run.openedStores.without(records),
     undonePeriods: await readUndonePeriods(run),
   };

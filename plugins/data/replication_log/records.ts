@@ -3,7 +3,8 @@
  *
  * Keys are `<log>/<shard>` and `<log>/@<node>`, and `<log>/drop` for drop.ts. A watch keeps this node's
  * view current. Every write compares the record's revision, the drop record, the latest recovery and
- * the cluster's format, so a stale view changes nothing.
+ * the cluster's format, so a stale view changes nothing. The log's user may add other keys, such as
+ * `<log>/schemas`, which a drop deletes too.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
@@ -22,6 +23,7 @@ import { parseValue } from "../../../core/kit/parsing.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
+import { dropKey } from "../../shared/shards/log_generation.ts";
 import { maxBatchRecords } from "./record_batch.ts";
 import type { RecordWriter } from "./record_writer.ts";
 import { describeShard } from "./status.ts";
@@ -63,11 +65,6 @@ const dropSchema = z.lazy(() =>
   })
 );
 const neverDropped: DropRecord = { generation: 0 };
-
-/** Returns the key of a log's drop record. */
-export function dropKey(log: string): string {
-  return `${log}/drop`;
-}
 
 /** Decodes a drop record, which may be absent. */
 export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {

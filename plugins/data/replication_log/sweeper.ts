@@ -11,7 +11,8 @@ import { backgroundSlackMs, errorFields, type Host } from "../../../core/kernel/
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { type JournalFile, journalFiles, journalName, markerFile } from "./journal/files.ts";
-import { decodeDrop, decodeRecord, dropKey } from "./records.ts";
+import { dropKey } from "../../shared/shards/log_generation.ts";
+import { decodeDrop, decodeRecord } from "./records.ts";
 import type { LogStorage } from "./replicator.ts";
 
 /** The time that the program gets to host its logs, and the pause after a failure, in ms. */

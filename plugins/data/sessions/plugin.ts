@@ -3,9 +3,10 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
+import { holders } from "../../../core/contracts/holders.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
-import { settings } from "../../../core/contracts/node.ts";
+import { nodeControl, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
@@ -17,6 +18,7 @@ import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plu
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { nativeMemory } from "../../shared/node/memory_shortage.ts";
+import { isReady } from "../../shared/node/readiness.ts";
 import { isRunning, sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
@@ -32,6 +34,7 @@ import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./h
 import { IndexClient } from "./indexes/client.ts";
 import { indexRoutes } from "./indexes/routes.ts";
 import { transactionalSessions } from "./participant/branches.ts";
+import { migrationRoutes } from "./schema/routes.ts";
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
 const plugin: Plugin<Sessions> = definePlugin({
@@ -48,6 +51,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     messenger,
     suspects,
     settings: maybe(settings),
+    control: maybe(nodeControl),
     engines: live(coordination),
     audits: live(auditLogs),
     receivers: live(outboxReceivers),
@@ -73,6 +77,9 @@ const plugin: Plugin<Sessions> = definePlugin({
         transactions: needs.transactions,
         signal,
         isRunning: (run) => isRunning([...needs.engines][0], run),
+        engines: needs.engines,
+        isReady: () => needs.control === undefined || isReady(needs.control),
+        openShards: (type, options) => open(type, options),
         openIndexHosts: (type, options) => open(type, options),
       }),
     );
@@ -84,6 +91,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     contribute(engineHosts, (type, engine, options) => hosting.hostEngine(type, engine, options));
     contribute(adminRoutes, dataRoutes(open, () => host.id()));
     contribute(adminRoutes, indexRoutes({ host, log, open }));
+    contribute(adminRoutes, migrationRoutes(host, log, open));
     contribute(adminRoutes, lossRoutes(open));
     contribute(adminRoutes, dropRoutes(access));
     if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));
@@ -93,6 +101,9 @@ const plugin: Plugin<Sessions> = definePlugin({
     contribute(reloadGuards, {
       holds: () => hosting.isHosting ? "hosted sessions" : undefined,
       uses: [outboxReceivers, transactions],
+    });
+    contribute(holders, {
+      holdings: (absence) => absence === "short" ? hosting.pendingChecks : [],
     });
     contribute(healthSources, () => hosting.health());
     contribute(adminRoutes, sessionRoutes(statistics, () => hosting.diskBytes));

@@ -32,8 +32,10 @@ export interface HeaderBlock {
   readonly cluster: string;
   readonly release: number;
   readonly takenAt: number;
-  /** All durable session types, also those without a session. */
+  /** The durable session types in the file, also those without a session. */
   readonly types: readonly string[];
+  /** The types that no node hosted, and that the file lacks. Release 6 adds it. */
+  readonly omittedTypes?: readonly string[];
   /** The stores without a key that the node had opened. Release 4 neither writes nor reads it. */
   readonly emptyStores?: readonly (readonly [tier: RecordsBlock["tier"], table: string])[];
   /** See `undonePeriods` in partial_restores.ts. Release 4 neither writes nor reads it. */

@@ -1,6 +1,7 @@
 /** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import type { MigrationCounts } from "../views/migration_views.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "./blocks.ts";
 
 /** The lock that a backup or restore holds. Its fencing token is the id of that run. */
@@ -33,6 +34,8 @@ export interface PageQuery {
   readonly hasLateTimer: boolean;
   /** Waits for prepared transactions first, which may have been answered already. */
   readonly isFirst: boolean;
+  /** True if a host of the type validates the states, and shows them to no program. */
+  readonly isSchemaCheck?: boolean;
 }
 
 /** A timer, without its input. */
@@ -61,10 +64,14 @@ export interface Page {
   readonly next?: string | undefined;
 }
 
-/** What one host of a type reports before a restore. */
+/** What one host of a type reports of itself. */
 export interface HostFacts {
   /** The highest `stateVersion` that it can read. */
   readonly stateVersion: number;
+  /** Identifies its state schema. Release 6 adds it. */
+  readonly digest?: string;
+  /** True if it has found a stored state that does not match that schema. */
+  readonly hasMismatch?: boolean;
   /** The free space of its disk in bytes, if that is known. */
   readonly freeBytes: number | undefined;
   /** The number of shards that it leads and that no restore has closed. */
@@ -112,6 +119,10 @@ export interface ShardRequests {
   /** Has a session's parked timers run again, and returns their names. */
   retryTimers(input: { key: string }): string[];
   lossReport(input: null): LossReport;
+  /** Stores the next sessions in this schema, which the primary must have. Release 6 adds it. */
+  migrate(
+    input: { schema: { stateVersion: number; digest: string }; after: string; dryRun: boolean },
+  ): MigrationCounts & { next?: string | undefined };
 
   /** Starts a cut, and holds back all later changes. Returns the ids of its transactions. */
   hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[]; epoch?: number };

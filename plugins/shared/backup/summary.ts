@@ -22,7 +22,7 @@ export async function summarize(
     else add(records, block.table, block.records.length);
     see?.(block);
   }
-  const { id, encrypted, cluster, release, takenAt, types } = first;
+  const { id, encrypted, cluster, release, takenAt, types, omittedTypes } = first;
   return {
     id,
     cluster,
@@ -30,6 +30,7 @@ export async function summarize(
     takenAt,
     encrypted,
     types: types.map((name) => ({ name, sessions: sessions.get(name) ?? 0 })),
+    ...omittedTypes && { omittedTypes },
     stores: [...records].filter(([it]) => it !== cronTable && it !== routingTable)
       .map(([table, keys]) => ({ name: table.slice("store/".length), keys })),
     cronJobs: records.get(cronTable) ?? 0,

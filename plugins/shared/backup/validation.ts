@@ -19,6 +19,7 @@ const list = (check: Check): Check => (it) => Array.isArray(it) && it.every(chec
 const tuple = (...checks: Check[]): Check => (it) =>
   Array.isArray(it) && checks.every((check, at) => check(it[at]));
 
+const typeName: Check = (it) => text(it) && serviceName.test(`${it}`);
 const tier: Check = (it) => it === "primary" || it === "latent";
 const storeTable: Check = (it) => name(it) && `${it}`.startsWith("store/");
 
@@ -45,7 +46,8 @@ const fields: Readonly<Record<Block["kind"], Readonly<Record<string, Check>>>> =
     cluster: text,
     release: count,
     takenAt: number,
-    types: list((it) => text(it) && serviceName.test(`${it}`)),
+    types: list(typeName),
+    omittedTypes: optional(list(typeName)),
     emptyStores: optional(list(tuple(tier, storeTable))),
     undonePeriods: optional(list(tuple(number, number))),
   },

@@ -20,3 +20,8 @@ export function stillHosted(log: string, nodes: readonly string[]): MycnetError 
     remedy: "Deploy every node without its node.host() call, and try again. Nothing was deleted.",
   });
 }
+
+/** Returns the key of a log's drop record. */
+export function dropKey(log: string): string {
+  return `${log}/drop`;
+}

@@ -150,12 +150,17 @@ export class Items {
   }
 
   /** Calls a route under `/api/v1/sessions/item/indexes`. */
-  async admin(method: string, path = "") {
+  admin(method: string, path = "") {
+    return this.route(method, "/indexes", path);
+  }
+
+  /** Calls a route under `/api/v1/sessions/item`. */
+  async route(method: string, group: string, path = "") {
     const found = Promise.withResolvers();
     await using _routes = this.node.with(adminRoutes, (it) => {
-      if (it.operations?.some(({ path }) => path.endsWith("/indexes"))) found.resolve(it);
+      if (it.operations?.some(({ path }) => path.endsWith(`:type${group}`))) found.resolve(it);
     });
-    const request = new Request(`http://node/api/v1/sessions/item/indexes${path}`, { method });
+    const request = new Request(`http://node/api/v1/sessions/item${group}${path}`, { method });
     const response = await (await found.promise).fetch(request, { administers: true });
     return response.status === 204 ? undefined : await response.json();
   }

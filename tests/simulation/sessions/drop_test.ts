@@ -216,7 +216,9 @@ for (const finisher of ["drop", "host"]) {
     if (finisher === "drop") await world.drop();
     world.host("x", 2);
     await world.add(1, 1);
-    assert.equal((await world.records()).length, 4);
+    await sim.run(1000);
+    const keys = ["0", "1", "@x", "drop", "schemas"].map((it) => `Cart/${it}`);
+    assert.deepEqual((await world.records()).sort(), keys);
   });
 }
 

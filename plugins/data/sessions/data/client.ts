@@ -239,6 +239,7 @@ class ShardClient implements TypeShards, IndexHosts {
     if ((peers.get(node)?.release ?? Infinity) <= firstRelease) return undefined;
     throw new MycnetError(response.code, `on "${node}": ${response.message}`, {
       remedy: response.remedy,
+      details: response.reason && { reason: response.reason },
     });
   }
 

@@ -15,6 +15,7 @@ import type { HostedType } from "../host/hosted_type.ts";
 import type { SessionHost } from "../host/session_host.ts";
 import type { IndexRequests, IndexWrites } from "../indexes/requests.ts";
 import { indexReads, indexWrites } from "../indexes/server.ts";
+import { shardMigration } from "../schema/shard_migration.ts";
 import { shardBackup } from "./shard_backup.ts";
 import type { ShardHandlers } from "./shard_handlers.ts";
 import { shardReads } from "./shard_reads.ts";
@@ -22,7 +23,7 @@ import { shardRestore } from "./shard_restore.ts";
 
 /** The dependencies of {@linkcode answer}. */
 export interface ServerDependencies {
-  readonly hosting: Pick<SessionHost, "find">;
+  readonly hosting: Pick<SessionHost, "find" | "isSettled">;
   readonly log: ReplicationLog;
   readonly databases: Databases;
   readonly policy: Policy;
@@ -36,6 +37,7 @@ const handlers: ShardHandlers<keyof ShardRequests> = {
   ...shardReads,
   ...shardBackup,
   ...shardRestore,
+  ...shardMigration,
   lossReport: ({ term, repair }) => term.answer(repair.report()),
 };
 
@@ -90,6 +92,7 @@ const audited: Partial<
   read: ["read", "took a backup"],
   replace: ["write", "deleted or restored a session"],
   retryTimers: ["write", "retried parked timers"],
+  migrate: ["write", "migrated sessions"],
   clear: ["write", "restored a backup"],
   page: ["read", "queried an index"],
   count: ["read", "queried an index"],
@@ -124,7 +127,8 @@ async function resultsOf(
 ): Promise<unknown[]> {
   const parsed = requestSchema.parse(decodeViews(body));
   const { type, shards, request, operation = "status", input, by } = parsed;
-  authorize(dependencies.policy, from, { ...parsed, operation });
+  const isOfHost = isHostsCheck(dependencies, from, parsed);
+  if (!isOfHost) authorize(dependencies.policy, from, { ...parsed, operation });
   if (request === "list") pageSchema.parse(input);
   const hosted = findHosted(dependencies, type);
   if (request === "inspect") {
@@ -132,8 +136,9 @@ async function resultsOf(
     return [{ ...hosted.facts, freeBytes } satisfies HostFacts];
   }
   const primaries = shards.map((it) => hosted.primaryAt(it));
-  const noted = audited[request === "index" ? operation : request];
-  if (noted !== undefined) {
+  const isDryRun = request === "migrate" && input?.dryRun === true;
+  const noted = isDryRun ? audited.list : audited[request === "index" ? operation : request];
+  if (noted !== undefined && !isOfHost) {
     const [act, reason] = noted;
     const key = typeof input?.key === "string" ? `/${input.key.slice(0, 256)}` : "";
     const line = { node: from.id, type: from.type, act, what: `sessions/${type}${key}`, reason };
@@ -147,6 +152,18 @@ async function resultsOf(
   return await Promise.all(
     primaries.map(async (it) => await handlers[request](it, input as never)),
   );
+}
+
+/** A host, which may be a worker, can check the states of which it would be sent copies anyway. */
+function isHostsCheck(
+  { hosting, log, policy }: ServerDependencies,
+  from: Principal,
+  { type, shards, request, input }: DataRequest,
+): boolean {
+  const isPage = request === "list" && shards.length === 1 && Object(input).isSchemaCheck === true;
+  if (!(isPage || request === "inspect") || hosting.find(type) === undefined) return false;
+  const isHost = log.routes(type).hosts?.some((it) => it.node === from.id) ?? false;
+  return isHost && policy.refusal(from, "serve", type) === undefined;
 }
 
 /** @throws `permission_denied`. */
@@ -177,7 +194,8 @@ function isWrite(operation: keyof IndexRequests): operation is keyof IndexWrites
 function findHosted({ hosting, log }: ServerDependencies, type: string): HostedType {
   const hosted = hosting.find(type);
   if (hosted !== undefined) return hosted;
+  const details = hosting.isSettled ? { reason: "type_retired" } : undefined;
   throw log.hosts?.(type)
     ? new MycnetError("not_found", `"${type}" is a replication log, not a session type`)
-    : new MycnetError("unavailable", notHosted);
+    : new MycnetError("unavailable", notHosted, { details });
 }

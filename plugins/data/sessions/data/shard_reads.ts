@@ -88,7 +88,7 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
 };
 
 /** Waits until the committed rows have every change that was answered before. */
-async function untilCurrent(primary: Primary): Promise<void> {
+export async function untilCurrent(primary: Primary): Promise<void> {
   const { type, term, participant } = primary;
   await raceTimeout<unknown>(type.host, outcomesMs, participant.outcomes.all(), () => {});
   await term.answer(null);

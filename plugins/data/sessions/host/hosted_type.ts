@@ -28,6 +28,8 @@ import { plaintextProblem, TypeIndexes } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
 import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
+import { DeployCheck, type DeployCheckDependencies } from "../schema/deploy_check.ts";
+import { schemaOf } from "../schema/host_schemas.ts";
 import { type Counters, newCounters } from "./calls.ts";
 import type { SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
@@ -42,7 +44,7 @@ import { StoredShard } from "./stored_shard.ts";
 const reportedHotKeys = 10;
 
 /** The dependencies of a hosted session type. */
-export interface HostedTypeDependencies extends TransactionDependencies {
+export interface HostedTypeDependencies extends TransactionDependencies, DeployCheckDependencies {
   readonly services: Services;
   readonly log: ReplicationLog;
   /** Returns the database. @throws `unavailable` while there is none. */
@@ -74,6 +76,8 @@ export interface TypeStatistics extends Readonly<Counters> {
 /** Hosts a session type until disposed. */
 export class HostedType implements AsyncDisposable {
   readonly indexes: TypeIndexes;
+  /** Undefined if no schema of the application describes states that this node holds. */
+  readonly schemaCheck: DeployCheck | undefined;
   readonly #type: SessionType;
   readonly #placement: Placement;
   readonly #dependencies: ShardDependencies;
@@ -144,6 +148,9 @@ export class HostedType implements AsyncDisposable {
     }
     this.#formatWatch = this.#routes.onChange(() => this.#startIndexes());
     this.#startIndexes();
+    const isOfRuntime = engine !== undefined || name.startsWith("mycnet.");
+    const needsCheck = !isOfRuntime && node.log.hosts?.(name);
+    this.schemaCheck = needsCheck ? new DeployCheck(type, node) : undefined;
   }
 
   /** Indexes wait for an upgrade to be finalized. */
@@ -180,11 +187,12 @@ export class HostedType implements AsyncDisposable {
       `see \`mycnet sessions timers ${this.#type.name}\``;
   }
 
-  /** What a restore needs to know of this host. */
+  /** What a restore or migration needs to know of this host. */
   get facts(): Omit<HostFacts, "freeBytes"> {
     const open = this.#shards.filter((it) => it?.primary?.term.restore.phase === "open");
     return {
-      stateVersion: this.#type.definition.session.stateVersion ?? 1,
+      ...schemaOf(this.#type),
+      hasMismatch: this.schemaCheck?.hasMismatch ?? false,
       openShards: open.length,
       indexes: this.indexes.declared.map((it) => it.signature),
     };
@@ -238,6 +246,7 @@ export class HostedType implements AsyncDisposable {
   /** Hands the shards over first, so that callers are redirected rather than refused. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopping = true;
+    this.schemaCheck?.[Symbol.dispose]();
     this.#formatWatch[Symbol.dispose]();
     using _indexes = this.indexes;
     using _deadlines = this.#dependencies.deadlines;

@@ -1,5 +1,6 @@
 /** All session types that a node hosts, and the databases that they share. */
 import type { Principal } from "@mycnet/protocols/identity";
+import type { Holding } from "../../../../core/contracts/holders.ts";
 import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
 import type { ReadinessProbe, Services } from "../../../../core/contracts/services.ts";
 import type { HostSessionOptions, SessionDefinition } from "../../../../core/contracts/sessions.ts";
@@ -16,6 +17,7 @@ import type { Suspects } from "../../../shared/calls/suspects.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { checkEncryptable } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
+import type { DeployCheckDependencies } from "../schema/deploy_check.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
 import { encryptAll } from "./encryption.ts";
@@ -28,8 +30,11 @@ import { type AnyHandlers, SessionType } from "./session_type.ts";
 import { ShardRows } from "./shard_rows.ts";
 import { Shrinker } from "./shrinker.ts";
 
+/** How long a program gets to host a type, after it has started or stopped hosting one, in ms. */
+const settleMs = 20_000;
+
 /** The dependencies of {@linkcode SessionHost}. */
-export interface SessionHostDependencies extends TransactionDependencies {
+export interface SessionHostDependencies extends TransactionDependencies, DeployCheckDependencies {
   readonly host: Host;
   readonly services: Services;
   readonly log: ReplicationLog;
@@ -42,6 +47,8 @@ export interface SessionHostDependencies extends TransactionDependencies {
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
   readonly openIndexHosts: OpenIndexHosts;
+  /** False while the node or its application starts, reloads or drains. */
+  readonly isReady: () => boolean;
 }
 
 /** Hosts session types. It opens no database until the first one is hosted. */
@@ -58,9 +65,11 @@ export class SessionHost implements AsyncDisposable {
   #file: SessionFile | undefined;
   #standIn: { readonly database: SessionDatabase; readonly reason: string } | undefined;
   #closed = false;
+  #settlesAtMs: number;
 
   constructor(node: SessionHostDependencies) {
     this.#node = node;
+    this.#settlesAtMs = node.host.now() + settleMs;
     this.#budget = RowBudget.within(node.memoryLimitBytes);
     this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
     this.#memoryShrinker = new Shrinker(node.host, () => this.#shrinkMemory());
@@ -74,6 +83,16 @@ export class SessionHost implements AsyncDisposable {
   /** True if this node hosts any type. */
   get isHosting(): boolean {
     return this.#hosted.size > 0;
+  }
+
+  /** True if a type that the program does not host now is retired, rather than about to return. */
+  get isSettled(): boolean {
+    return !this.#closed && this.#node.isReady() && this.#node.host.now() >= this.#settlesAtMs;
+  }
+
+  /** The schema checks that a rolling restart waits for. */
+  get pendingChecks(): Holding[] {
+    return [...this.#hosted.keys()].flatMap((it) => it.schemaCheck?.holding ?? []);
   }
 
   /** The size of the sessions in in-memory databases, in bytes. */
@@ -123,7 +142,10 @@ export class SessionHost implements AsyncDisposable {
     const stop = async (): Promise<void> => {
       await using _database = own;
       this.#memoryFiles.delete(hosted);
-      await hosted[Symbol.asyncDispose]().finally(() => this.#hosted.delete(hosted));
+      await hosted[Symbol.asyncDispose]().finally(() => {
+        this.#hosted.delete(hosted);
+        this.#settlesAtMs = this.#node.host.now() + settleMs;
+      });
     };
     let stopped: Promise<void> | undefined;
     const dispose = (): Promise<void> => stopped ??= stop();
@@ -164,8 +186,17 @@ export class SessionHost implements AsyncDisposable {
     return [...this.#hosted.keys()].map((it) => it.statistics());
   }
 
-  /** Reports durable sessions that have no disk, or whose disk cannot be written. */
+  /** Reports states that do not match a changed schema, and the first other problem. */
   health(): HealthReport {
+    const report = this.#storageHealth();
+    const mismatch = this.#hosted.keys().map((it) => it.schemaCheck?.problem).find(Boolean);
+    if (mismatch === undefined) return report;
+    const reason = report.reason === undefined ? mismatch : `${mismatch}; ${report.reason}`;
+    return { status: "degraded", reason, blocksDeploy: true };
+  }
+
+  /** Reports durable sessions that have no disk, or whose disk cannot be written. */
+  #storageHealth(): HealthReport {
     const unavailable = this.#standIn?.reason;
     const ofFile = this.#file?.problem ?? this.#file?.conversion?.problem;
     if (ofFile !== undefined) return { status: "degraded", reason: ofFile };

@@ -6,10 +6,8 @@
  * left to another pass over the file, so that no decrypted row has to be written to a disk.
  */
 import { decode } from "@mycnet/protocols/codec";
-import type { BackupBytes } from "../../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
-import { readBlocks } from "../../../shared/backup/file.ts";
+import { type BackupFile, blockReader } from "../../../shared/backup/source.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import { runLayout, stepLayout } from "../host/layouts.ts";
 import type { Meta } from "../host/store.ts";
@@ -18,13 +16,6 @@ import { isFinished, type RunRecord, type StepRecord } from "../records.ts";
 /** The memory for the runs of one pass, and what a run takes beside its row, in bytes. */
 const passBytes = 64 * 1024 * 1024;
 const bytesPerRun = 400;
-
-/** A backup that can be read several times. */
-export interface BackupFile {
-  /** Names it in errors. */
-  readonly name: string;
-  open(): BackupBytes | Promise<BackupBytes>;
-}
 
 /** An unfinished run of a backup. */
 export interface BackupRun {
@@ -43,13 +34,11 @@ export async function* unfinishedRuns(
   workflows: ReadonlySet<string>,
   limitBytes = passBytes,
 ): AsyncGenerator<BackupRun> {
-  let fileId: string | undefined;
+  const read = blockReader(host, file);
   let from: number | undefined = 0;
   while (from !== undefined) {
     const pass: Pass = new Pass(from, limitBytes);
-    for await (const { block, id } of readBlocks(await file.open(), file.name, host)) {
-      fileId ??= id;
-      if (id !== fileId) throw replacedError(file.name);
+    for await (const block of read()) {
       if (block.kind === "header") pass.takenAt = block.takenAt;
       if (block.kind !== "sessions" || !workflows.has(block.type)) continue;
       for (const [key, , state] of block.sessions) {
@@ -146,10 +135,4 @@ function stepOf(row: Uint8Array): StepRecord {
 function sorted(run: BackupRun): BackupRun {
   run.steps.sort((a, b) => a.index - b.index);
   return run;
-}
-
-function replacedError(name: string): MycnetError {
-  return new MycnetError("conflict", `${name} was replaced while it was being read`, {
-    remedy: "Check a file that does not change. A function must return the same backup each time.",
-  });
 }

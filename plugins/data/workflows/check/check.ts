@@ -1,12 +1,10 @@
 /** Replays the unfinished runs of a backup against new code, by the rules of a host. */
-import type {
-  BackupSource,
-  WorkflowCode,
-  WorkflowFinding,
-} from "../../../../core/contracts/workflow_checks.ts";
+import type { BackupSource } from "../../../../core/contracts/backup_source.ts";
+import type { WorkflowCode, WorkflowFinding } from "../../../../core/contracts/workflow_checks.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { checkWorkflow } from "../../../../core/kit/define_workflow.ts";
 import { invalidOption } from "../../../../core/kit/options.ts";
+import { backupFileOf } from "../../../shared/backup/source.ts";
 import { isSetAside, needsUndo, type StepRecord } from "../records.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";
 import { anyValue, DryRun, type Pause } from "../run/dry_run.ts";
@@ -14,7 +12,6 @@ import { endingOf } from "../run/ending.ts";
 import { RenameGuard } from "../run/renames.ts";
 import type { Version } from "../run/task.ts";
 import { type BackupRun, unfinishedRuns } from "./backup_runs.ts";
-import { backupFileOf } from "./source.ts";
 
 type Versions = ReadonlyMap<number, Version>;
 type Verdict = Pick<WorkflowFinding, "outcome" | "reason">;
@@ -31,7 +28,7 @@ export async function* checkRuns(
   code: readonly WorkflowCode[],
 ): AsyncGenerator<WorkflowFinding> {
   const workflows = versionsOf(code);
-  const file = backupFileOf(host, backup);
+  const file = backupFileOf(host, "checkWorkflows", backup);
   for await (const run of unfinishedRuns(host, file, new Set(workflows.keys()))) {
     const { workflow, record, record: { id, version } } = run;
     // No host would replay these.

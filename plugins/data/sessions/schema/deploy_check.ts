@@ -1,0 +1,219 @@
+/**
+ * Notices a schema that has changed without its `stateVersion`, by validating the stored states.
+ *
+ * Every host with such a schema reads a sample from the primaries of all shards, and a rolling restart
+ * waits for that. The first host of a deploy then reads the rest. So does the last one, because older
+ * code has stored states until then. Only the last one accepts the schema, which ends its checks.
+ */
+import type { Coordination } from "../../../../core/contracts/coordination.ts";
+import type { Holding } from "../../../../core/contracts/holders.ts";
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { errorFields } from "../../../../core/kernel/host.ts";
+import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import { orAborted } from "../../../../core/kit/timeout.ts";
+import type {
+  ListedSession,
+  OpenShards,
+  TypeShards,
+} from "../../../shared/backup/shard_requests.ts";
+import { tryDecode } from "../../../shared/encoding/decoding.ts";
+import type { SessionType } from "../host/session_type.ts";
+import { fillDefaults } from "../host/state_defaults.ts";
+import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
+import { runningSchemas, schemaOf } from "./host_schemas.ts";
+import { mismatchOf } from "./validation.ts";
+
+/** The first page of each shard is the sample. */
+const pageQuery = {
+  prefix: "",
+  limit: 256,
+  maxBytes: 256 * 1024,
+  states: "stored",
+  hasLateTimer: false,
+  isFirst: false,
+  isSchemaCheck: true,
+} as const;
+const concurrentSamples = 8;
+/** How long a restart waits for the sample, in ms. It may be the cure for a shard that is down. */
+const sampleMs = 60_000;
+/** The pause between two pages, and before a page with a mismatch is read again, in ms. */
+const pauseMs = 10;
+const recheckMs = 5000;
+/** A former host no longer knows that a worker is a host, and refuses it. */
+const absentCodes = ["unavailable", "permission_denied"];
+const retries = { initial: 200, cap: 10_000, least: 0.5 };
+
+/** The dependencies of {@linkcode DeployCheck}. */
+export interface DeployCheckDependencies {
+  readonly log: ReplicationLog;
+  readonly engines: Iterable<Coordination>;
+  readonly openShards: OpenShards;
+  readonly self: () => { readonly id: string };
+}
+
+/** The check of one hosted type. It runs until it has passed or is disposed of. */
+export class DeployCheck implements Disposable {
+  readonly #type: SessionType;
+  readonly #node: DeployCheckDependencies;
+  readonly #stopped = new AbortController();
+  /** For each unfinished shard, the key up to which its states match. */
+  readonly #cursors = new Map<number, string>();
+  /** For each shard, the mismatch in the page after its cursor. */
+  readonly #mismatches = new Map<number, string>();
+  /** True from the first mismatch until all states have passed. */
+  #hasFailed = false;
+  #holdsUntilMs: number;
+
+  constructor(type: SessionType, node: DeployCheckDependencies) {
+    this.#type = type;
+    this.#node = node;
+    this.#holdsUntilMs = type.host.now() + sampleMs;
+    this.#run().catch((error) => {
+      if (this.#stopped.signal.aborted) return;
+      const fields = { type: type.name, ...errorFields(error) };
+      type.host.log.error("Could not check the stored states against their schema.", fields);
+    }).finally(() => this.#endHolding());
+  }
+
+  /** What a rolling restart has to wait for. */
+  get holding(): Holding | undefined {
+    const { name, host } = this.#type;
+    if (this.#hasFailed || host.now() >= this.#holdsUntilMs) return undefined;
+    return {
+      name: `the schema check of "${name}"`,
+      waitingFor: `to check the stored states of "${name}"`,
+    };
+  }
+
+  /** True while a state is known not to match. */
+  get hasMismatch(): boolean {
+    return this.#mismatches.size > 0;
+  }
+
+  /** Why the deploy must not go on. */
+  get problem(): string | undefined {
+    if (!this.#hasFailed) return undefined;
+    const change = `the state schema of "${this.#type.name}" has changed without its stateVersion`;
+    const [mismatch] = this.#mismatches.values();
+    if (mismatch === undefined) return `${change}, and the remaining states are being checked`;
+    return `${change}, and ${mismatch}; raise stateVersion and add migrate, go back to the ` +
+      "earlier schema, or correct or delete such sessions";
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopped.abort();
+  }
+
+  async #run(): Promise<void> {
+    const { name } = this.#type;
+    const { signal } = this.#stopped;
+    await this.#untilPlaced();
+    const own = schemaOf(this.#type);
+    const { schemas } = await this.#retry(() => readHistory(this.#engine, name, signal));
+    if (schemas.some((it) => isSameSchema(it, own))) return;
+    // The first schema of a version is trusted, also that of a program from release 5.
+    const isChanged = schemas.some((it) => it.stateVersion === own.stateVersion);
+    const isAccepted = isChanged ? await this.#checkStates() : true;
+    this.#endHolding();
+    if (isAccepted) await this.#retry(() => acceptSchema(this.#engine, name, own, signal));
+  }
+
+  /** Resolves when the states match. Returns true if no running host has another schema. */
+  async #checkStates(): Promise<boolean> {
+    const { log, openShards, self } = this.#node;
+    const { signal } = this.#stopped;
+    const shards = await this.#retry(() => openShards(this.#type.name, { signal }));
+    const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
+    const others = hosts.filter((it) => it.node !== self().id);
+    const deployed = others.filter((it) => isSameSchema(it, schemaOf(this.#type)));
+    const isFirst = deployed.length === 0;
+    const isLast = deployed.length === others.length;
+    // A rolling restart watches only its current node, so that one has to report a late finding.
+    this.#hasFailed = deployed.some((it) => it.hasMismatch);
+    await forEachConcurrently(shards.all, concurrentSamples, (shard) => {
+      this.#cursors.set(shard, "");
+      return this.#checkPage(shards, shard);
+    });
+    this.#endHolding();
+    if (isFirst || isLast || this.#hasFailed) await this.#checkRest(shards);
+    this.#hasFailed = false;
+    return isLast;
+  }
+
+  /** It stays at a mismatch until that is corrected, since one is enough to stop the deploy. */
+  async #checkRest(shards: TypeShards): Promise<void> {
+    while (this.#cursors.size > 0) {
+      const [shard] = (this.#mismatches.size > 0 ? this.#mismatches : this.#cursors).keys();
+      await this.#checkPage(shards, shard);
+      const waitMs = this.#mismatches.has(shard) ? recheckMs : pauseMs;
+      await this.#type.host.sleep(waitMs, this.#stopped.signal);
+    }
+  }
+
+  async #checkPage(shards: TypeShards, shard: number): Promise<void> {
+    const query = { ...pageQuery, after: this.#cursors.get(shard)! };
+    const { sessions, next } = await this.#retry(() => shards.ask(shard, "list", query));
+    const mismatch = await firstMismatch(this.#type, sessions);
+    if (mismatch !== undefined) {
+      this.#mismatches.set(shard, mismatch);
+      this.#hasFailed = true;
+      return;
+    }
+    this.#mismatches.delete(shard);
+    if (next === undefined) this.#cursors.delete(shard);
+    else this.#cursors.set(shard, next);
+  }
+
+  #endHolding(): void {
+    this.#holdsUntilMs = -Infinity;
+  }
+
+  /** A type without shards has no states, and must leave no record behind. */
+  async #untilPlaced(): Promise<void> {
+    const routes = this.#node.log.routes(this.#type.name);
+    while (routes.shards === undefined) {
+      const changed = Promise.withResolvers<void>();
+      using _watch = routes.onChange(changed.resolve);
+      await orAborted(changed.promise, this.#stopped.signal);
+    }
+  }
+
+  get #engine(): Coordination {
+    const [engine] = this.#node.engines;
+    if (engine === undefined) throw new MycnetError("unavailable", "no coordination plugin runs");
+    return engine;
+  }
+
+  /** Health reports a lost quorum or shard by itself, so the check only waits for them. */
+  async #retry<T>(request: () => Promise<T>): Promise<T> {
+    const { host, name: type } = this.#type;
+    const { signal } = this.#stopped;
+    for (let failures = 0;; failures++) {
+      signal.throwIfAborted();
+      try {
+        return await request();
+      } catch (error) {
+        host.log.debug("The check of a state schema has to wait.", { type, ...errorFields(error) });
+        await backOff(host, retries, failures, signal);
+      }
+    }
+  }
+}
+
+async function firstMismatch(
+  type: SessionType,
+  sessions: readonly ListedSession[],
+): Promise<string | undefined> {
+  const schema = type.definition.session.state;
+  for (const [key, , , , stateVersion, bytes] of sessions) {
+    // Other versions are left to `migrate`, and no schema is to blame for an undecodable state.
+    const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
+    if (state === undefined) continue;
+    fillDefaults(schema, state);
+    const mismatch = await mismatchOf(schema, state);
+    if (mismatch !== undefined) return `${mismatch} in the session ${JSON.stringify(key)}`;
+  }
+  return undefined;
+}

@@ -1,0 +1,35 @@
+/** Finds out which schema each host of a type runs. */
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { codeOf } from "../../../../core/kernel/errors.ts";
+import type { HostFacts, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { SessionType } from "../host/session_type.ts";
+import { fingerprintOf } from "./fingerprint.ts";
+import type { SchemaId } from "./history.ts";
+
+/** A running host. One of release 5 reports no digest. */
+export interface HostSchema extends Partial<HostFacts> {
+  readonly node: string;
+}
+
+/** Returns the schema of this host's code. */
+export function schemaOf({ stateVersion, definition }: SessionType): SchemaId {
+  return { stateVersion, digest: fingerprintOf(definition.session.state).digest };
+}
+
+/** Asks all hosts of a type, and leaves out those that are down. */
+export async function runningSchemas(
+  log: ReplicationLog,
+  shards: TypeShards,
+  ignoredCodes: readonly unknown[] = ["unavailable"],
+): Promise<HostSchema[]> {
+  const nodes = (await log.status()).find((it) => it.name === shards.type)?.hosts ?? [];
+  const answers = await Promise.all(nodes.map(async (node) => {
+    try {
+      return [{ ...await shards.inspect(node), node }];
+    } catch (error) {
+      if (!ignoredCodes.includes(codeOf(error))) throw error;
+      return [];
+    }
+  }));
+  return answers.flat();
+}

@@ -1,0 +1,116 @@
+/** Stores a page of a shard's sessions as this host's code sees them. */
+import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { textOf } from "@mycnet/protocols/text";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { emptyCounts } from "../../../shared/views/migration_views.ts";
+import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
+import { recordsAfter, untilCurrent } from "../data/shard_reads.ts";
+import { rowPrefix } from "../host/row_order.ts";
+import type { Primary } from "../host/shard.ts";
+import { isSameSchema } from "./history.ts";
+import { schemaOf } from "./host_schemas.ts";
+import { upToDateState } from "./validation.ts";
+
+const page = { prefix: "", limit: 128, maxBytes: 512 * 1024 };
+/** States that `migrate` has enlarged must leave room in the log for calls. */
+const maxPendingBytes = 2 * 1024 * 1024;
+/** How long a handler or transaction may keep a session from being stored, in ms. */
+const lockMs = 4000;
+const maxReasonLength = 500;
+
+/** What has become of a session. */
+interface Outcome {
+  readonly key: string;
+  /** The version in which it is stored now. */
+  readonly stateVersion: number;
+  /** The state that was stored, or is to be. */
+  readonly state?: Uint8Array | undefined;
+  readonly failure?: string;
+}
+
+/** The request of `mycnet sessions migrate`. */
+export const shardMigration: ShardHandlers<"migrate"> = {
+  async migrate(primary, { after, schema, dryRun }) {
+    const { type, term, engine } = primary;
+    if (engine !== undefined) {
+      throw new MycnetError("invalid_argument", `"${type.name}" has no states to migrate`, {
+        remedy: "Name a type from defineSession.",
+      });
+    }
+    if (!isSameSchema(schema, schemaOf(type))) {
+      throw new MycnetError("conflict", `the schema of "${type.name}" has changed meanwhile`, {
+        remedy: "Finish the deploy, and run the migration again.",
+      });
+    }
+    if (after === "") await untilCurrent(primary);
+    await term.copy.prefetchRange(rowPrefix(after), page.limit);
+    checkServing(primary);
+    const { rows, hasMore } = recordsAfter(term.copy, { ...page, after });
+    const outcomes = await Promise.all(rows.map(async (row) => {
+      const key = sessionOfRow(row.key)!;
+      if (dryRun) return await convert(primary, key, row.value);
+      if (type.isOlder(viewRecord(row.value))) return await store(primary, key);
+      // A session that is up to date needs no lock.
+      const outcome = await convert(primary, key, row.value);
+      return outcome.state === undefined ? outcome : await store(primary, key);
+    }));
+    const counts = emptyCounts();
+    for (const { key, stateVersion, state, failure } of outcomes.filter((it) => it !== undefined)) {
+      counts.sessions++;
+      counts.versions[stateVersion] = (counts.versions[stateVersion] ?? 0) + 1;
+      if (state !== undefined) counts.migrated++;
+      if (failure !== undefined) counts.failures.push({ key, reason: failure });
+    }
+    const next = hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined;
+    return await term.answer({ ...counts, failed: counts.failures.length, next });
+  },
+};
+
+async function convert({ type }: Primary, key: string, row: Uint8Array): Promise<Outcome> {
+  const { stateVersion, state: stored } = decodeRecord(row);
+  try {
+    const state = await upToDateState(type, { key, stateVersion, state: stored });
+    return { key, stateVersion, state: state === stored ? undefined : state };
+  } catch (error) {
+    return { key, stateVersion, failure: textOf(error).slice(0, maxReasonLength).toWellFormed() };
+  }
+}
+
+/** Converts and stores a session under its lock. Returns undefined if it has been deleted. */
+async function store(primary: Primary, key: string): Promise<Outcome | undefined> {
+  const { type, term } = primary;
+  await term.copy.untilRoom(recordRow(key));
+  using lock = await tryLock(primary, key);
+  checkServing(primary);
+  const row = term.peek(recordRow(key));
+  if (row === undefined) return undefined;
+  if (lock === undefined) {
+    const failure = `a handler or transaction has held it for ${lockMs} ms`;
+    return { key, stateVersion: viewRecord(row).stateVersion, failure };
+  }
+  const outcome = await convert(primary, key, row);
+  if (outcome.state === undefined) return outcome;
+  // Calls may keep the log full, so the wait has a bound.
+  for (let waits = 0; waits < page.limit && term.pendingBytes > maxPendingBytes; waits++) {
+    await term.answer(null);
+  }
+  checkServing(primary);
+  // The lock covers the state, but not the bookkeeping of timers and expiry.
+  const latest = term.peek(recordRow(key));
+  if (latest === undefined) return undefined;
+  const { stateVersion } = type;
+  const record = { ...decodeRecord(latest), stateVersion, state: outcome.state };
+  term.append({ time: type.host.wallTime(), rows: [type.write(key, record)] });
+  return { ...outcome, stateVersion };
+}
+
+/** Waits in line with the session's calls. Returns undefined if its turn does not come in time. */
+async function tryLock({ type, term }: Primary, key: string): Promise<Disposable | undefined> {
+  const release = (): void => term.locks.release(key);
+  const turn = term.locks.acquire(key)?.then(() => true);
+  const isHeld = turn === undefined || await raceTimeout(type.host, lockMs, turn, () => false);
+  if (isHeld) return { [Symbol.dispose]: release };
+  void turn.then(release);
+  return undefined;
+}

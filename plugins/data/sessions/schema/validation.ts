@@ -1,0 +1,82 @@
+/** Checks a stored state against the code that would read it. */
+import { encode } from "@mycnet/protocols/codec";
+import type { AnySchema } from "../../../../core/contracts/services.ts";
+import { sessionLimits } from "../../../../core/contracts/sessions.ts";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
+import type { SchemaIssue } from "../../../../core/kernel/schema.ts";
+import { parseValue } from "../../../../core/kit/parsing.ts";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { checkLimit } from "../host/draft.ts";
+import type { SessionType } from "../host/session_type.ts";
+import { fillDefaults } from "../host/state_defaults.ts";
+import { entriesOf } from "../indexes/entries.ts";
+import type { KeyedState } from "../indexes/requests.ts";
+import { labelOf, specsOf } from "../indexes/spec.ts";
+import { fingerprintOf } from "./fingerprint.ts";
+
+/** How long `migrate` and the schema have for one state, in ms. */
+const convertMs = 5000;
+
+/** The fields that zod and Valibot add to an issue. */
+interface DetailedIssue extends SchemaIssue {
+  readonly code?: string;
+  readonly type?: string;
+  readonly expected?: string;
+  /** The issues of each option of a union. */
+  readonly errors?: readonly (readonly SchemaIssue[])[];
+}
+
+/**
+ * Names a field that does not match the schema, given a state that has its defaults. It ignores
+ * unknown fields. The schema's messages and the keys of records are left out, since they hold data.
+ */
+export async function mismatchOf(schema: AnySchema, state: unknown): Promise<string | undefined> {
+  const { issues } = await parseValue(schema, state);
+  const issue = issues?.find((it) => !isUnknownField(it));
+  if (issue === undefined) return undefined;
+  const path = (issue.path ?? []).map((it) => typeof it === "object" ? it.key : it);
+  if (path.length === 0) return "the state as a whole is invalid";
+  const { names } = fingerprintOf(schema);
+  const shown: string[] = [];
+  let value = state;
+  for (const key of path) {
+    shown.push(Array.isArray(value) || names.has(String(key)) ? String(key) : "*");
+    value = value instanceof Map ? value.get(key) : Object(value)[key];
+  }
+  return `the field "${shown.join(".")}" is ${value === undefined ? "missing" : "invalid"}`;
+}
+
+function isUnknownField({ code, type, expected, errors }: DetailedIssue): boolean {
+  if (code === "invalid_union") return errors?.some((it) => it.every(isUnknownField)) ?? false;
+  return code === "unrecognized_keys" || (type === "strict_object" && expected === "never");
+}
+
+/**
+ * Returns a state as a type's code would store it: migrated, and with its defaults. That is
+ * `stored.state` itself if it is up to date. It throws if the schema or an index refuses the result.
+ */
+export async function upToDateState(type: SessionType, stored: KeyedState): Promise<Uint8Array> {
+  const converting = inCleanContext(() => convert(type, stored));
+  const state = await raceTimeout(type.host, convertMs, converting, () => {
+    throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
+  });
+  for (const spec of specsOf(type.definition)) {
+    const { problem } = entriesOf(spec, decodeState(state), type.stateVersion);
+    if (problem) throw new Error(`${labelOf(type.name, spec)} cannot hold it: ${problem.message}`);
+  }
+  return state;
+}
+
+async function convert(type: SessionType, stored: KeyedState): Promise<Uint8Array> {
+  if (stored.stateVersion !== type.stateVersion) {
+    return (await type.migrate(stored.key, stored)).state;
+  }
+  const schema = type.definition.session.state;
+  const decoded = decodeState(stored.state);
+  const state = fillDefaults(schema, decoded) ? encode(decoded, "state") : stored.state;
+  const mismatch = await mismatchOf(schema, decoded);
+  if (mismatch !== undefined) throw new Error(`it does not match the schema: ${mismatch}`);
+  checkLimit("the session's state", state.length, sessionLimits.stateBytes, "bytes");
+  return state;
+}

@@ -1,0 +1,56 @@
+// The commands around a deploy that changes one type and retires another.
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { z } from "zod";
+import { createNode, defineSession } from "../../../mod.ts";
+import { checkSessions } from "../../../testing.ts";
+import { TestCluster } from "../../harness/cluster.ts";
+import { clusterTest } from "../../harness/leaks.ts";
+import { startMycnet } from "../../harness/processes.ts";
+import { waitFor } from "../../harness/wait.ts";
+
+const methods = { set: { input: z.int(), output: z.void(), timeout: "60s" } };
+const define = (name: string, stateVersion: number) =>
+  defineSession(name, { version: 1, shards: 2, stateVersion, state: z.int(), methods });
+const handlers = {
+  create: () => 0,
+  migrate: (it) => it === 13 ? assert.fail("unlucky") : it * 100,
+  set: (value, context) => void (context.state = value),
+};
+
+clusterTest("a migration and a backup report what they have left out", async () => {
+  await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
+  const plugins = { admin: { bindAddress: "127.0.0.1:0" }, "mycnet.backups": { folder: "saved" } };
+  await cluster.declare("a", [], { plugins });
+  const config = cluster.configPath("a");
+  const mycnet = async (...words: string[]) => {
+    await using command = startMycnet([...words, "--config", config]);
+    const { code } = await command.ended();
+    return [...command.stdout, ...command.stderr, `exit ${code}`].join("\n");
+  };
+  await using node = await createNode({ config, log() {} });
+  for (const type of [define("cart", 1), define("user", 1)]) {
+    await using _hosted = node.host(type, handlers);
+    for (const value of [1, 2, 13]) await node.session(type, `k${value}`).set(value);
+  }
+  const user = define("user", 2);
+  await node.host(user, handlers).whenReady();
+
+  const migrate = (...words: string[]) => mycnet("sessions", "migrate", "user", ...words);
+  assert.match(await migrate("--dry-run"), /k13 +unlucky.*\n1 +3\n.*2 to migrate.*exit 1/s);
+  assert.match(await migrate("--json"), /"migrated":2,"failed":1,"versions":{"1":1,"2":2}/);
+
+  const file = join(cluster.folder, "shop.backup");
+  assert.match(await mycnet("backup", file), /does not have "cart".*exit 0/s);
+  assert.match(await mycnet("backup", "verify", file), /does not have "cart".*exit 0/s);
+  const findings = await Array.fromAsync(checkSessions(file, [[user, handlers]]));
+  assert.deepEqual(findings.map((it) => it.key), ["k13"]);
+  await mycnet("cron", "run", "mycnet.backups");
+  await waitFor(
+    "the scheduled backup",
+    () => node.health().reasons.join().includes('the last backup lacks "cart"'),
+  );
+
+  await mycnet("sessions", "delete", "user", "k13", "--yes");
+  assert.match(await migrate(), /All have state version 2.*exit 0/s);
+});
