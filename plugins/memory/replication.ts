@@ -21,6 +21,7 @@ import { holders } from "../../core/contracts/holders.ts";
 import { identity, nodeRemoval, policy, policyChanged } from "../../core/contracts/identity.ts";
 import { memoryExchange, type Replication, replication } from "../../core/contracts/memory.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
+import { nodeControl } from "../../core/contracts/node.ts";
 import { peers } from "../../core/contracts/peers.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
@@ -46,6 +47,7 @@ const plugin: Plugin<Replication> = definePlugin({
     coordination,
     nodeRemoval,
     exchange: memoryExchange,
+    control: nodeControl,
   },
   config: z.strictObject({
     maxRegionBytes: z.int().min(0).default(2 ** 32)
@@ -87,7 +89,7 @@ const plugin: Plugin<Replication> = definePlugin({
     own(host.on(policyChanged, police));
     contribute(adminRoutes, memoryRoutes(replicas));
     contribute(healthSources, () => memoryHealth(replicas, records));
-    const evacuation = own(new Evacuation(dependencies, replicas, regions));
+    const evacuation = own(new Evacuation(dependencies, replicas, regions, scope.needs.control));
     for (const holder of evacuation.holders) contribute(holders, holder);
     contribute(reloadGuards, {
       holds: () => replicas.all().length > 0 || regions.isInUse ? "replicated memory" : undefined,

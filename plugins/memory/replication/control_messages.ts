@@ -62,7 +62,12 @@ export const statusSchema = z.object({
   }).transform(withPaths).optional(),
 });
 
-const copySchema = z.object({ node: name, filled: figure });
+const copySchema = z.object({
+  node: name,
+  filled: figure,
+  /** True if several copies to that node have failed, and this one has not got further yet. */
+  isFailing: z.boolean().optional(),
+});
 /** The response to `replace`. */
 export const replacementSchema = z.object({
   copy: copySchema.optional(),

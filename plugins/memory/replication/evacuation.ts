@@ -4,9 +4,13 @@
  * Only a primary can fill a replica, so a move has two steps. A primary swaps roles with a backup
  * that stays. A backup asks its primary to replace it, and acknowledges checkpoints until then. Both
  * are repeated for as long as the replica is here, which also covers a failover in between.
+ *
+ * An open region is taken from its program in two cases only: the program watches the signal and a
+ * standby waits, or the node has drained for a leave, which nothing can refuse any more.
  */
 import { textOf } from "@mycnet/protocols/text";
 import type { Handover, Holder, Holding } from "../../../core/contracts/holders.ts";
+import type { NodeControl } from "../../../core/contracts/node.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
 import { type CopyProgress, replacementSchema } from "./control_messages.ts";
@@ -22,6 +26,10 @@ const retries = { initial: 25, cap: 1000, least: 0.5 };
 const maxFailures = 3;
 /** The time between two looks of a stop or a drain at the moves, in ms. */
 const checkMs = 20;
+/** The least time for which a program can still commit once it has been told of a move, in ms. */
+const graceMs = 5000;
+/** How long a drain waits for the program to close a region, in ms. It may await the drain first. */
+const closingMs = 500;
 /** The first release whose primaries replace a backup on request. */
 const replacingRelease = 6;
 
@@ -29,9 +37,12 @@ const replacingRelease = 6;
 interface Move {
   /**
    * - `closing`: the program has been asked to close the region.
-   * - `deferred`: the other copy is on a node that stays, and this one cannot move yet.
+   * - `deferred`: the program needs the region here. The backup is on a node that stays.
+   * - `excused`: the primary is of an older release, and replaces this backup once it has gone.
    */
-  state: "moving" | "closing" | "deferred";
+  state: "moving" | "closing" | "deferred" | "excused";
+  /** True once the program has fetched the region back, which discards a copy in progress. */
+  wasFetched?: boolean;
   /** Ends the pause after the current attempt. */
   wake: AbortController;
   failures: number;
@@ -45,11 +56,14 @@ export class Evacuation implements Disposable {
   readonly #dependencies: ReplicationDependencies;
   readonly #replicas: ReplicaManager;
   readonly #regions: Regions;
+  readonly #control: Pick<NodeControl, "leaving">;
   readonly #moves = new Map<LocalReplica, Move>();
   readonly #workEnded = new AbortController();
   readonly #listener: Disposable;
   /** The operation in progress. A stop or a drain replaces a leave, and never ends. */
   #handover: Handover | undefined;
+  /** The signal of the latest leave. A drained node can leave too. */
+  #leaveCancelled: AbortSignal | undefined;
 
   /** One holder starts the moves. The other adds those that had to wait for the node's work. */
   readonly holders: readonly Holder[] = [{
@@ -61,19 +75,44 @@ export class Evacuation implements Disposable {
     handOver: (handover) => this.#finish(handover),
   }];
 
-  constructor(dependencies: ReplicationDependencies, replicas: ReplicaManager, regions: Regions) {
+  constructor(
+    dependencies: ReplicationDependencies,
+    replicas: ReplicaManager,
+    regions: Regions,
+    control: Pick<NodeControl, "leaving">,
+  ) {
+    this.#control = control;
     this.#dependencies = dependencies;
     this.#replicas = replicas;
     this.#regions = regions;
     this.#listener = dependencies.host.on(rolesChanged, (name) => {
       const local = replicas.replicaOf(name);
-      if (local !== undefined) this.#advance(local);
+      if (local === undefined) return;
+      this.#advance(local);
+      this.#noteFetch(local);
     });
   }
 
   [Symbol.dispose](): void {
     this.#listener[Symbol.dispose]();
     this.#handover = undefined;
+  }
+
+  /** True during a leave that can still be refused or cancelled. */
+  get #isLeavePending(): boolean {
+    return this.#leaveCancelled?.aborted === false && !this.#control.leaving;
+  }
+
+  /** True once a node that leaves has drained. It stops as soon as its replicas have moved. */
+  get #isLeaveEnding(): boolean {
+    return this.#workEnded.signal.aborted && this.#control.leaving;
+  }
+
+  #noteFetch(local: LocalReplica): void {
+    const move = this.#moves.get(local);
+    const claim = this.#regions.claimOf(local.spec.name);
+    if (move === undefined || local.leadership === undefined) return;
+    if (claim?.isStandby === false && claim.region === undefined) move.wasFetched = true;
   }
 
   /** The memories whose second copy is missing or being replaced. */
@@ -92,22 +131,36 @@ export class Evacuation implements Disposable {
     return this.#replicas.all().flatMap((local) => {
       const { spec: { kind, name }, leadership } = local;
       const move = this.#moves.get(local);
-      if (move?.state === "deferred" && !local.isAlone) return [];
+      const movesLast = move?.state === "deferred" && this.#isLeavePending;
+      if ((movesLast || move?.state === "excused") && !local.isAlone) return [];
       const copy = leadership ? leadership.copy : move?.copy;
       const progress = copy ? ` (${Math.floor(100 * copy.filled)}% copied to "${copy.node}")` : "";
       const isStranded = leadership !== undefined && leadership.search.others().length < 2;
       return {
         name: `${kind} "${name}"${progress}`,
         obstacle: this.#dependencies.records.undecided.get(name) ??
-          (copy ? undefined : move?.obstacle),
+          this.#obstacleOf(local, copy),
         blocker: isStranded ? nowhereToGo(local, "its copies need two other nodes") : undefined,
       };
     });
   }
 
+  #obstacleOf(local: LocalReplica, copy: CopyProgress | undefined): string | undefined {
+    const { kind, name } = local.spec;
+    if (copy?.isFailing) {
+      return `copying ${kind} "${name}" to "${copy.node}" keeps failing; see the logs of that node`;
+    }
+    const move = this.#moves.get(local);
+    if (copy !== undefined || move === undefined) return undefined;
+    // By then the node stops at the first obstacle.
+    return this.#isLeaveEnding && move.failures < maxFailures ? undefined : move.obstacle;
+  }
+
   async #begin(handover: Handover): Promise<void> {
+    if (handover.signal.aborted) return;
     const isLeave = handover.operation === "leave";
-    if (handover.signal.aborted || isLeave && this.#handover !== undefined) return;
+    if (isLeave) this.#leaveCancelled = handover.signal;
+    if (isLeave && this.#handover !== undefined) return this.#advanceAll();
     this.#handover = handover;
     this.#replicas.isDeparting = true;
     handover.signal.addEventListener("abort", () => {
@@ -124,7 +177,10 @@ export class Evacuation implements Disposable {
     if (operation === "leave") return; // The node still serves.
     this.#workEnded.abort();
     this.#advanceAll();
-    await this.#waitWhile(["moving", "closing"], timeoutMs);
+    const { host } = this.#dependencies;
+    const untilMs = host.now() + timeoutMs;
+    await this.#waitWhile(["moving", "closing"], Math.min(closingMs, timeoutMs));
+    await this.#waitWhile(["moving"], untilMs - host.now());
   }
 
   /** Waits while a move that can still succeed is in one of the states. */
@@ -141,6 +197,7 @@ export class Evacuation implements Disposable {
   }
 
   #advanceAll(): void {
+    if (this.#isLeaveEnding) this.#regions.seal();
     for (const local of this.#replicas.all()) this.#advance(local);
   }
 
@@ -149,7 +206,7 @@ export class Evacuation implements Disposable {
     if (this.#handover === undefined) return;
     const move = this.#moves.get(local);
     if (move === undefined) return void this.#move(local);
-    if (move.state === "deferred") move.state = "moving";
+    if (move.state !== "closing") move.state = "moving";
     move.wake.abort();
   }
 
@@ -178,9 +235,8 @@ export class Evacuation implements Disposable {
   async #moveBackup(local: LocalReplica, move: Move): Promise<string | undefined> {
     const { ask, peers } = this.#dependencies;
     const { name, primary } = local.record;
-    // An older primary finds its next backup once this one has gone.
     const isOlder = (peers.get(primary.node)?.release ?? Infinity) < replacingRelease;
-    move.state = isOlder && !local.isAlone ? "deferred" : "moving";
+    move.state = isOlder && !local.isAlone ? "excused" : "moving";
     if (isOlder || local.isAlone) return undefined;
     try {
       const reply = await ask(primary.node, { do: "replace", name, id: local.id }, local.discarded);
@@ -208,13 +264,16 @@ export class Evacuation implements Disposable {
     move.failures = 0;
     move.state = "moving";
     if (replica.migrate !== undefined) await replica.migrate();
+    else if (this.#isNeededHere(local, leadership, move)) move.state = "deferred";
     else if (replica.idle) await leadership.handOver();
-    else if (this.#mayInterrupt(name, leadership, handover)) {
+    else {
       move.state = "closing";
-      using _recall = await this.#regions.recall(name, handover.workMs, this.#workEnded.signal);
+      using _recall = handover.operation === "leave"
+        ? await this.#regions.recall(name, Math.max(graceMs, handover.workMs))
+        : await this.#regions.recall(name, graceMs, this.#workEnded.signal);
       move.state = "moving";
       await leadership.handOver();
-    } else move.state = "deferred";
+    }
     return undefined;
   }
 
@@ -229,21 +288,19 @@ export class Evacuation implements Disposable {
     const successor = leadership.backup;
     if (problem !== undefined || successor === undefined) return problem;
     // A leave that is going to be refused must not interrupt the program first.
-    if (this.#handover?.operation !== "leave") return undefined;
+    if (!this.#isLeavePending) return undefined;
     return await search.offer(search.candidatesOf(successor));
   }
 
-  /** Whether a memory that the program is using should be taken from it now. */
-  #mayInterrupt(name: string, { search, backup }: Leadership, { operation }: Handover): boolean {
-    const hasWorkEnded = this.#workEnded.signal.aborted;
-    const claim = this.#regions.claimOf(name);
-    if (claim !== undefined && claim.region === undefined) return false; // It is being opened.
-    // Callers wait for the standby. But a program that ignores the signal would go on serving.
-    if (search.isStandby(backup!)) return hasWorkEnded || claim?.region?.isWatched === true;
-    // The program would only fetch it back.
-    if (claim?.isLate) return false;
-    // In a stop, the program may still commit while it shuts down.
-    return operation === "leave" || operation === "drain" && hasWorkEnded;
+  /** Whether the primary role must stay with this node's program for now. */
+  #isNeededHere(local: LocalReplica, { search, backup }: Leadership, move: Move): boolean {
+    if (this.#isLeaveEnding) return false;
+    if (local.replica.idle) {
+      // A program that keeps fetching the region would keep the leave from ending.
+      return move.wasFetched === true && (this.#isLeavePending || this.#control.leaving);
+    }
+    const region = this.#regions.claimOf(local.spec.name)?.region;
+    return !region?.isWatched || !search.isStandby(backup!);
   }
 }
 

@@ -96,6 +96,8 @@ export class Leadership implements Primary {
   readonly #state = new Condition();
   readonly #meter: CheckpointMeter;
   readonly #feeds = new Set<Feed>();
+  /** The copies that failed since the last complete one, and their best progress, by node. */
+  readonly #failedCopies = new Map<string, { count: number; filled: number }>();
   #record: MemoryRecord;
   #backup: Feed | undefined;
   #number: number;
@@ -166,7 +168,11 @@ export class Leadership implements Primary {
     const feed = this.#feeds.values().find((it) =>
       it !== this.#backup && !it.channel.signal.aborted
     );
-    return feed && { node: feed.node, filled: feed.channel.status().filled };
+    if (feed === undefined) return undefined;
+    const { filled } = feed.channel.status();
+    const failed = this.#failedCopies.get(feed.node);
+    const isFailing = failed !== undefined && failed.count > 1 && filled <= failed.filled;
+    return { node: feed.node, filled, isFailing };
   }
 
   /** True from the planned stop of a backup until the next one is in sync. */
@@ -455,11 +461,24 @@ export class Leadership implements Primary {
       this.signal.throwIfAborted();
       [spare, this.#backup, this.#problem] = [this.#backup, feed, undefined];
       host.log.info("Memory has a new backup.", { memory: this.#name, backup: node });
+      this.#failedCopies.clear();
       this.tell("memory_backed");
+    } catch (error) {
+      if (spare !== undefined) this.#noteFailedCopy(spare);
+      throw error;
     } finally {
       spare?.channel[Symbol.dispose]();
       this.#isRecruiting = false;
       this.#state.changed();
+    }
+  }
+
+  #noteFailedCopy({ node, channel }: Feed): void {
+    const { count = 0, filled = 0 } = this.#failedCopies.get(node) ?? {};
+    const furthest = Math.max(filled, channel.status().filled);
+    this.#failedCopies.set(node, { count: count + 1, filled: furthest });
+    for (const it of this.#failedCopies.keys()) {
+      if (this.#dependencies.peers.get(it) === undefined) this.#failedCopies.delete(it);
     }
   }
 

@@ -13,7 +13,6 @@ import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { pauseWriters } from "../../../core/kit/region_gate.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
 import { changedPages, WrittenPages } from "../written_pages.ts";
 import type { Leadership } from "./leadership.ts";
 
@@ -120,17 +119,29 @@ export class OpenRegion implements Region {
     return { checkpoint, pages: pages.length, backup };
   }
 
-  /**
-   * Aborts the signal, but accepts the commits of calls in flight until the program disposes of the
-   * region, `workMs` have passed or `workEnded` aborts.
-   */
-  async closeGracefully(workMs: number, workEnded?: AbortSignal): Promise<void> {
+  /** Aborts once the region accepts no more commits. */
+  get closed(): AbortSignal {
+    return this.#closed.signal;
+  }
+
+  /** True from {@linkcode announceMove} until the region is closed. */
+  get isClosing(): boolean {
+    return this.#over.signal.aborted && !this.closed.aborted;
+  }
+
+  /** Aborts the signal. Commits are accepted until the region is closed. */
+  announceMove(): void {
     this.#abort(new MycnetError("closed", `region "${this.name}" is moving to another node`));
-    await this.#setup.host.sleep(workMs, anySignal(this.#closed.signal, workEnded)).catch(() => {});
-    this.close();
   }
 
   close(): void {
+    const { host, everyMs } = this.#setup;
+    // The program counts on the next periodic commit. The handover waits for this checkpoint.
+    if (this.isClosing && everyMs !== undefined) {
+      this.commit().catch((error) => {
+        host.log.warn("Final commit failed.", { memory: this.name, ...errorFields(error) });
+      });
+    }
     this.#close(new MycnetError("closed", `region "${this.name}" was closed`));
   }
 

@@ -16,7 +16,7 @@ import type {
 } from "../../../core/contracts/memory.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
+import { anySignal, orAborted, untilAborted } from "../../../core/kit/timeout.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
 import type { Prospect } from "./control_messages.ts";
@@ -43,8 +43,6 @@ export interface RegionsConfig {
 export interface Claim {
   /** True if it waits without a limit. A standby rests while its node departs. */
   readonly isStandby: boolean;
-  /** True if the program fetched the region although the node was departing. */
-  isLate?: boolean;
   /** The region, once it is open. */
   region?: OpenRegion;
 }
@@ -59,6 +57,7 @@ export class Regions {
   /** The names of the regions that may not be opened here, because they are about to move. */
   readonly #recalled = new Set<string>();
   readonly #images = new Set<Replica>();
+  #isSealed = false;
 
   constructor(
     dependencies: ReplicationDependencies,
@@ -73,7 +72,7 @@ export class Regions {
     replicas.keep(kind, {
       prepare: (spec) => this.#blank(spec),
       checkRoom: (spec) => this.#checkRoom(spec),
-      isRequested: (name) => this.#claims.get(name)?.isStandby === false,
+      isRequested: (name) => !this.#isSealed && this.#claims.get(name)?.isStandby === false,
     });
     replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
   }
@@ -92,14 +91,20 @@ export class Regions {
     if (this.#dependencies.self.type === "hyphae") {
       throw new MycnetError("permission_denied", "hyphae (client nodes) cannot hold regions");
     }
-    // A program need not dispose of a region whose signal has aborted.
-    if (this.#recalled.has(name)) this.#claims.get(name)?.region?.close();
+    const claim: Claim = { isStandby: options.wait === Infinity };
+    const previous = this.#claims.get(name);
+    // A program need not dispose of a region whose signal has aborted before it opens it again.
+    if (previous?.region?.isClosing) {
+      // A node has one standby for a region, so this is its next round.
+      if (previous.isStandby && claim.isStandby) previous.region.close();
+      await untilAborted(anySignal(previous.region.closed, options.signal));
+      options.signal?.throwIfAborted();
+    }
     if (this.#claims.has(name)) {
       throw new MycnetError("lock_held", `region "${name}" is already open on this node`, {
         remedy: "Reuse the open region, or dispose of it first.",
       });
     }
-    const claim: Claim = { isStandby: options.wait === Infinity };
     this.#claims.set(name, claim);
     const closed = () => void this.#claims.delete(name);
     try {
@@ -107,7 +112,6 @@ export class Regions {
       const { host } = this.#dependencies;
       const { tracking } = this.#config;
       const setup = { ...held, host, name, tracking, everyMs, requireBackup, closed };
-      claim.isLate = this.#replicas.isDeparting && !claim.isStandby;
       claim.region = await OpenRegion.of(setup);
       return claim.region;
     } catch (error) {
@@ -127,14 +131,28 @@ export class Regions {
 
   /**
    * Takes a region from the program, and keeps it closed until the result is disposed of.
-   * @param workMs how long the program may take to dispose of it.
-   * @param workEnded ends that time early, unless the region was opened during the departure.
+   * @param graceMs how long a program that watches the signal may take to dispose of it.
+   * @param workEnded if given, that time starts when it aborts.
    */
-  async recall(name: string, workMs: number, workEnded: AbortSignal): Promise<Disposable> {
-    const claim = this.#claims.get(name);
+  async recall(name: string, graceMs: number, workEnded?: AbortSignal): Promise<Disposable> {
+    const region = this.#claims.get(name)?.region;
     this.#recalled.add(name);
-    await claim?.region?.closeGracefully(workMs, claim.isLate ? undefined : workEnded);
+    region?.announceMove();
+    if (region?.isWatched) {
+      if (workEnded !== undefined) await untilAborted(anySignal(workEnded, region.closed));
+      await this.#dependencies.host.sleep(graceMs, region.closed).catch(() => {});
+    }
+    region?.close();
     return { [Symbol.dispose]: () => void this.#recalled.delete(name) };
+  }
+
+  /** Opens no more regions, so that none is fetched back. Requests wait until the node stops. */
+  seal(): void {
+    this.#isSealed = true;
+  }
+
+  #isWithheld(name: string): boolean {
+    return this.#isSealed || this.#recalled.has(name);
   }
 
   /** Waits until this node is the primary. */
@@ -148,7 +166,7 @@ export class Regions {
         throw new MycnetError("closed", "this node is stopping or reloading");
       }
       const local = this.#replicas.replicaOf(spec.name);
-      if (local?.leadership?.isLeaving === false && !this.#recalled.has(spec.name)) {
+      if (local?.leadership?.isLeaving === false && !this.#isWithheld(spec.name)) {
         checkFit(spec, local.spec);
         return { primary: local.leadership, image: local.replica.bytes };
       }
@@ -160,7 +178,7 @@ export class Regions {
       try {
         const { isDeparting } = this.#replicas;
         const waits = !isDeparting && host.now() < untilMs;
-        const rests = isDeparting && wait === Infinity;
+        const rests = this.#isWithheld(spec.name) || isDeparting && wait === Infinity;
         if (!rests) await orAborted(this.#ask(spec, options, waits, over), over);
         answeredMs = host.now();
       } catch (error) {
@@ -236,7 +254,7 @@ export class Regions {
 
   #isIdle(name: string): boolean {
     const claim = this.#claims.get(name);
-    return claim === undefined || claim.region === undefined && this.#recalled.has(name);
+    return claim === undefined || claim.region === undefined && this.#isWithheld(name);
   }
 
   #checkRoom({ name, bytes }: MemorySpec): void {

@@ -19,11 +19,14 @@ for (const operation of ["stop", "drain", "leave"] as const) {
       assert.match(await site.holders(), new RegExp(`^[^${names}]{2}$`));
     });
   }
+}
 
+for (const operation of ["stop", "leave"] as const) {
   scenario(`a ${operation} fails no call if the region's signal is ignored`, once, async (sim) => {
     const site = await Site.start(sim, "xyz");
     await using _load = await site.sellTickets(false);
     await site[operation]("x");
+    if (operation === "stop") await sim.run(1000); // The region stays open until the very end.
     assert.equal(await site.holders(), "yz");
   });
 }
@@ -36,7 +39,7 @@ scenario("a standby takes over while the drain still moves other data", once, as
     needs: {},
     config: z.strictObject({}),
     setup: ({ contribute, host }) =>
-      contribute(holders, {
+      void contribute(holders, {
         holdings: () => [],
         handOver: ({ operation }) => host.sleep(operation === "drain" ? 10_000 : 0),
       }),
@@ -61,9 +64,8 @@ scenario("a reload of all nodes keeps the region open and its standbys", once, a
 
 scenario("a region moves to no drained node, unless a program opens it", once, async (sim) => {
   const site = await Site.start(sim, "xyz");
-  const region = await site.write();
+  await (await site.write())[Symbol.asyncDispose]();
   await site.drain("x");
-  await assert.rejects(region.commit(), { code: "closed" });
   await site.drain("y");
   assert.equal(await site.holders(), "zy");
   await site.assertIntact("x");
@@ -93,7 +95,7 @@ for (const requireBackup of [false, true]) {
 
 scenario("a leave waits for a slow copy, and shows its progress", once, async (sim) => {
   const site = await Site.start(sim, "xyz");
-  await site.write({ bytes: 8 * bytes });
+  await (await site.write({ bytes: 8 * bytes }))[Symbol.asyncDispose]();
   site.slowCopy(15);
   const left = site.leave("x");
   await sim.run(100_000);

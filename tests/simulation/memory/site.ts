@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { type Region, replication } from "../../../core/contracts/memory.ts";
-import { maintenance } from "../../../core/contracts/node.ts";
+import { type Maintenance, maintenance } from "../../../core/contracts/node.ts";
 import { untilAborted } from "../../../core/kit/timeout.ts";
 import { defineService, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
@@ -12,6 +12,12 @@ const tickets = defineService("tickets", {
   version: 1,
   methods: { next: { input: z.null(), output: z.number() } },
 });
+
+/** The built-in provider, with the methods behind its leave routes. */
+interface Operator extends Maintenance {
+  leave(id: string, force: boolean): Promise<void>;
+  cancelLeave(id: string): Promise<void>;
+}
 
 /** The full node `a` operates and calls. The others are workers that may hold regions. */
 export class Site {
@@ -45,7 +51,7 @@ export class Site {
   }
 
   get operator() {
-    return this.nodes.a.value.get(maintenance);
+    return this.nodes.a.value.get(maintenance) as Operator;
   }
 
   /** The primary and the backup. */
