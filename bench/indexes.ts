@@ -206,7 +206,10 @@ export async function benchIndexes(options: BenchOptions): Promise<Report> {
   const rows = [...await queryRows(setup), ...await updateRows(setup)];
   const few = await buildUnderLoad(setup, "few");
   const many = await buildUnderLoad(setup, "many");
+  const canary = await cluster.voters[0].ask<Record<string, number>>("deploy");
   rows.push(
+    row("seconds until a canary's query answers, with unchangedSince", [canary.declared]),
+    row("the same without it", [canary.undeclared]),
     row("seconds to build both indexes after a restore", [buildSeconds]),
     row("seconds to build the ordered one under full load", [many.seconds]),
     row("updates/s meanwhile, to before", [many.during], [many.before], "0.6"),

@@ -73,9 +73,38 @@ async function callAdmin(node: Node, method: string, path: string): Promise<stri
   return await (await node.get(admin).fetch(request)).text();
 }
 
+/** Hosts the next state version of `many`. Returns the seconds until each of its indexes answers. */
+async function hostCanary(node: Node): Promise<{ declared: number; undeclared: number }> {
+  const byOwner = { ...indexes.byOwner, unchangedSince: 1 };
+  const next = defineSession("many", {
+    ...parts,
+    stateVersion: 2,
+    indexes: { ...indexes, byOwner },
+  });
+  const sinceMs = performance.now();
+  node.host(next, { ...handlers, migrate: (stored) => parts.state.parse(stored) });
+  const seconds = () => (performance.now() - sinceMs) / 1000;
+  const sessions = node.sessions(next);
+  const wait = { timeout: "20m" };
+  const [declared, undeclared] = await Promise.all([
+    sessions.index("byOwner", { owner: "owner-0", status: "open" }).first(wait).then(seconds),
+    sessions.index("byReference", { reference: "none" }).first(wait).then(seconds),
+  ]);
+  return { declared, undeclared };
+}
+
 function hostCommands(node: Node): Commands {
+  const hosted = new Map<string, AsyncDisposable>();
   return {
-    host: () => Object.values(types).forEach((it) => node.host(it as typeof types.plain, handlers)),
+    host() {
+      for (const type of Object.values(types)) {
+        hosted.set(type.name, node.host(type as typeof types.plain, handlers));
+      }
+    },
+    async deploy() {
+      await hosted.get("many")![Symbol.asyncDispose]();
+      return await hostCanary(node);
+    },
     rebuild: (type) => callAdmin(node, "POST", `${type}/indexes/byOwner/rebuild`),
     async isReady(type) {
       const { indexes } = JSON.parse(await callAdmin(node, "GET", `${type}/indexes`));

@@ -69,6 +69,17 @@ function patched(text: string, diff: string): string {
   return parts.join(without("-"));
 }
 
+/** Returns the TypeScript files of the finished application, by name. */
+export function tutorialSources(): Map<string, string> {
+  const sources = new Map<string, string>();
+  const page = Deno.readTextFileSync(`${rootPath}docs/tutorial.md`);
+  for (const { file, language, text } of blocksOf(page)) {
+    if (!file?.endsWith(".ts")) continue;
+    sources.set(file, language === "diff" ? patched(sources.get(file)!, text) : text);
+  }
+  return sources;
+}
+
 /** Finds a printed line in real output. `…` and process ids vary, and a pipe gets fewer spaces. */
 function patternOf(line: string): RegExp {
   const parts = line.replace(samplePid, "…").trim().split("…");

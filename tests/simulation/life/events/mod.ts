@@ -20,5 +20,6 @@ export * from "./replace.ts";
 export * from "./restore.ts";
 export * from "./rollback.ts";
 export * from "./scale.ts";
+export * from "./schema_change.ts";
 export * from "./shared_machine_loss.ts";
 export * from "./wiped_disk.ts";
