@@ -52,6 +52,11 @@ function notLeft(message: string): MycnetError {
   return new MycnetError("unavailable", message, { remedy });
 }
 
+/** Describes what can move only after the node's work has ended, such as an open region. */
+function lastHandover({ state, holdings }: Partial<NodeReport> = {}): string | undefined {
+  return state === "drained" && holdings !== undefined ? `handing over ${holdings}` : undefined;
+}
+
 /**
  * Prints a node's progress until it has stopped.
  * @param read returns its report, which is empty if it is not known, or undefined once it is gone.
@@ -75,12 +80,13 @@ export async function awaitStop(
     }
     // Silence means that it has stopped only after the end of its handover.
     if (report === undefined && progress === undefined) return;
-    if (progress !== undefined) {
-      if (host.now() - heardMs > silenceMs) {
-        throw notLeft(`"${id}" stopped answering while it was ${progress}`);
-      }
-      if (progress !== shown && !out.json) out.note(`"${id}" is ${printable(progress)}.`);
-      shown = progress;
+    if (progress !== undefined && host.now() - heardMs > silenceMs) {
+      throw notLeft(`"${id}" stopped answering while it was ${progress}`);
+    }
+    const activity = progress ?? lastHandover(report);
+    if (activity !== undefined) {
+      if (activity !== shown && !out.json) out.note(`"${id}" is ${printable(activity)}.`);
+      shown = activity;
       untilMs = host.now() + stopMs;
     }
     if (host.now() > untilMs) {

@@ -22,3 +22,8 @@ Deno.test("a node that falls silent or refuses during its handover has not left"
   await assert.rejects(follow(), /stopped answering while it was handing over/);
   await assert.rejects(follow(copying, { state: "ready", leaveRefusal: "no room" }), /no room/);
 });
+
+Deno.test("leave also waits for what moves after the drain", async () => {
+  const notes = await follow(...Array(300).fill({ state: "drained", holdings: "a region" }));
+  assert.deepEqual(notes, ['"x" is handing over a region.']);
+});
