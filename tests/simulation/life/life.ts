@@ -16,6 +16,8 @@ export class Life {
   readonly timeline: string[] = [];
   /** The processes that have finished a drain. */
   readonly drained = new WeakSet<Node>();
+  /** The ids of the nodes that have left. */
+  readonly departed = new Set<string>();
   /** How long a copy of a large state takes. */
   copySeconds = 0;
   /** When the latest fault or outage began. Undefined once the cluster has recovered. */

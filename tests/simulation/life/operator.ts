@@ -1,5 +1,4 @@
 /** The procedures of the operations manual, from which events are built. */
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { maintenance } from "../../../core/contracts/node.ts";
 import type { Node } from "../../../mod.ts";
 import type { Member } from "./cluster.ts";
@@ -59,6 +58,7 @@ export async function tryLeave(life: Life, host: Member): Promise<string | undef
   }
   await cluster.stop(host);
   cluster.discard(host);
+  life.departed.add(host.name);
 }
 
 /** Has a node leave, and asks again if a fault prevents that. */
@@ -70,15 +70,6 @@ export async function retire(life: Life, host: Member): Promise<void> {
     life.failUnlessDisturbed(`${host.name} cannot leave: ${refusal}`);
     await life.health.untilGood();
     return [refusal];
-  });
-}
-
-/** Waits until nothing lists a node that has left. */
-export async function assertForgotten(life: Life, { name }: Member): Promise<void> {
-  const { cluster } = life;
-  await life.eventually(`${name} has left, but is still listed`, 60_000, async () => {
-    const { voters, learners } = await cluster.worker.value.get(coordination).status();
-    return [...voters, ...learners].includes(name) ? ["in the Raft group"] : [];
   });
 }
 

@@ -1,4 +1,5 @@
 /** Runs one life: starts the cluster, goes through the steps, and checks after each. */
+import { coordination, replicationLog } from "../../../plugin.ts";
 import { type SimLogLine, simulate, type Simulation } from "../../../simulation.ts";
 import { assertHeals } from "../liveness.ts";
 import * as events from "./events/mod.ts";
@@ -13,6 +14,16 @@ const rareChecks = [
   { path: ["plugins", "peers", "paths", "checkInterval"], value: "500ms" },
   { path: ["plugins", "peers", "healthCheck", "activeInterval"], value: "500ms" },
 ];
+
+/** A node that has left leaves nothing behind. */
+async function remainsOfDeparted({ cluster, departed }: Life): Promise<string[]> {
+  const node = cluster.anyHost().value;
+  const { voters, learners } = await node.get(coordination).status();
+  const logs = await node.get(replicationLog).status();
+  return [{ name: "Raft", hosts: [...voters, ...learners] }, ...logs].flatMap(({ name, hosts }) =>
+    hosts.filter((id) => departed.has(id)).map((id) => `${name} lists ${id}`)
+  );
+}
 
 async function check(life: Life): Promise<void> {
   await life.load.pause();
@@ -53,6 +64,7 @@ async function live(life: Life, plan: Plan): Promise<void> {
   await check(life);
   life.copySeconds = plan.copySeconds;
   for (const step of plan.steps) await runStep(life, step);
+  await life.eventually("a node has left", settleMs, () => remainsOfDeparted(life));
   await life.health.untilGood();
 }
 
@@ -65,9 +77,10 @@ function printLogs(sim: Simulation): void {
 
 /** Runs a life. Its error has the seed, the timeline and the command that repeats it. */
 export async function runLife(plan: Plan): Promise<void> {
+  const maxVirtualMs = plan.steps.length * (600 + 8 * plan.copySeconds) * 1000;
   let life!: Life;
   try {
-    await simulate({ seed: plan.seed, runs: 1, stopNodes: false }, (sim) => {
+    await simulate({ seed: plan.seed, runs: 1, stopNodes: false, maxVirtualMs }, (sim) => {
       life = new Life(sim);
       return live(life, plan);
     });
