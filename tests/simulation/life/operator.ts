@@ -74,9 +74,12 @@ export async function retire(life: Life, host: Member): Promise<void> {
 }
 
 /** Edits the configuration file, and has the nodes reload it, at once or in turn. */
-export async function reconfigure(life: Life, changes: readonly Change[]): Promise<void> {
+export async function reconfigure(
+  life: Life,
+  changes: readonly Change[],
+  gapMs = life.sim.random.pick([0, 0, 700]),
+): Promise<void> {
   const { sim, cluster } = life;
-  const gapMs = sim.random.pick([0, 0, 700]);
   await life.load.rush(sim.random.pick(cluster.serving).value);
   life.note(`nodes reload ${gapMs} ms apart: ${describeChanges(changes)}`);
   cluster.changes.push(...changes);

@@ -1,4 +1,4 @@
-/** All nodes reload one setting, then several, and then one of every plugin. */
+/** All nodes reload one setting, then several, and at last one of every plugin at the same moment. */
 import { reconfigure } from "../operator.ts";
 import { drawChanges } from "../settings.ts";
 import type { LifeEvent } from "../types.ts";
@@ -9,7 +9,7 @@ export const reload: LifeEvent = {
     const { sim, cluster } = life;
     for (const share of [0, 0.2, 1]) {
       const node = await cluster.whenRunning(cluster.anyHost());
-      await reconfigure(life, drawChanges(sim.random, node, share));
+      await reconfigure(life, drawChanges(sim.random, node, share), share === 1 ? 0 : undefined);
       await life.health.untilGood();
     }
   },

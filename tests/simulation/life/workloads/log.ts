@@ -19,7 +19,11 @@ async function* slowSnapshot(state: Uint8Array, seconds: number): AsyncGenerator
 export function log(life: Life): Workload {
   const ledger = life.ledgers.open();
   let terms = 0;
-  let read = (): Promise<string[]> => Promise.reject(new Error("the log has no primary"));
+  let read = (): Promise<string[] | undefined> => Promise.resolve(undefined);
+  const check = async () => {
+    const ids = await read();
+    return ids === undefined ? ["the log has no primary"] : ledger.compare(ids);
+  };
   return {
     host(node) {
       const { disk } = life.sim.nodes.find((it) => it.name === node.id)!;
@@ -40,12 +44,14 @@ export function log(life: Life): Workload {
               primary.append(encode(id));
               primary.committed().then(() => {
                 ledger.acknowledge(id);
-                read = () => primary.committed().then(() => ids);
+                read = () => life.cluster.whileAlive(node, primary.committed().then(() => ids));
               }, () => {});
             },
           };
         }));
     },
-    check: async () => ledger.compare(await read()),
+    // The callers of a log look for its next primary themselves.
+    request: () => life.eventually("the log does not answer", 5000, check),
+    check,
   };
 }
