@@ -1,7 +1,8 @@
 /** The machines and processes of a life. A fault may end a process during any method here. */
 import type { MycnetConfig, Node } from "../../../mod.ts";
 import { type CrashOptions, type SimNode, simulatedNode } from "../../../simulation.ts";
-import type { Life } from "./life.ts";
+import type { Ledgers } from "./ledger.ts";
+import type { LifeState } from "./state.ts";
 import { type Change, withChanges } from "./settings.ts";
 
 export type Member = SimNode<Node>;
@@ -16,6 +17,11 @@ interface Process {
 
 const isDown = ({ state }: Member) => state === "stopped" || state === "crashed";
 
+interface Dependencies extends LifeState {
+  readonly ledgers: Ledgers;
+  readonly load: { serve(node: Node): void };
+}
+
 export class Cluster {
   /** The full nodes that belong to the cluster, oldest first. */
   readonly hosts: Member[] = [];
@@ -25,13 +31,13 @@ export class Cluster {
   release = 1;
   /** The operator's edits of the configuration file, which all nodes share. */
   readonly changes: Change[] = [];
-  readonly #life: Life;
+  readonly #life: Dependencies;
   readonly #processes = new WeakMap<Node, Process>();
   readonly #latest = new Map<string, Process>();
   readonly #addresses = new Map<string, string>();
   #maxDiskDelayMs = 2;
 
-  constructor(life: Life) {
+  constructor(life: Dependencies) {
     this.#life = life;
   }
 

@@ -1,8 +1,9 @@
 /** Checks that health is bad while something is wrong, and good again afterwards. */
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { isUp, watchHealth } from "../liveness.ts";
-import type { Member } from "./cluster.ts";
-import type { Life } from "./life.ts";
+import type { Cluster, Member } from "./cluster.ts";
+import type { Ledgers } from "./ledger.ts";
+import type { LifeState } from "./state.ts";
 
 /** The time that health may take to notice a fault, in ms. */
 const noticeMs = 30_000;
@@ -20,11 +21,16 @@ function delaysOf(member: Member): string[] {
   return waitingFor === undefined ? [] : [`${member.name} waits ${waitingFor}`];
 }
 
+interface Dependencies extends LifeState {
+  readonly cluster: Cluster;
+  readonly ledgers: Ledgers;
+}
+
 export class Health {
-  readonly #life: Life;
+  readonly #life: Dependencies;
   #lastBadMs = 0;
 
-  constructor(life: Life) {
+  constructor(life: Dependencies) {
     this.#life = life;
   }
 

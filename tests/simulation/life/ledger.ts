@@ -1,5 +1,5 @@
 /** The record of acknowledged writes, and of the events that are documented to lose some. */
-import type { Life } from "./life.ts";
+import type { LifeState } from "./state.ts";
 
 /**
  * - `restore`: the data goes back to a backup.
@@ -38,12 +38,12 @@ export class Ledger {
 
 /** All ledgers of a life. */
 export class Ledgers {
-  readonly #life: Life;
+  readonly #life: LifeState;
   readonly #ledgers: Ledger[] = [];
   /** The nodes that have lost their memory since the cluster was last healthy. */
   readonly #emptied = new Set<string>();
 
-  constructor(life: Life) {
+  constructor(life: LifeState) {
     this.#life = life;
   }
 

@@ -1,7 +1,9 @@
 /** Sends the workloads' requests. They cost CPU time, so most come in bursts around an operation. */
 import { z } from "zod";
 import { defineService, type Node } from "../../../mod.ts";
-import type { Life } from "./life.ts";
+import type { Cluster } from "./cluster.ts";
+import type { Health } from "./health.ts";
+import type { LifeState } from "./state.ts";
 
 /** Runs a request inside a handler, so that it is work in flight when that node drains. */
 const front = defineService("front", {
@@ -14,13 +16,18 @@ const trickleMs = 1000;
 /** The time after which a request counts as hanging, in ms. */
 const hangMs = 120_000;
 
+interface Dependencies extends LifeState {
+  readonly cluster: Cluster;
+  readonly health: Health;
+}
+
 export class Load {
-  readonly #life: Life;
+  readonly #life: Dependencies;
   readonly #pending = new Set<string>();
   #timer: ReturnType<typeof setInterval> | undefined;
   #requests = 0;
 
-  constructor(life: Life) {
+  constructor(life: Dependencies) {
     this.#life = life;
   }
 

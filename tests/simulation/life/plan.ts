@@ -3,7 +3,7 @@ import { parseArgs } from "node:util";
 import { Random } from "../../../simulation.ts";
 import { areSeedsGiven, seedsFor } from "../../harness/seeds.ts";
 import * as events from "./events/mod.ts";
-import type { LifeEvent } from "./types.ts";
+import type { LifeEvent } from "./event.ts";
 import * as workloads from "./workloads/mod.ts";
 
 type WorkloadName = keyof typeof workloads;

@@ -1,6 +1,6 @@
 /** Three new machines join, and the old nodes leave without a wait for health or for the copies. */
 import { retire } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const blueGreen: LifeEvent = {
   kind: "planned",

@@ -1,6 +1,6 @@
 /** One node runs the next release for a while, and is rolled back. */
 import { restart } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const canary: LifeEvent = {
   kind: "planned",

@@ -1,6 +1,6 @@
 /** A leave is cancelled, perhaps too late. If the node stays, another one can leave. */
 import { grow, leavesOf, retire, tryLeave } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const cancelledLeave: LifeEvent = {
   kind: "planned",

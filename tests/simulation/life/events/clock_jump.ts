@@ -1,5 +1,5 @@
 /** A wall clock is wrong for a while. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const clockJump: LifeEvent = {
   kind: "fault",

@@ -1,5 +1,5 @@
 /** A process is killed, or its machine loses power. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const crash: LifeEvent = {
   kind: "fault",

@@ -1,6 +1,6 @@
 /** A rolling restart with the next release of the application. */
 import { restart } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const deploy: LifeEvent = {
   kind: "planned",

@@ -1,7 +1,7 @@
 /** Each node in turn is drained, gets a changed configuration, and is restarted. */
 import { reconfigure, restart } from "../operator.ts";
 import { drawChanges } from "../settings.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const drain: LifeEvent = {
   kind: "planned",

@@ -1,5 +1,5 @@
 /** Neither files nor databases can grow on one machine. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const fullDisk: LifeEvent = {
   kind: "fault",

@@ -1,6 +1,6 @@
 /** All full nodes get SIGTERM within a second, and start again later. */
 import { staggered } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const fullStop: LifeEvent = {
   kind: "outage",

@@ -1,6 +1,6 @@
 /** An autoscaling group replaces every machine. It knows only health and SIGTERM. */
 import { grow, reconfigure } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const instanceRefresh: LifeEvent = {
   kind: "planned",

@@ -1,6 +1,6 @@
 /** A fourth node joins, and any node leaves. */
 import { grow, retire } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const leave: LifeEvent = {
   kind: "planned",

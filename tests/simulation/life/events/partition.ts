@@ -1,5 +1,5 @@
 /** One machine is cut off, in one direction or in both. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const partition: LifeEvent = {
   kind: "fault",

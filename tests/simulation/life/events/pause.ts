@@ -1,5 +1,5 @@
 /** A process stands still, as in a long garbage collection or a live migration. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const pause: LifeEvent = {
   kind: "fault",

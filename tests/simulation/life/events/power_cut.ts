@@ -1,6 +1,6 @@
 /** All full nodes lose power. */
 import { staggered } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const powerCut: LifeEvent = {
   kind: "outage",

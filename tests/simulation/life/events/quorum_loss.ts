@@ -1,5 +1,5 @@
 /** The full nodes cannot reach each other, for longer than health may take to say so. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const quorumLoss: LifeEvent = {
   kind: "outage",

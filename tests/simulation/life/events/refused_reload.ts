@@ -4,7 +4,7 @@ import { z } from "zod";
 import { capability, definePlugin } from "../../../../plugin.ts";
 import { reconfigure } from "../operator.ts";
 import { describeChanges, drawChanges, withChanges } from "../settings.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 const broken = definePlugin({
   name: "broken",

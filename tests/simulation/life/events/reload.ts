@@ -1,7 +1,7 @@
 /** All nodes reload one setting, then several, and at last one of every plugin at the same moment. */
 import { reconfigure } from "../operator.ts";
 import { drawChanges } from "../settings.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const reload: LifeEvent = {
   kind: "planned",

@@ -1,6 +1,6 @@
 /** Every machine is replaced in turn: a new node joins, and an old one leaves. */
 import { grow, retire } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const replace: LifeEvent = {
   kind: "planned",

@@ -1,6 +1,6 @@
 /** A backup is taken under load, and later replaces the data. */
 import { backups } from "../../../../plugin.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const restore: LifeEvent = {
   kind: "outage",

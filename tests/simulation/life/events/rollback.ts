@@ -1,6 +1,6 @@
 /** Every node gets the next release, and then the previous one again. */
 import { restart } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const rollback: LifeEvent = {
   kind: "planned",

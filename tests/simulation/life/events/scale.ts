@@ -1,6 +1,6 @@
 /** Two nodes join, one of them on a machine that has a node. Then two leave at the same time. */
 import { grow, retire } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const scale: LifeEvent = {
   kind: "planned",

@@ -8,7 +8,7 @@ import type { Member } from "../cluster.ts";
 import type { Life } from "../life.ts";
 import { schemaChanges } from "../schema/changes.ts";
 import { Caller, keys, MemberType } from "../schema/member_type.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 const trials = Object.entries(schemaChanges).map(([title, change], at) => ({
   title,

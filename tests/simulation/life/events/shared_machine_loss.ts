@@ -1,6 +1,6 @@
 /** A machine that runs two nodes loses power. */
 import { retire } from "../operator.ts";
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const sharedMachineLoss: LifeEvent = {
   kind: "outage",

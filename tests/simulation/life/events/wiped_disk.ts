@@ -1,5 +1,5 @@
 /** A node crashes, and comes back with its id and an empty disk. */
-import type { LifeEvent } from "../types.ts";
+import type { LifeEvent } from "../event.ts";
 
 export const wipedDisk: LifeEvent = {
   kind: "fault",

@@ -1,7 +1,7 @@
 /** A cron job. Without a fault, it runs exactly once at each of its times. */
 import { Effects } from "../effects.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 
 const periodMs = 5000;
 

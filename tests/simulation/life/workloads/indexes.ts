@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { codeOf, defineSession, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 import { Watch } from "../watch.ts";
 
 const guestOf = (release: number) =>

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { defineQueue } from "../../../../mod.ts";
 import { Effects, unfinished } from "../effects.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 
 const mails = defineQueue("mails", { version: 1, input: z.string(), attempts: 20 });
 

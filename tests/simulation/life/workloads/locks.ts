@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import type { Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 import { sleep } from "../watch.ts";
 
 export function locks(life: Life): Workload {

@@ -2,7 +2,7 @@
 import { replicationLog } from "../../../../core/contracts/replication_log.ts";
 import { store } from "../../../../core/contracts/store.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 import { sleep } from "../watch.ts";
 
 const encode = (value: unknown) => new TextEncoder().encode(JSON.stringify(value));

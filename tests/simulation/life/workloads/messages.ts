@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { defineMessage } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 import { sleep } from "../watch.ts";
 
 const receipt = defineMessage("custom.receipt", z.string());

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { z } from "zod";
 import { defineService, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 import { keepRunning } from "../watch.ts";
 
 const tickets = defineService("tickets", {

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { defineWorkflow } from "../../../../mod.ts";
 import { Effects, unfinished } from "../effects.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 
 const shipment = defineWorkflow("shipment", {
   version: 1,

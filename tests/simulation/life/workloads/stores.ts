@@ -3,7 +3,7 @@ import { z } from "zod";
 import type { Node } from "../../../../mod.ts";
 import type { Ledger } from "../ledger.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../types.ts";
+import type { Workload } from "../workload.ts";
 import { Watch } from "../watch.ts";
 
 function storeWorkload(life: Life, tier: "primary" | "latent", ledger: Ledger): Workload {

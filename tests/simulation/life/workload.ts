@@ -1,6 +1,5 @@
-/** What a file in workloads/ or events/ implements. */
+/** What a file in workloads/ implements. */
 import type { Node } from "../../../mod.ts";
-import type { Life } from "./life.ts";
 
 /** One feature's part of the application, with its load and its checks. */
 export interface Workload {
@@ -12,15 +11,4 @@ export interface Workload {
   request?(node: Node, id: string): Promise<void>;
   /** Returns what is wrong. After each event the load pauses, and this must soon return nothing. */
   check(node: Node): Promise<string[]> | string[];
-}
-
-/** Something that happens to the cluster. It ends with at least three running full nodes. */
-export interface LifeEvent {
-  /**
-   * - `planned`: it may fail no request and end no watch.
-   * - `outage`: it interrupts the service, and happens alone.
-   * - `fault`: it may interrupt the service, and also strikes during planned events.
-   */
-  readonly kind: "planned" | "outage" | "fault";
-  run(life: Life): Promise<void>;
 }
