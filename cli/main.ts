@@ -193,6 +193,7 @@ const control = controlPlugin({
   startedAt: 0,
   isReloading: () => false,
   node: () => ({
+    id: "",
     ready: false,
     draining: false,
     leaving: false,

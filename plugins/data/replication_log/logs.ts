@@ -173,6 +173,11 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       this.hosted.values().every((it) => it.records.hosts.length <= 1);
   }
 
+  /** See `Sweeper.retained`. */
+  get retained(): string[] {
+    return this.#sweeper.retained;
+  }
+
   /** See `Sweeper.unhosted`. */
   get unhosted(): string[] {
     return this.#sweeper.unhosted;

@@ -19,6 +19,8 @@ const lossSchema = z.strictObject({
 /** The shards that a health report lists by number. */
 const maxNamed = 32;
 const maxReasons = 8;
+/** How long a shard may wait to be created before health names it, in ms. */
+const creationMs = 20_000;
 
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
@@ -50,7 +52,10 @@ function problemsOf(name: string, log: LogHost): string[] {
   if (log.lacksRecords) {
     return [`this node cannot serve any shard of "${name}": the Raft group has not answered`];
   }
-  const known = log.placers.filter((it) => it.shard.record !== undefined);
+  const overdueMs = log.host.now() - creationMs;
+  const known = log.placers.filter(({ shard, health }) =>
+    shard.record !== undefined || (health.unplacedSinceMs ?? Infinity) <= overdueMs
+  );
   const stuck = known.filter((it) => it.health.problem !== undefined);
   const working = known.filter((it) => it.health.problem === undefined);
   const short = working.filter((it) => it.health.lastingLack !== undefined);
@@ -134,6 +139,15 @@ export function logHoldings(logs: Logs, absence: Absence): Holding[] {
         waitingFor: `to bring the copies of "${name}" in sync`,
       }));
   }
+  const retired = logs.retained.map((name) => ({
+    name: `shards of "${name}"`,
+    blocker: `it has shards of "${name}", which cannot move because it no longer hosts that; ` +
+      `host it again, or delete its data with \`mycnet sessions drop ${name}\``,
+  }));
+  return [...hostedHoldings(logs), ...retired];
+}
+
+function hostedHoldings(logs: Logs): Holding[] {
   return [...logs.hosted].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
     const transfers = logs.transfers.of(name);
     return {

@@ -32,6 +32,8 @@ export class ShardHealth {
   lastingLack: string | undefined;
   /** Names the learner that has slowed this primary's writes for too long. */
   lastingSlowdown: string | undefined;
+  /** Since when the shard has waited for its first record, in monotonic ms. */
+  unplacedSinceMs: number | undefined;
   readonly #shard: Shard;
   #slowdown: { node: string; readonly sinceMs: number; lastMs: number } | undefined;
   #stalledSinceMs: number | undefined;
@@ -49,6 +51,7 @@ export class ShardHealth {
   review(view: PlacementView, recordProblem: string | undefined, nowMs: number): void {
     const { record } = this.#shard;
     this.problem = recordProblem;
+    this.unplacedSinceMs = record === undefined ? this.unplacedSinceMs ?? nowMs : undefined;
     if (record === undefined) return;
     const running = runningMembers(view, record);
     const tooFew = shortage(view, record);

@@ -44,8 +44,8 @@ export class Sweeper implements Disposable {
   readonly oldest: Map<string, number> = new Map();
   readonly #dependencies: SweeperDependencies;
   readonly #log: RateLimitedLogger;
-  /** The keys of the shards that name this node as their primary, although their journal is unused. */
-  readonly #ledShards = new Set<string>();
+  /** This node's role in the shards whose records count on an unused journal, by their keys. */
+  readonly #roles = new Map<string, "primary" | "backup">();
   #pass: DisposableStack | undefined;
   #isStopped = false;
 
@@ -57,7 +57,18 @@ export class Sweeper implements Disposable {
 
   /** The logs that this node no longer hosts, and that no other node has taken over. */
   get unhosted(): string[] {
-    const logs = new Set(this.#ledShards.values().map((it) => it.split("/")[0]));
+    return this.#unhostedAmong(
+      [...this.#roles.keys()].filter((it) => this.#roles.get(it) === "primary"),
+    );
+  }
+
+  /** The logs that this node no longer hosts, but of which it still has an in-sync copy. */
+  get retained(): string[] {
+    return this.#unhostedAmong([...this.#roles.keys()]);
+  }
+
+  #unhostedAmong(shardKeys: readonly string[]): string[] {
+    const logs = new Set(shardKeys.map((it) => it.split("/")[0]));
     return [...logs].filter((it) => !this.#dependencies.hosted.has(it));
   }
 
@@ -67,7 +78,7 @@ export class Sweeper implements Disposable {
     if (storage === undefined || this.#isStopped) return;
     this.#pass?.dispose();
     const pass = this.#pass = new DisposableStack();
-    pass.defer(() => this.#ledShards.clear());
+    pass.defer(() => this.#roles.clear());
     const { signal } = pass.adopt(new AbortController(), (it) => it.abort());
     const run = () =>
       this.#watch(storage, signal).then(() => pass.dispose(), (error) => {
@@ -90,13 +101,14 @@ export class Sweeper implements Disposable {
     const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
     if (unused.size === 0) return;
     for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
-      if (kind === "view") this.#ledShards.clear();
+      if (kind === "view") this.#roles.clear();
       const dropped: DroppedLog[] = [];
       for (const { key, value } of entries) {
         const [log] = key.split("/");
         const record = value && unused.values().some((it) => it.isOf(log)) && decodeRecord(value);
-        if (record && record.members[0]?.node === node) this.#ledShards.add(key);
-        else this.#ledShards.delete(key);
+        const place = record ? record.members.findIndex((it) => it.node === node) : -1;
+        if (place >= 0) this.#roles.set(key, place === 0 ? "primary" : "backup");
+        else this.#roles.delete(key);
         if (key !== dropKey(log)) continue;
         const { generation } = decodeDrop(value);
         const isOld = (it: JournalFile) => it.isOf(log) && it.generation < generation;

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { maintenance } from "../../../core/contracts/node.ts";
+import { peers } from "../../../core/contracts/peers.ts";
 import { defineService, defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -268,4 +269,38 @@ scenario("a restart does not move the majority to another datacenter", once, asy
   }
   await sim.stop("b");
   assert.deepEqual((await sim.nodes[0].value.get(coordination).status()).learners, ["d"]);
+});
+
+scenario("a node does not leave with the data of a retired type", once, async (sim) => {
+  await seededByA(sim, "abc", { swim: false });
+  const methods = { touch: { input: z.void(), output: z.void() } };
+  const cart = defineSession("cart", { version: 1, shards: 1, state: z.null(), methods });
+  const hosted = sim.nodes.map((it) => it.value.host(cart, { create: () => null, touch() {} }));
+  await sim.run(3000);
+  for (const it of hosted) await it[Symbol.asyncDispose]();
+  await sim.run(10_000);
+  await assert.rejects(sim.nodes[0].value.get(maintenance).leave("c", false), /sessions drop cart/);
+});
+
+scenario(
+  "a voter that has lost its disk and leaves at once is no voter after",
+  once,
+  async (sim) => {
+    await seededByA(sim, "abc", { swim: false });
+    const [a, , c] = sim.nodes;
+    c.crash();
+    c.wipe();
+    await c.start();
+    await sim.until(() => c.value.get(peers).links().length > 0);
+    await c.value.cluster.leave();
+    assert.deepEqual((await a.value.get(coordination).status()).voters, ["a", "b"]);
+  },
+);
+
+scenario("three new nodes wait until all of them vote", once, async (sim) => {
+  const start = simulatedNode({ plugins: { raft: true, static: { seeds: ["a:7000"] } } });
+  for (const name of "abc") await sim.node(name, start);
+  await sim.run(200);
+  await sim.until(() => sim.nodes.every((it) => it.value.health().waitingFor === undefined));
+  assert.equal((await sim.nodes[0].value.get(coordination).status()).voters.length, 3);
 });

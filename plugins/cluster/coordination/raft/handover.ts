@@ -102,6 +102,18 @@ export class Handover implements Disposable {
     return "this node is stopping";
   }
 
+  /** Has the group drop a member that this node has lost with its disk, and so knows nothing of. */
+  async releaseLost(servers: () => readonly { readonly node: string }[]): Promise<void> {
+    const { host, self, signal, hasOtherFullNodes } = this.#setup;
+    const untilMs = host.now() + learnerMs;
+    for (let attempts = 0; hasOtherFullNodes() && host.now() < untilMs; attempts++) {
+      const known = servers();
+      const via = known[attempts % known.length]?.node;
+      if (via !== undefined && await this.#relay(self, via) === null) return;
+      await host.sleep(retryMs, signal);
+    }
+  }
+
   /** The member through which to ask, on every other attempt while the leader is out of reach. */
   #relayFor(attempts: number): string | undefined {
     const { self, member, reachableMembers } = this.#setup;

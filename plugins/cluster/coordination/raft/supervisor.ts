@@ -253,6 +253,16 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     return members.filter((it) => it.votes).map((it) => it.node).sort();
   }
 
+  /** True on a leader whose group is about to get more voters. It tolerates fewer failures until then. */
+  get isAddingVoters(): boolean {
+    const member = this.#member;
+    if (member?.raft.role !== "leader") return false;
+    const { members, previous = members } = member.raft.committedMembership;
+    const placed = this.#placement.placed(member);
+    const wanted = nextMembers(placed, this.#placement.policy) ?? placed;
+    return wanted.filter((it) => it.votes).length > previous.filter((it) => it.votes).length;
+  }
+
   /** True if this node is a voter. */
   get votes(): boolean {
     return !this.#hasLeft && this.voters.includes(this.#setup.identity.self.id);
@@ -308,6 +318,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     while (this.#isOffered && !this.#isMember && untilMs - host.now() > timeoutMs / 2) {
       await host.sleep(20, this.#closing.signal);
     }
+    if (!this.#isMember) await this.#handover.releaseLost(() => this.#otherGroups.servers);
     const reason = await this.#handover.release(node, untilMs - host.now());
     this.#hasLeft = reason === undefined;
     this.#isLeaving = this.#hasLeft;

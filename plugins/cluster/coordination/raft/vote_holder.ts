@@ -32,6 +32,9 @@ export function voteHolder(
       if (absence === "permanent") {
         return supervisor.votes ? [{ name, blocker: blocker() }] : [];
       }
+      if (supervisor.isAddingVoters) {
+        return [{ name, waitingFor: "to promote the new Raft voters" }];
+      }
       return supervisor.isCatchingUp ? [{ name, waitingFor: "to catch up with the Raft log" }] : [];
     },
     async handOver({ operation, timeoutMs }) {

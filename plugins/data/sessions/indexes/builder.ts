@@ -123,7 +123,7 @@ export class Builder {
     const endsRound = index.position === undefined && index.round !== index.claimedRound;
     await this.#updateClaims(index, endsRound && { claimedRound: index.round });
     for (const projection of index.projections!.filter((it) => it.isFilled && !it.hasClaimed)) {
-      const isSame = currentIndex(indexes, signature)?.projections!.includes(projection);
+      const isSame = currentIndex(indexes, signature)?.projections?.includes(projection);
       if (isSame) indexes.catalog.updateProjection(index, projection.id, { hasClaimed: true });
       else this.wake();
     }

@@ -65,7 +65,7 @@ const leaveAnswerMs = leaveHandoverMs + 1000;
 /** The maximum duration of a lease that is not renewed, in ms. */
 const longestTurnMs = 60_000;
 const goneCodes = ["unreachable", "undelivered", "timeout", "deadline_exceeded"];
-const rejoinRemedy = "A node that has left rejoins when it is started again.";
+const rejoinRemedy = "A node that has left rejoins when it is started with a running seed.";
 
 const timeout = z.union([z.string().max(20), z.number()]).optional();
 const turn = z.string().min(1).max(64);

@@ -32,6 +32,8 @@ export interface RestartChannel extends Pick<Maintenance, "report" | "restart" |
 
 /** The duration and renewal interval of the lease that excludes other rolling restarts, in ms. */
 const holdMs = 30_000;
+/** How long a problem that blocks a deploy may last, in ms. The node serves with that code. */
+const blockedMs = 10_000;
 const renewHoldMs = 10_000;
 /** The interval between polls of a restarting node, in ms. */
 const pollIntervalMs = 200;
@@ -259,6 +261,7 @@ export class RollingRestart {
     const { id, generation } = before;
     const sinceMs = host.now();
     let told: string | undefined;
+    let unblockedMs = sinceMs;
     while (true) {
       let now = await this.#ask(() => this.#channel.report(id));
       // Resend the request if it was lost, for example because the channel's node died.
@@ -275,7 +278,8 @@ export class RollingRestart {
       }
       told = waitingFor;
       if (told === undefined) return now;
-      if (host.now() > untilMs) return undefined;
+      if (!this.#isBlocked) unblockedMs = host.now();
+      if (host.now() > Math.min(untilMs, unblockedMs + blockedMs)) return undefined;
       await host.sleep(pollIntervalMs, signal);
     }
   }
