@@ -1,5 +1,6 @@
 /** `mycnet config`: reads, changes and compares the configuration of running nodes. */
 import { textOf } from "@mycnet/protocols/text";
+import type { NodeHealth } from "../../core/contracts/telemetry.ts";
 import type { ClusterView, ConfigView } from "../../core/contracts/views.ts";
 import { isRecord } from "../../core/kernel/plugins_config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -41,6 +42,13 @@ function pendingText({ key, reason, isOverride }: Pending[number]): string {
     ? " A restart discards overrides, so set it in the configuration file first."
     : "";
   return `${key} waits for a restart, because ${reason}.${advice}`;
+}
+
+/** A node knows only the last file that it has accepted. */
+async function warnOfRefusedFile(client: AdminClient, out: Output): Promise<void> {
+  const { node } = await client.get<{ node: NodeHealth }>("/api/v1/network/health");
+  const problem = node.reports.node?.reason;
+  if (problem !== undefined) out.note(`This is the node's last valid file: ${printable(problem)}.`);
 }
 
 /** @param pending is given if `from` is the file, and `to` the same node's running configuration. */
@@ -128,6 +136,7 @@ export const config: Command = defineCommand({
       if (verb === "get") out.value(word === undefined ? running : valueAt(running, word));
       else if (word === undefined) {
         printDiff(out, ["CONFIGURED", "RUNNING", "STATE"], declared, running, pending);
+        if (node === seenFrom && !out.json) await warnOfRefusedFile(client, out);
       } else printDiff(out, [node, word], running, (await read(word)).running);
       return exitCodes.ok;
     }

@@ -17,14 +17,12 @@ const moveMs = 6 * 60_000;
 /** Longer than the move itself, during which the refusals have other reasons, in ms. */
 const handoverMs = 2000;
 
-/** Orders the code of a workflow's hosts: by its highest version, and then by its signals and replies. */
+/** Orders the code of a workflow's hosts: by its highest version, and then by the signals and replies of that. */
 export function codeVersionOf(definitions: readonly WorkflowDefinition[]): number {
-  const parts = definitions.map((it) => it.workflow);
-  const names = parts.flatMap(({ signals = {}, replies = {} }) =>
-    [signals, replies].flatMap(Object.keys)
-  );
-  const fraction = names.length / (names.length + 1);
-  return Math.max(0, ...parts.map((it) => it.version)) + fraction;
+  const [latest] = definitions.map((it) => it.workflow).sort((a, b) => b.version - a.version);
+  if (latest === undefined) return 0;
+  const names = Object.keys(latest.signals ?? {}).length + Object.keys(latest.replies ?? {}).length;
+  return latest.version + names / (names + 1);
 }
 
 /**

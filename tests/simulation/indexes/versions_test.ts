@@ -19,7 +19,7 @@ const declared = item({
   byOwner: { ...byOwner, unchangedSince: 1 },
   byEmail: { ...byEmail, unchangedSince: 1 },
 }, { stateVersion: 2 });
-const lowered = (it) => ({ ...it, owner: it.owner.toLowerCase(), email: it.email?.toLowerCase() });
+const lowered = (it) => ({ ...it, owner: it.owner?.toLowerCase(), email: it.email?.toLowerCase() });
 const needsNewerCode = { code: "unavailable", details: { reason: "newer_state" } };
 
 /** Starts three hosts with 24 sessions, and deploys a definition on c. */
@@ -52,7 +52,7 @@ scenario("a canary converts for its own queries, and can be rolled back", once, 
   }
   await items.deploy(older, [items.hosts[2]]);
   assert.deepEqual(await owned(older, "Ada"), keysOf(24));
-  await sim.run(80_000);
+  await sim.run(90_000);
   await items.set("late", { email: "e3" });
   assert.deepEqual([await items.check("byOwner"), await items.check("byEmail")], [[], []]);
   await assertHeals(sim, items.hosts);
@@ -188,4 +188,65 @@ scenario("an idempotent call that reads a newer state finds a newer server", onc
   const client = items.node.client(lists);
   for (let call = 0; call < 50; call++) assert.equal(await client.count(), 24);
   await assert.rejects(client.count(undefined, { node: "b" }), needsNewerCode);
+});
+
+scenario("an old host gives out no value that newer code sees as taken", once, async (sim) => {
+  const { items, keyOn } = await canary(sim, newer, lowered);
+  const taken = { code: "unique_violation" };
+  await items.set(keyOn(true), { note: 1 });
+  const email = `E${Number(keyOn(true).slice(1))}`;
+  await assert.rejects(items.set(keyOn(false, 24), { email }), taken);
+  await items.set(keyOn(false, 24), { email: "NEW" });
+  await assert.rejects(items.set(keyOn(true, 24), { email: "new" }), taken);
+});
+
+scenario("a handler's change during the pass stops no old query", once, async (sim) => {
+  const { items, owned, keyOn } = await canary(sim, newer, () => new Promise(() => {}));
+  items.migrate = (it) => it;
+  await items.set(keyOn(true), { owner: "Bob" });
+  assert.equal((await owned(older, "Ada")).length, 23);
+});
+
+scenario("old code misses no new session with converted values", once, async (sim) => {
+  const { items, owned, keyOn } = await canary(sim, newer, lowered);
+  await items.set(keyOn(true, 24), { owner: "ada", rank: 0 });
+  await items.admin("POST", "/byOwner/rebuild");
+  await assert.rejects(owned(older, "Ada"), needsNewerCode);
+});
+
+scenario("the entries of a wrong migrate go with its last host", once, async (sim) => {
+  const { items, owned } = await canary(sim, newer, lowered);
+  const wrong = await items.add("d", "rhizomorph", false);
+  const handlers = Object.fromEntries(Object.keys(newer.methods).map((it) => [it, () => {}]));
+  const migrate = (it) => ({ ...it, owner: "typo" });
+  wrong.value.host(newer, { ...handlers, create: () => ({}), migrate });
+  await sim.run(10_000);
+  assert.deepEqual(await owned(newer, "typo"), keysOf(24));
+  await wrong.stop();
+  await sim.run(40_000);
+  assert.deepEqual(await owned(newer, "ada"), keysOf(24));
+});
+
+scenario("programs and operators find defaults, also computed ones", once, async (sim) => {
+  const items = await Items.start(sim, "a", older);
+  await items.fill(4, () => ({ note: 1 }));
+  const plan = z.string().default("free");
+  await items.deploy(item({ byPlan: { on: ["plan"] } }, { state: z.looseObject({ plan }) }));
+  assert.equal((await items.admin("GET", '/byPlan/count?where={"plan":"free"}')).count, 4);
+  const state = z.looseObject({ token: z.string().default(() => crypto.randomUUID()) });
+  await items.deploy(item({ byToken: { on: ["token"] } }, { state }));
+  const { token } = await items.session(keyOf(0)).get();
+  assert.deepEqual(await items.keys("byToken", { token }), [keyOf(0)]);
+});
+
+scenario("a schema is checked on older states, and after the last old host", once, async (sim) => {
+  const typeWith = (shape) => item({}, { state: z.looseObject(shape), stateVersion: 2 });
+  const { items, keyOn } = await canary(sim, typeWith({}), (it) => it);
+  const [a, b, c] = items.hosts;
+  await items.deploy(typeWith({ isBanned: z.boolean() }), [a]);
+  assert.match(items.reasons, /isBanned/);
+  await items.deploy(typeWith({ rank: z.int() }), [a, b]);
+  await items.set(keyOn(true), { rank: "first" });
+  await c.stop();
+  await sim.until(() => items.reasons.includes('"rank"'), 90_000);
 });

@@ -4,16 +4,19 @@
  */
 import { encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
+import { sessionLimits } from "../../../../core/contracts/sessions.ts";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { checkLimit } from "../host/draft.ts";
 import type { SessionType } from "../host/session_type.ts";
 import { fillDefaults } from "../host/state_defaults.ts";
+import { entriesOf, haveSamePlaces } from "../indexes/entries.ts";
 import { isSameLevel } from "../indexes/projections.ts";
 import type { ConvertedState, ConvertInput, IndexHosts, KeyedState } from "../indexes/requests.ts";
-import { specsOf } from "../indexes/spec.ts";
+import { type IndexSpec, specsOf } from "../indexes/spec.ts";
 
 /** How long `migrate` has for one state, in ms. */
 const migrateMs = 10_000;
@@ -26,27 +29,40 @@ export async function convertHere(
   type: SessionType,
   { stateVersion, index, states }: ConvertInput,
 ): Promise<ConvertedState[] | null> {
-  const hasIndex = index === undefined ||
-    specsOf(type.definition).some((it) =>
+  const spec = index &&
+    specsOf(type.definition).find((it) =>
       it.signature === index.signature && isSameLevel(it, { ...index, stateVersion })
     );
-  if (type.stateVersion !== stateVersion || !hasIndex) return null;
+  const lacksIndex = index !== undefined && spec === undefined;
+  if (type.stateVersion !== stateVersion || lacksIndex) return null;
   const results: ConvertedState[] = states.map(() =>
     `migrate did not return within ${migrateMs} ms`
   );
   const all = states.map(async (it, at) => {
-    results[at] = await convertOne(type, it).catch(textOf);
+    results[at] = await convertOne(type, it, spec).catch(textOf);
   });
   await raceTimeout(type.host, migrateMs, Promise.all(all), () => []);
   return [...results];
 }
 
-async function convertOne(type: SessionType, stored: KeyedState): Promise<Uint8Array> {
+async function convertOne(
+  type: SessionType,
+  stored: KeyedState,
+  spec: IndexSpec | undefined,
+): Promise<ConvertedState> {
   if (stored.stateVersion < type.stateVersion) {
-    return (await inCleanContext(() => type.migrate(stored.key, stored))).state;
+    const { state } = await inCleanContext(() => type.migrate(stored.key, stored));
+    return { state };
   }
-  const state = decodeState(stored.state);
-  return fillDefaults(type.definition.session.state, state) ? encode(state, "state") : stored.state;
+  const schema = type.definition.session.state;
+  const first = decodeState(stored.state);
+  if (spec === undefined || !fillDefaults(schema, first)) return { state: stored.state };
+  const state = encode(first, "state");
+  checkLimit("the session's state", state.length, sessionLimits.stateBytes, "bytes");
+  const second = decodeState(stored.state);
+  fillDefaults(schema, second);
+  const placesOf = (it: unknown) => entriesOf(spec, it, type.stateVersion);
+  return { state, isComputed: !haveSamePlaces(placesOf(first), placesOf(second)) };
 }
 
 /**
@@ -64,7 +80,7 @@ export async function inVersion(
     for (const [at, { key }] of states.entries()) {
       const result = results[at];
       if (typeof result === "string") throw cannotMigrate(hosts.type, key, result);
-      converted.set(key, result);
+      converted.set(key, result.state);
     }
   }
   if (converted.size === 0) return sessions;

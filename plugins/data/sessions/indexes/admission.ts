@@ -8,7 +8,9 @@ import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { levelOf } from "./catalog.ts";
 import { entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
+import { type NewerTerm, newerTerms } from "./newer_terms.ts";
 import { declaredEqual, needsProjection, projectionAt } from "./projections.ts";
+import type { Projector } from "./projector.ts";
 import type { Claimant, OpenHosts } from "./requests.ts";
 import type { ShardIndexes, StoredState } from "./shard_indexes.ts";
 import { indexesFormat, type IndexSpec, labelOf, levelIn, specsOf } from "./spec.ts";
@@ -35,10 +37,12 @@ export interface StateChange {
 export class Admission {
   readonly #indexes: ShardIndexes;
   readonly #unique: UniqueTerms;
+  readonly #projector: Projector;
   readonly #open: OpenHosts;
   readonly #declared: readonly IndexSpec[];
 
-  constructor(indexes: ShardIndexes, unique: UniqueTerms, open: OpenHosts) {
+  constructor(indexes: ShardIndexes, unique: UniqueTerms, open: OpenHosts, projector: Projector) {
+    this.#projector = projector;
     this.#indexes = indexes;
     this.#unique = unique;
     this.#open = open;
@@ -124,13 +128,15 @@ export class Admission {
     using claims = new DisposableStack();
     const claimed: WantedTerm[] = [];
     claims.defer(() => this.#releaseUnused(claimed));
+    const isOlder = this.#indexes.derive(change.after).some((it) => it.isOutdated);
+    const newer = isOlder ? await newerTerms(this.#indexes, this.#projector, change) : [];
     let obstacle = "the other shards have not answered";
     for (let failures = 0; !ended.signal.aborted && own.isOpen; failures++) {
       try {
-        const attempt = await this.#tryClaim(change, claimed, ended.signal);
+        const attempt = await this.#tryClaim(change, newer, claimed, ended.signal);
         if (attempt !== undefined) {
           claims.use(attempt);
-          return claims.move();
+          return newer.length === 0 ? claims.move() : this.#untilProjected(claims.move(), newer);
         }
         obstacle = "another change of the same value is undecided";
       } catch (error) {
@@ -150,19 +156,20 @@ export class Admission {
    */
   async #tryClaim(
     change: StateChange,
+    newer: readonly NewerTerm[],
     claimed: WantedTerm[],
     signal: AbortSignal,
   ): Promise<Attempt | undefined> {
     // An index may have been added or dropped during any wait.
-    let wanted = this.#check(change);
+    let wanted = this.#wanted(change, newer);
     const unconfirmed = wanted.filter(({ spec }) => this.#awaitsProjection(spec));
     if (unconfirmed.length > 0) {
       for (const { spec } of unconfirmed) await this.#confirmProjection(spec, signal);
-      wanted = this.#check(change);
+      wanted = this.#wanted(change, newer);
     }
     for (let rival = this.#rivalOf(wanted); rival !== undefined; rival = this.#rivalOf(wanted)) {
       await orAborted(rival.ended, signal);
-      wanted = this.#check(change);
+      wanted = this.#wanted(change, newer);
     }
     if (!this.#isFreeHere(change, wanted)) return undefined;
     using stack = new DisposableStack();
@@ -173,6 +180,24 @@ export class Admission {
     attempt.state = "granted";
     stack.move();
     return attempt;
+  }
+
+  #wanted(change: StateChange, newer: readonly NewerTerm[]): WantedTerm[] {
+    const own = this.#check(change);
+    const further = newer.filter(({ spec: { signature }, term }) =>
+      this.#indexes.catalog.find(signature) !== undefined &&
+      !own.some((it) => it.spec.signature === signature && it.term === term)
+    );
+    return [...own, ...further];
+  }
+
+  /** Keeps claims after their change is appended, until the newer terms have their entries. */
+  #untilProjected(claims: Disposable, newer: readonly NewerTerm[]): Disposable {
+    const convert = async ({ index, projection }: NewerTerm) =>
+      await this.#projector.catchUp(index, projection);
+    const release = () =>
+      Promise.allSettled(newer.map(convert)).then(() => claims[Symbol.dispose]());
+    return { [Symbol.dispose]: () => void release() };
   }
 
   /** A conversion may give a session any term, so none is handed out before all are claimed. */

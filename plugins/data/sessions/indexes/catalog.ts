@@ -53,6 +53,8 @@ export interface ShardIndex extends RowSpace {
   readonly hasAllClaims: boolean;
   /** The id of its latest projection. */
   readonly lastProjection?: number;
+  /** The latest state versions whose `migrate` was seen to change indexed values. */
+  readonly convertedAt?: readonly number[] | undefined;
 }
 
 interface StoredCatalog {
@@ -108,7 +110,7 @@ export class Catalog {
    */
   install(specs: readonly IndexSpec[]): void {
     const indexes = this.all.map((it) =>
-      this.isVoid && !it.isDropping ? this.#create(it.spec) : this.#upgraded(it)
+      this.isVoid && !it.isDropping ? this.#create(it.spec, it.convertedAt) : this.#upgraded(it)
     );
     let refused: IndexSpec | undefined;
     for (const spec of specs) {
@@ -139,6 +141,13 @@ export class Catalog {
     this.update(index, { projections });
   }
 
+  /** Records that the `migrate` of a version changes an index's values. */
+  noteConversion(index: ShardIndex, stateVersion: number): void {
+    const { convertedAt = [] } = index;
+    if (convertedAt.includes(stateVersion)) return;
+    this.update(index, { convertedAt: [...convertedAt, stateVersion].slice(-maxProjections) });
+  }
+
   /** Adds a level's projection, if it needs one. At the limit, the oldest of other code goes. */
   project(index: ShardIndex, level: StateLevel): void {
     if (index.projections === undefined || !needsProjection(level)) return;
@@ -154,7 +163,7 @@ export class Catalog {
 
   /** Has an index built again from scratch. */
   rebuild({ id, spec }: ShardIndex): void {
-    const indexes = this.all.map((it) => it.id === id ? this.#create(spec) : it);
+    const indexes = this.all.map((it) => it.id === id ? this.#create(spec, it.convertedAt) : it);
     this.#store(indexes, this.#stored!.lineage);
   }
 
@@ -194,7 +203,7 @@ export class Catalog {
     return { ...index, projections, lastProjection: 1, awaitsMigration: false };
   }
 
-  #create(spec: IndexSpec): ShardIndex {
+  #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
     const isEmpty = this.#hasNone(recordRows);
     return {
       spec,
@@ -210,7 +219,7 @@ export class Catalog {
       migrations: 0,
       awaitsMigration: false,
       hasAllClaims: false,
-      ...this.#hasProjections && { projections: [] },
+      ...this.#hasProjections && { projections: [], convertedAt },
     };
   }
 

@@ -1,6 +1,6 @@
-/** Records what the conversion of some sessions has given. Their states stay as they are. */
+/** Records what the conversion of some sessions has given. It stores no migrated state. */
 import { encode } from "@mycnet/protocols/codec";
-import { recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
+import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { type Entries, entriesOf, haveSamePlaces } from "./entries.ts";
@@ -17,6 +17,8 @@ const maxReasonLength = 500;
 export class ConversionStep {
   /** True if a session's entries have changed although its state has not. */
   hasOtherResult = false;
+  /** True if `migrate` has changed values by which the previous version finds a session. */
+  convertsValues = false;
   /** See `Projection.counterexample`. */
   counterexample: string | undefined;
   readonly #indexes: ShardIndexes;
@@ -50,6 +52,11 @@ export class ConversionStep {
       rows.push(writeOf(failed, encode(entries.slice(0, maxReasonLength).toWellFormed())));
       return term.append({ time, rows });
     }
+    if (typeof result === "object" && result.isComputed && isCurrent && !term.locks.isHeld(key)) {
+      // No query could find it otherwise. Older code keeps the field, so a rollback stays safe.
+      const record = { ...decodeRecord(value!), state: result.state };
+      return term.append({ time, rows: [type.write(key, record)] });
+    }
     if (hasFailed) rows.push(writeOf(failed, undefined));
     if (isCurrent && this.#contradictsDeclaration(stored, entries)) this.counterexample ??= key;
     const change = this.#changeTo(key, stored, entries);
@@ -66,7 +73,7 @@ export class ConversionStep {
   #entriesOf(result: ConvertedState): Entries | string {
     if (typeof result === "string") return result;
     const { spec } = this.#index;
-    const entries = entriesOf(spec, decodeState(result), spec.stateVersion);
+    const entries = entriesOf(spec, decodeState(result.state), spec.stateVersion);
     return entries.problem?.message ?? entries;
   }
 
@@ -86,6 +93,11 @@ export class ConversionStep {
     const { id } = this.#projection;
     const conversion = { projection: id, terms, order };
     const before = { stored, conversions: this.#indexes.conversionsOf(index, key, stored) };
+    const { stateVersion } = this.#projection;
+    const previous = index.projections!.findLast((it) => it.stateVersion < stateVersion);
+    const known = placesIn(before, previous?.id);
+    this.convertsValues ||= stored.stateVersion < stateVersion && known.terms.length > 0 &&
+      !haveSamePlaces(known, conversion);
     if (haveSamePlaces(placesIn(before, id), conversion)) return undefined;
     const conversions = before.conversions.filter(({ projection }) =>
       projection !== id && index.projections!.some((it) => it.id === projection)

@@ -52,7 +52,6 @@ export class PrimaryIndexes {
       },
     });
     this.unique = new UniqueTerms(this.own, transactions);
-    this.admission = new Admission(this.own, this.unique, shared.open);
     this.builder = new Builder({
       indexes: this.own,
       unique: this.unique,
@@ -61,6 +60,7 @@ export class PrimaryIndexes {
       code: shared.code,
       transactionsEnded: () => transactions().outcomes.all(),
     });
+    this.admission = new Admission(this.own, this.unique, shared.open, this.builder.projector);
     term.primary.signal.addEventListener("abort", () => shared.watchers.notifyAll(), {
       once: true,
     });

@@ -8,7 +8,7 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import type { Term } from "../host/term.ts";
-import { type Entries, haveSamePlaces, type Places } from "./entries.ts";
+import type { Places } from "./entries.ts";
 import type { Projection } from "./projections.ts";
 import { conversionsRow, positionOf, present, type RowSpace, termRow, writeOf } from "./rows.ts";
 
@@ -88,21 +88,4 @@ export function replaceEntries(
 /** Returns the terms that a session has in any projection. */
 export function termsOf({ stored, conversions }: SessionEntries): string[] {
   return [...new Set([stored, ...conversions].flatMap((it) => it.terms))];
-}
-
-/** True if a change to a newer version may have moved a session because `migrate` converts its values. */
-export function isConvertedBy(
-  { projections = [] }: RowSpace,
-  before: SessionEntries & { readonly stored: Entries },
-  after: Entries,
-): boolean {
-  const { stateVersion } = before.stored;
-  if (stateVersion === 0 || stateVersion >= after.stateVersion) return false;
-  const writer = projections.findLast((it) => it.stateVersion === after.stateVersion);
-  if (writer === undefined) return false;
-  const reader = projections.findLast((it) => it.stateVersion < after.stateVersion);
-  const seen = placesIn(before, reader?.id);
-  if (seen.terms.length === 0) return false;
-  if (writer.isFilled) return !haveSamePlaces(seen, placesIn(before, writer.id));
-  return (writer.unchangedSince ?? Infinity) >= after.stateVersion && !haveSamePlaces(seen, after);
 }

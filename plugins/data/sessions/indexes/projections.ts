@@ -98,7 +98,8 @@ export function afterStart(
 ): Partial<Projection> {
   const known = { source, unchangedSince };
   if (!projection.hasConverted) return known;
-  if (projection.source !== undefined && projection.source.code !== source.code) {
+  const isFirstPass = projection.source === undefined && !projection.isFilled;
+  if (!isFirstPass && projection.source?.code !== source.code) {
     return { ...known, ...newPass, isSuspect: true };
   }
   return projection.position === undefined ? { ...known, ...newPass } : { ...known, repeats: true };

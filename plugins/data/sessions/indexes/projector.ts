@@ -5,7 +5,9 @@
 import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { codeOf } from "../../../../core/kernel/errors.ts";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import { convertHere } from "../data/state_conversion.ts";
 import { type LiveRow, recordRows, type RowRange } from "../host/row_order.ts";
@@ -13,6 +15,7 @@ import { Semaphore } from "../host/semaphore.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { ConversionStep } from "./conversion_step.ts";
+import { entriesOf, type Places } from "./entries.ts";
 import { afterStep, currentIndex } from "./pacing.ts";
 import { isSameLevel, needsConversion, newPass, type Projection } from "./projections.ts";
 import type { ConvertedState, KeyedState, OpenHosts } from "./requests.ts";
@@ -24,8 +27,12 @@ import { covers, levelIn } from "./spec.ts";
 const stepsPerTurn = 16;
 /** The time between two attempts to find a host with a projection's code, in ms. */
 const searchMs = 2000;
+/** How long a call waits for a host with newer code, which may be down, in ms. */
+const previewMs = 1000;
 /** How often a projection of newer code checks that a host still has that code, in ms. */
 const probeMs = 15_000;
+/** After this long without the latest `migrate`, that of any host of the version is used, in ms. */
+const sourceMs = 5000;
 /** A projection is given up after this long without such a host, as after a rollback, in ms. */
 const abandonMs = 60_000;
 /** A session that `migrate` has failed for is tried again, since that may depend on other systems. */
@@ -85,7 +92,9 @@ export class Projector {
       } catch (error) {
         const { missingSinceMs } = this.#progressOf(target);
         if (missingSinceMs === undefined) throw error;
-        if (this.#indexes.type.host.now() - missingSinceMs >= abandonMs) this.#abandon(target);
+        const missingMs = this.#indexes.type.host.now() - missingSinceMs;
+        if (projection.source !== undefined && missingMs >= sourceMs) this.#forgetSource(target);
+        else if (missingMs >= abandonMs) this.#abandon(target);
         delayMs = Math.min(delayMs, searchMs);
       }
     }
@@ -103,6 +112,18 @@ export class Projector {
     return progress.next;
   }
 
+  /** Returns where a projection would have a state, or undefined if that is not known in time. */
+  async preview(
+    index: ShardIndex,
+    projection: Projection,
+    state: KeyedState,
+  ): Promise<Places | undefined> {
+    const converting = this.#convert({ index, projection }, [state]).catch(() => []);
+    const [result] = await raceTimeout(this.#indexes.type.host, previewMs, converting, () => []);
+    if (typeof result !== "object") return undefined;
+    return entriesOf(index.spec, decodeState(result.state), projection.stateVersion);
+  }
+
   /** Returns some of the sessions that cannot be converted. */
   failuresOf(index: ShardIndex, { id }: Projection, limit: number): IndexFault[] {
     return this.#indexes.term.scan(projectionMarks(index, "failed", id), limit).take(limit)
@@ -117,7 +138,9 @@ export class Projector {
       if (steps === stepsPerTurn) return 0;
     }
     const retryInMs = await this.#retryFailed(target);
-    if (covers(levelIn(definition, index.spec), projection)) return retryInMs;
+    const own = levelIn(definition, index.spec);
+    const isOlder = covers(own, projection) && !isSameLevel(own, projection);
+    if (isOlder || this.#hasCodeOf(target)) return retryInMs;
     if (host.now() - this.#progressOf(target).answeredMs >= probeMs) {
       await this.#convert(target, []);
     }
@@ -233,6 +256,7 @@ export class Projector {
     if (!projection.hasConverted) update({ hasConverted: true });
     const step = new ConversionStep(this.#indexes, index, projection);
     states.forEach((state, at) => step.record(state, results[at]));
+    if (step.convertsValues) this.#indexes.catalog.noteConversion(index, projection.stateVersion);
     const { counterexample, hasOtherResult } = step;
     if (counterexample !== undefined && projection.counterexample === undefined) {
       update({ counterexample });
@@ -245,23 +269,34 @@ export class Projector {
   /** @throws `unavailable` if no host has the code. */
   async #convert(target: Target, states: readonly KeyedState[]): Promise<ConvertedState[]> {
     const { type, term } = this.#indexes;
-    const { open, code } = this.#dependencies;
+    const { open } = this.#dependencies;
     const { index: { spec }, projection } = target;
     const { stateVersion, defaulted, source } = projection;
     const input = { stateVersion, index: { signature: spec.signature, defaulted }, states };
-    const isOwn = isSameLevel(levelIn(type.definition, spec), projection);
-    if (isOwn && (source?.code ?? code) === code) return (await convertHere(type, input))!;
+    if (this.#hasCodeOf(target)) return (await convertHere(type, input))!;
     const progress = this.#progressOf(target);
     try {
       const hosts = await open({ signal: term.primary.signal, isOnce: true });
-      const results = await hosts.convert(input, source?.node);
+      const results = await hosts.convert({ ...input, code: source?.code }, source?.node);
       progress.answeredMs = type.host.now();
       progress.missingSinceMs = undefined;
       return results;
     } catch (error) {
-      if (codeOf(error) === "unavailable" && !isOwn) progress.missingSinceMs ??= type.host.now();
+      if (codeOf(error) === "unavailable") progress.missingSinceMs ??= type.host.now();
       throw error;
     }
+  }
+
+  #hasCodeOf({ index, projection }: Target): boolean {
+    const { code } = this.#dependencies;
+    const own = levelIn(this.#indexes.type.definition, index.spec);
+    return isSameLevel(own, projection) && (projection.source?.code ?? code) === code;
+  }
+
+  #forgetSource(target: Target): void {
+    this.#progressOf(target).missingSinceMs = undefined;
+    const change = { ...newPass, source: undefined, isSuspect: true };
+    this.#indexes.catalog.updateProjection(target.index, target.projection.id, change);
   }
 
   #abandon(known: Target): void {

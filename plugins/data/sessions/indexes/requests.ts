@@ -119,11 +119,17 @@ export interface ConvertInput {
   readonly stateVersion: number;
   /** Set if that code must also have an index with these defaults. */
   readonly index?: Pick<IndexSpec, "signature" | "defaulted"> | undefined;
+  /** Set if only a host with this `ProjectionSource.code` will do. */
+  readonly code?: string | undefined;
   readonly states: readonly KeyedState[];
 }
 
 /** A converted state, or why there is none. */
-export type ConvertedState = Uint8Array | string;
+export type ConvertedState = string | {
+  readonly state: Uint8Array;
+  /** True if the index has a default that differs each time, such as a random id. */
+  readonly isComputed?: boolean;
+};
 
 /** The requests that need the permission to read sessions, by name. */
 export interface IndexReads {

@@ -6,7 +6,6 @@
  * | `x`                        | the catalog                                                    |
  * | `x<id>e<hash><position>`   | an entry. Its _position_ is its ordered value, a space and key |
  * | `x<id>v`                   | the highest state version of its sessions, unless that is 1    |
- * | `x<id>u`                   | the highest state version that has replaced converted values   |
  * | `x<id>m <key>`             | the session's entries in the projections where they differ     |
  * | `x<id>n<projection> <key>` | the session has changed, and has to be converted again         |
  * | `x<id>b<projection> <key>` | the session cannot be converted, and why                       |
@@ -113,11 +112,6 @@ export function versionOfMark(row: string): number {
 /** Returns the key of the row with an index's highest state version. */
 export function versionRow({ id }: RowSpace): string {
   return `${catalogRow}${id}v`;
-}
-
-/** Returns the key of the row with the highest state version that has replaced converted values. */
-export function divergenceRow({ id }: RowSpace): string {
-  return `${catalogRow}${id}u`;
 }
 
 /** Returns the key of the row with a session's conversions. */

@@ -94,7 +94,8 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
       }
     }),
 
-  convert: ({ shared }, input) => convertHere(shared.type, input),
+  convert: ({ shared }, input) =>
+    (input.code ?? shared.code) === shared.code ? convertHere(shared.type, input) : null,
 
   async hasClaimed({ primaries }, { signature, level }) {
     const projections = primaries.map((it) => projectionAt(indexFor(it, signature, level), level));

@@ -28,7 +28,6 @@ import {
 } from "./entries.ts";
 import {
   type Conversion,
-  isConvertedBy,
   placesIn,
   readConversions,
   replaceEntries,
@@ -39,7 +38,6 @@ import { isBehind, needsConversion, type Projection, projectionAt } from "./proj
 import {
   addEntryWrites,
   addMarkWrites,
-  divergenceRow,
   entryRows,
   positionOf,
   present,
@@ -164,7 +162,8 @@ export class ShardIndexes {
 
   /** Returns the highest state version that a session has had since an index was created. */
   newestVersion(index: ShardIndex): number {
-    return this.#readVersion(versionRow(index));
+    const value = this.term.read(versionRow(index));
+    return value === undefined ? 1 : decode(value) as number;
   }
 
   /** True if newer code has stored sessions under values that a version's code does not ask for. */
@@ -172,17 +171,13 @@ export class ShardIndexes {
     const newest = this.newestVersion(index);
     if (newest <= stateVersion) return false;
     // Code that does not declare the index may have renamed its fields.
-    return newest > index.spec.stateVersion ||
-      this.#readVersion(divergenceRow(index)) > stateVersion;
+    if (newest > index.spec.stateVersion) return true;
+    return index.convertedAt?.some((it) => it > stateVersion && it <= newest) ?? false;
   }
 
-  #readVersion(row: string): number {
-    const value = this.term.read(row);
-    return value === undefined ? 1 : decode(value) as number;
-  }
-
-  #raiseVersion(row: string, version: number, rows: Row[]): void {
-    if (version <= this.#readVersion(row)) return;
+  #raiseVersion(index: ShardIndex, version: number, rows: Row[]): void {
+    if (version <= this.newestVersion(index)) return;
+    const row = versionRow(index);
     const earlier = rows.findLast((it) => it.key === row)?.value;
     const isNewest = earlier === undefined || version > (decode(earlier) as number);
     if (isNewest) rows.push(writeOf(row, encode(version)));
@@ -260,7 +255,7 @@ export class ShardIndexes {
       this.#unmarked.delete(index.id);
       this.#hooks.hasWork(markMs);
     }
-    if (after.stateVersion > 1) this.#raiseVersion(versionRow(index), after.stateVersion, rows);
+    if (after.stateVersion > 1) this.#raiseVersion(index, after.stateVersion, rows);
   }
 
   /** Has a changed session converted again, or removes its marks once it is up to date. */
@@ -408,9 +403,6 @@ export class ShardIndexes {
       this.#addProjectionMarks(index, key, before, after, rows);
     }
     const conversions = this.conversionsOf(index, key, before);
-    if (isConvertedBy(index, { stored: before, conversions }, after)) {
-      this.#raiseVersion(divergenceRow(index), after.stateVersion, rows);
-    }
     if (conversions.length === 0) {
       addEntryWrites(index, key, before, after, rows);
       if (index.spec.unique) this.#addTodos(index, key, before, after, rows);

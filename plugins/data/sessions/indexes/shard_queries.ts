@@ -16,7 +16,7 @@ import { answering, maxProjections, needsConversion, type Projection } from "./p
 import { obstacleTo } from "./readiness.ts";
 import type { EntriesInput, HostPage, PageInput } from "./requests.ts";
 import { entryRows, positionOfEntry, sessionIn } from "./rows.ts";
-import { indexesFormat, labelOf, type StateLevel } from "./spec.ts";
+import { asStored, indexesFormat, labelOf, levelIn, type StateLevel } from "./spec.ts";
 
 /** A host's page ends with the session that takes its states beyond this size, in bytes. */
 const pageBytes = 4 * 1024 * 1024;
@@ -74,7 +74,10 @@ function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe
   const obstacle = obstacleTo(primary, index, input);
   if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
     const range = entryRows(index, input.term, input.range);
-    return { primary, index, range, within: answering(index, input)! };
+    // An operator has no code, and finds what the host's own would.
+    const isOperator = input.stateVersion === asStored.stateVersion;
+    const level = isOperator ? levelIn(type.definition, index.spec) : input;
+    return { primary, index, range, within: answering(index, level) ?? "stored" };
   }
   const { code = "unavailable", reason, remedy, needsNewerHost, needsNewerCaller } = obstacle;
   if (needsNewerCaller) {

@@ -23,7 +23,7 @@ import type { SessionType } from "../host/session_type.ts";
 import { fillDefaults } from "../host/state_defaults.ts";
 import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
 import { runningSchemas, schemaOf } from "./host_schemas.ts";
-import { mismatchOf } from "./validation.ts";
+import { mismatchOf, upToDateState } from "./validation.ts";
 
 /** The first page of each shard is the sample. */
 const pageQuery = {
@@ -41,6 +41,8 @@ const sampleMs = 60_000;
 /** The pause between two pages, and before a page with a mismatch is read again, in ms. */
 const pauseMs = 10;
 const recheckMs = 5000;
+/** How often a host asks whether others still have another schema, in ms. */
+const othersMs = 30_000;
 /** A former host no longer knows that a worker is a host, and refuses it. */
 const absentCodes = ["unavailable", "permission_denied"];
 const retries = { initial: 200, cap: 10_000, least: 0.5 };
@@ -115,9 +117,30 @@ export class DeployCheck implements Disposable {
     if (schemas.some((it) => isSameSchema(it, own))) return;
     // The first schema of a version is trusted, also that of a program from release 5.
     const isChanged = schemas.some((it) => it.stateVersion === own.stateVersion);
-    const isAccepted = isChanged ? await this.#checkStates() : true;
+    while (isChanged && !await this.#checkStates()) {
+      if (!await this.#untilLast()) return;
+    }
     this.#endHolding();
-    if (isAccepted) await this.#retry(() => acceptSchema(this.#engine, name, own, signal));
+    await this.#retry(() => acceptSchema(this.#engine, name, own, signal));
+  }
+
+  /**
+   * Waits until no host has another schema, since the last such host may stop instead of restarting.
+   * Returns false once another host has accepted this one.
+   */
+  async #untilLast(): Promise<boolean> {
+    const { log, openShards, self } = this.#node;
+    const { host, name } = this.#type;
+    const { signal } = this.#stopped;
+    const own = schemaOf(this.#type);
+    const shards = await this.#retry(() => openShards(name, { signal }));
+    while (true) {
+      await host.sleep(othersMs, signal);
+      const { schemas } = await this.#retry(() => readHistory(this.#engine, name, signal));
+      if (schemas.some((it) => isSameSchema(it, own))) return false;
+      const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
+      if (hosts.every((it) => isSameSchema(it, own) && it.node >= self().id)) return true;
+    }
   }
 
   /** Resolves when the states match. Returns true if no running host has another schema. */
@@ -208,7 +231,16 @@ async function firstMismatch(
 ): Promise<string | undefined> {
   const schema = type.definition.session.state;
   for (const [key, , , , stateVersion, bytes] of sessions) {
-    // Other versions are left to `migrate`, and no schema is to blame for an undecodable state.
+    if (stateVersion < type.stateVersion) {
+      const outcome = await upToDateState(type, { key, stateVersion, state: bytes! }).catch((it) =>
+        it
+      );
+      // The schema throws this. Other errors are those of `migrate`, and may quote a value.
+      if (outcome instanceof TypeError) {
+        return `${outcome.message} in the session ${JSON.stringify(key)}`;
+      }
+    }
+    // Newer versions have their own code, and no schema is to blame for an undecodable state.
     const state = stateVersion === type.stateVersion ? tryDecode(bytes!) : undefined;
     if (state === undefined) continue;
     fillDefaults(schema, state);

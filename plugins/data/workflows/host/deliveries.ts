@@ -192,7 +192,7 @@ function runOf(
   }
 }
 
-/** Without the run's version, or a newer host's signal, it stores the value that its sender has checked. */
+/** Without the run's version, or a signal that newer code has, it stores the value that its sender has checked. */
 function parsedSignal(
   { runs }: RunRef,
   run: RunRecord,
@@ -201,6 +201,7 @@ function parsedSignal(
   const definition = runs.workflow.versions.get(run.version)?.definition;
   if (definition === undefined) return value;
   const isKnown = Object.hasOwn(definition.workflow.signals ?? {}, name);
-  if (!isKnown && runs.shard.requestNewerHost()) return value;
+  const isLatest = runs.workflow.versions.keys().every((it) => it <= run.version);
+  if (!isKnown && (runs.shard.requestNewerHost() || isLatest)) return value;
   return encodeParsed(signalSchema(definition, name), decode(value), () => `the signal "${name}"`);
 }
