@@ -198,7 +198,7 @@ const planted = {
     /differs from a scan|without a session|is unique/,
     (original) =>
       function (index, key, before, after, rows) {
-        original.call(
+        return original.call(
           this,
           index,
           key,

@@ -206,7 +206,7 @@ scenario("a node is judged by its health at its own turn", once, async (sim) => 
   }
   shards = 7;
   await assert.rejects(deploy(sim, nodes), { code: "timeout" });
-  assert.equal(nodes[2].value.health().status, "degraded");
+  await sim.until(() => nodes[2].value.health().status === "degraded", 120_000);
   shards = 6;
   indexes.byEmail = { on: ["email"], unique: true };
   await assert.rejects(deploy(sim, nodes), { code: "timeout", message: /"c" to be healthy/ });

@@ -382,7 +382,7 @@ export class ShardIndexes {
     const after = this.derive(newRecord);
     const indexes = this.catalog.active;
     for (let at = 0; at < indexes.length; at++) {
-      const conversions = this.#addWrites(indexes[at], key, before[at], after[at], added);
+      const conversions = this.addWrites(indexes[at], key, before[at], after[at], added);
       if (this.#watchers.isEmpty) continue;
       for (const places of [before[at], after[at], ...conversions]) {
         this.#findWatched(indexes[at], key, places, watched);
@@ -391,7 +391,7 @@ export class ShardIndexes {
   }
 
   /** Adds what a session's change means for one index to `rows`. Returns its former conversions. */
-  #addWrites(
+  addWrites(
     index: ShardIndex,
     key: string,
     before: Entries,
