@@ -98,15 +98,19 @@ export class NodeLifecycle {
   async #handOverRest(holder: Holder): Promise<void> {
     const { host } = this.#parts;
     const { signal } = new AbortController();
-    let failure: string | undefined;
+    let outcome: "done" | "failed" | undefined;
     void tryHandOver(holder, { operation: "leave", timeoutMs: Infinity, workMs: 0, signal })
-      .then((reason) => failure = reason);
+      .then((failure) => outcome = failure === undefined ? "done" : "failed");
+    await host.barrier(); // Most handovers only start something.
     // Data has had the whole drain to get past an obstacle.
     let movingMs = stageOf(holder) === "data" ? -Infinity : host.now();
-    while (this.#awaitsHandover && failure === undefined) {
-      const movable = holdingsOf([holder], "permanent").filter((it) => it.blocker === undefined);
-      if (movable.some((it) => it.obstacle === undefined)) movingMs = host.now();
-      if (movable.length === 0 || host.now() - movingMs >= obstacleMs) return;
+    while (this.#awaitsHandover && outcome !== "failed") {
+      const holdings = holdingsOf([holder], "permanent");
+      if (holdings.length > 0) {
+        const movable = holdings.filter((it) => it.blocker === undefined);
+        if (movable.some((it) => it.obstacle === undefined)) movingMs = host.now();
+        if (movable.length === 0 || host.now() - movingMs >= obstacleMs) return;
+      } else if (outcome === "done") return;
       await host.sleep(holdingsCheckMs);
     }
   }

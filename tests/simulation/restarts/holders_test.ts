@@ -154,3 +154,12 @@ scenario("a reader of the deprecated slots sees the holders", once, async (sim) 
   }
   assert.deepEqual(seen, ["to hand over 2 files", "there is no archive"]);
 });
+
+scenario("cluster.leave() waits for a handover that lists no holdings", once, async (sim) => {
+  let isFlushed = false;
+  const flush = () => sim.run(3000).then(() => void (isFlushed = true));
+  const holder = { holdings: () => [], handOver: (it) => it.operation === "leave" && flush() };
+  const { b } = await start(sim, (it) => it.contribute(holders, holder));
+  await b.value.cluster.leave();
+  assert.ok(isFlushed);
+});
