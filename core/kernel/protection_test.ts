@@ -6,7 +6,10 @@ import { Kernel } from "./kernel.ts";
 import { definePlugin, maybe } from "./plugin.ts";
 import { type ReloadGuard, reloadGuards } from "./reload_guard.ts";
 
-const [base, holder, extra, other] = ["base", "holder", "extra", "other"].map((it) => thing(it));
+const base = thing("base");
+const holder = thing("holder");
+const extra = thing("extra");
+const other = thing("other");
 
 /** Starts a guarded plugin on top of one whose `limit` is live and whose `port` is not. */
 async function lab(guard: ReloadGuard = { holds: () => "orders" }) {

@@ -250,3 +250,30 @@ scenario("a schema is checked on older states, and after the last old host", onc
   await c.stop();
   await sim.until(() => items.reasons.includes('"rank"'), 90_000);
 });
+
+scenario(
+  "a unique field is renamed in the guide's steps, and no login waits",
+  once,
+  async (sim) => {
+    const byMail = { on: ["mail"], unique: true };
+    const items = await Items.start(sim, "abc", item({ byEmail }));
+    await items.fill(12, (at) => ({ email: `E${at}` }));
+    const deploy = async (definition, index, field) => {
+      for (const host of items.hosts) {
+        await items.deploy(definition, [host]);
+        const found = await items.index(index, { [field]: "E3" }).first({ timeout: 500 });
+        assert.equal(found.key, keyOf(3));
+        await assert.rejects(items.set("new", { [field]: "E3" }), { code: "unique_violation" });
+      }
+      items.definition = definition;
+    };
+    await deploy(item({ byEmail, byMail }), "byEmail", "email");
+    await items.until("byMail");
+    for await (const { key, state } of items.node.sessions(items.definition).list()) {
+      await items.session(key).set({ mail: state.email }, { timeout: 500 });
+    }
+    await deploy(item({ byMail }), "byMail", "mail");
+    await items.admin("DELETE", "/byEmail");
+    await assertHeals(sim, items.hosts);
+  },
+);

@@ -1,18 +1,18 @@
 /** The procedures of the operations manual, from which events are built. */
-import { maintenance } from "../../../core/contracts/node.ts";
+import { type Maintenance, maintenance } from "../../../core/contracts/node.ts";
 import type { Node } from "../../../mod.ts";
 import type { Member } from "./cluster.ts";
 import type { Life } from "./life.ts";
 import { type Change, describeChanges } from "./settings.ts";
 
 /** The methods behind `mycnet leave`, which are not in the public contract. */
-interface Leaves {
+interface Leaves extends Maintenance {
   leave(id: string, force: boolean): Promise<void>;
   cancelLeave(id: string): Promise<void>;
 }
 
 export function leavesOf(node: Node): Leaves {
-  return node.get(maintenance) as unknown as Leaves;
+  return node.get(maintenance) as Leaves;
 }
 
 /** Restarts nodes in turn with the cluster's release, and waits for health after each. */

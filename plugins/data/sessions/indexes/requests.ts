@@ -193,7 +193,7 @@ export interface IndexHosts {
     request: R,
     inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
   ): Promise<HostAnswer<IndexResult<R>>[]>;
-  /** Has any host with the right code convert states. @throws `unavailable` if none does. */
+  /** Converts states on a host with the right code. @throws `unavailable` if there is none. */
   convert(input: ConvertInput, preferredNode?: string): Promise<ConvertedState[]>;
   /** Asks one host, once. */
   askNode<R extends keyof IndexRequests>(

@@ -120,7 +120,9 @@ export class LostFields {
 /** Ignores the parts in which two runs on the same state differ, such as a random id or the time. */
 function differsWhereStable(first: unknown, repeated: unknown, other: unknown): boolean {
   if (isDeepStrictEqual(first, repeated)) return !isDeepStrictEqual(first, other);
-  const [firsts, repeats, others] = [first, repeated, other].map((it) => childrenOf(it) ?? []);
+  const firsts = childrenOf(first) ?? [];
+  const repeats = childrenOf(repeated) ?? [];
+  const others = childrenOf(other) ?? [];
   return firsts.length !== others.length ||
     firsts.some(([, it], at) => differsWhereStable(it, repeats[at]?.[1], others[at][1]));
 }

@@ -1,4 +1,4 @@
-/** A process stands still, as in a long garbage collection or a live migration. */
+/** A process is paused, as in a long garbage collection or a live migration. */
 import type { LifeEvent } from "../event.ts";
 
 export const pause: LifeEvent = {
