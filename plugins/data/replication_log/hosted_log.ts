@@ -47,6 +47,8 @@ const closeMs = 5000;
 const handOverMs = 250;
 /** How long a node that leaves waits for each step of removing itself from the hosts, in ms. */
 const unregisterMs = 1000;
+/** How long the removal of its registration may take, in ms. It has to outlast a Raft election. */
+const removalMs = 5000;
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
 /** Even a shard at rest gets a step once in so many ticks. */
@@ -693,7 +695,7 @@ export class LogHost implements HostedLog, PlacementContext {
     await this.#until(() => this.heldShards === 0, unregisterMs);
     if (this.heldShards > 0) return;
     const removal = this.records.setHost(this.#dependencies.self.node, undefined, this.signal);
-    await raceTimeout(this.host, unregisterMs, removal, () => {}).catch((it) => this.failed(it));
+    await raceTimeout(this.host, removalMs, removal, () => {}).catch((it) => this.failed(it));
   }
 
   #holdsCopy(node: string): boolean {
