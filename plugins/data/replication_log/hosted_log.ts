@@ -45,7 +45,7 @@ const stopMs = 3000;
 const closeMs = 5000;
 /** The end of a drain's time, which is kept for the handover, in ms. */
 const handOverMs = 250;
-/** How long a node that leaves waits for each step of removing itself from the hosts, in ms. */
+/** How long a node that leaves waits for the shards to drop its copies, in ms. */
 const unregisterMs = 1000;
 /** How long the removal of its registration may take, in ms. It has to outlast a Raft election. */
 const removalMs = 5000;
