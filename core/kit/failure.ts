@@ -42,8 +42,8 @@ export interface CallFailure extends ErrorOptions {
 /**
  * The error of a failed call. Handlers and middleware throw one to fail with a specific code:
  * `throw new CallError("not_found", "no such account")`. Any other error reaches the caller as
- * `internal`, and its message goes only to the server's log. The exceptions are `lock_held` and
- * `no_quorum`, which keep their code.
+ * `internal`, and its message goes only to the server's log. The runtime's errors that are no fault
+ * of the handler, such as `unique_violation`, keep their code.
  */
 export class CallError extends MycnetError {
   /** False if no handler ran, so the call is safe to retry. True if one may have run. */

@@ -16,11 +16,28 @@ const propagatedCodes: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Coordination errors that are not the server's fault, with messages that name no lock and no node.
+ * The runtime's errors that are no fault of the handler, so they keep their code. These messages
+ * replace the original ones, which name keys, locks and nodes.
  */
-const coordinationMessages: Partial<Record<string, string>> = {
+const publicMessages: Partial<Record<ErrorCode, string>> = {
+  unique_violation: "a value that must be unique is taken",
+  conflict: "the request conflicts with the stored data",
+  too_large: "a value exceeds a size limit",
   lock_held: "a lock that the service needs is held",
+  lease_lost: "the service has lost a lock",
   no_quorum: "the service cannot reach a quorum",
+  state_lost: "data that the service needs is lost",
+  transaction_aborted: "a transaction was aborted",
+  transaction_unknown: "the outcome of a transaction is unknown",
+  transaction_incomplete: "a transaction has committed, but is not applied everywhere yet",
+  signal_refused: "a workflow has refused a signal",
+  job_failed: "a job has failed",
+  run_failed: "a workflow run has failed",
+  run_stuck: "a workflow run is stuck",
+  rate_limited: "the service has reached a rate limit",
+  overloaded: "something that the service needs is overloaded",
+  unavailable: "something that the service needs is unavailable",
+  deadline_exceeded: "the service has timed out waiting for a result",
 };
 
 /** The original message names a session. */
@@ -40,8 +57,8 @@ const needsNewerServer = {
  * - A `CallError` from a nested call is about that call. It is passed on only if its code also
  *   applies to this one: a deadline, a cancellation, overload or unavailability. A nested
  *   `invalid_argument` is this server's own fault.
- * - `lock_held` and `no_quorum` keep their code, because `internal` would open the circuit breaker
- *   of a healthy server.
+ * - The errors in `publicMessages` keep their code. `internal` would tell the caller to retry, and
+ *   open the circuit breaker of a healthy server.
  * - A read that needs newer code keeps its reason, so that the caller tries another server.
  */
 export function meantForCaller(
@@ -55,11 +72,7 @@ export function meantForCaller(
   }
   if (statedReason(error) === "newer_state") return { ...needsNewerServer, mayHaveRun: started };
   const { name, message, method, details } = partsOf(error, "name", "message", "method", "details");
-  const told = coordinationMessages[code];
-  if (told !== undefined && (name !== "CallError" || method !== undefined)) {
-    return { code: code as ErrorCode, message: told, mayHaveRun: started };
-  }
-  if (name !== "CallError") return undefined;
+  if (name !== "CallError") return publicFailure(error, started);
   const failure = {
     code: code as ErrorCode,
     message: textOf(message),
@@ -70,6 +83,17 @@ export function meantForCaller(
   };
   // A cycle of sessions is reported to the caller that started it.
   if (inChain && code === "too_deep") return failure;
-  if (method !== undefined) return propagatedCodes.has(code) ? failure : undefined;
-  return { remedy: serviceErrorRemedy, ...failure };
+  if (method === undefined) return { remedy: serviceErrorRemedy, ...failure };
+  return propagatedCodes.has(code) ? failure : publicFailure(error, started);
+}
+
+function publicFailure(error: unknown, mayHaveRun: boolean): Failure | undefined {
+  const thrown = codeOf(error) as ErrorCode;
+  // `closed` would tell the caller that its own node is stopping.
+  const code = thrown === "closed" ? "unavailable" : thrown;
+  const message = publicMessages[code];
+  if (message === undefined) return undefined;
+  const hasPublicDetails = code === "unique_violation" || code === "rate_limited";
+  const details = hasPublicDetails ? partsOf(error, "details").details : undefined;
+  return { code, message, mayHaveRun, details };
 }

@@ -1,7 +1,13 @@
 // Declared errors of a session or service that another handler does not catch.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineService, defineSession, isServiceError, serviceError } from "../../../mod.ts";
+import {
+  defineService,
+  defineSession,
+  isServiceError,
+  MycnetError,
+  serviceError,
+} from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { once } from "../coordination/fixture.ts";
 import { scenario } from "../harness.ts";
@@ -65,4 +71,40 @@ scenario("a declared error passes through every handler that declares it", once,
   await assert.rejects(Array.fromAsync(client.watch()), passed(shop));
   await assert.rejects(node.session(cart, "ann").add(), passed(cart));
   assert.equal(await node.session(cart, "ann").tries(), 0);
+});
+
+scenario("the runtime's errors keep their code, but not their text", once, async (sim) => {
+  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
+  const user = defineSession("user", {
+    ...stateless,
+    methods: { signUp: call },
+    indexes: { byTries: { on: ["tries"], unique: true } },
+  });
+  const outer = defineService("outer", { version: 1, methods: { call } });
+  node.host(user, { create: () => ({ tries: 0 }), signUp: (_, { state }) => void state.tries++ });
+  await node.session(user, "ada").signUp(undefined, { timeout: "30s" });
+  let work;
+  node.serve(outer, { call: () => work() });
+  const failure = (it) => {
+    work = it;
+    return node.client(outer).call().then(assert.fail, (error) => error);
+  };
+  for (
+    const signUp of [
+      () => node.session(user, "secret").signUp(),
+      () => node.transaction((tx) => tx.session(user, "secret").signUp()),
+    ]
+  ) {
+    const { code, details, message } = await failure(signUp);
+    assert.deepEqual([code, details], ["unique_violation", { type: "user", index: "byTries" }]);
+    assert.doesNotMatch(message, /secret/);
+  }
+  const codes = { transaction_unknown: null, closed: "unavailable", permission_denied: "internal" };
+  for (const [thrown, expected] of Object.entries(codes)) {
+    const { code, message } = await failure(() =>
+      Promise.reject(new MycnetError(thrown, "secret"))
+    );
+    assert.equal(code, expected ?? thrown);
+    assert.doesNotMatch(message, /secret/);
+  }
 });

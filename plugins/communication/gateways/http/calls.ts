@@ -21,6 +21,7 @@
  * the result later. A stopping gateway waits for in-flight calls (in_flight.ts).
  */
 import { z } from "zod";
+import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
 import {
   chunksOf,
   limitBody,
@@ -44,7 +45,7 @@ import type {
   Services,
 } from "../../../../core/contracts/services.ts";
 import { duration } from "../../../../core/kernel/config.ts";
-import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
+import { errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
@@ -495,7 +496,8 @@ function withoutNodes(error: unknown): Problem {
   const { method, node } = partsOf(error, "method", "node");
   const ofCall = method !== undefined;
   if (found.status === 500 || (ofCall && found.status >= 429)) {
-    return { ...found, detail: `the call failed: ${found.code}`, remedy: "Try again later." };
+    const remedy = isCommitUnknown(found.code) ? errorCodes[found.code] : "Try again later.";
+    return { ...found, detail: `the call failed: ${found.code}`, remedy };
   }
   return ofCall ? { ...found, detail: found.detail.replace(` on ${node}:`, ":") } : found;
 }
