@@ -142,3 +142,16 @@ scenario("a watcher ends with its signal, and with its node", once, async (sim) 
   await items.hosts[0].stop();
   assert.equal(second.error?.code, "closed");
 });
+
+scenario("a live list of large states is whole, and its end stays live", once, async (sim) => {
+  const items = await Items.start(sim, "a", item({ byOwner }));
+  const text = "x".repeat(900_000);
+  await items.fill(7, (rank) => ({ owner: "ada", rank, text }));
+  const live = items.index("byOwner", { owner: "ada" }).watch();
+  const nextKeys = async () => (await live.next()).value.map((it) => it.key);
+  assert.deepEqual(await nextKeys(), keysOf(7));
+  await items.set(keyOf(6), { owner: "bob" });
+  assert.deepEqual(await nextKeys(), keysOf(6));
+  for (let rank = 6; rank < 42; rank++) await items.set(keyOf(rank), { owner: "ada", rank, text });
+  await assert.rejects(nextKeys(), { code: "too_large" });
+});

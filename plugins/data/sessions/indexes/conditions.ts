@@ -93,6 +93,15 @@ export function rangeAfter(
       'the option "after" must be the "next" of an earlier page of this index',
     );
   }
+  return restOfRange(range, position, isBackward);
+}
+
+/** Returns the part of a range that follows a position. */
+export function restOfRange(
+  range: PositionRange,
+  position: string,
+  isBackward: boolean,
+): PositionRange {
   return intersect(range, isBackward ? [range[0], position] : [position, range[1]]);
 }
 

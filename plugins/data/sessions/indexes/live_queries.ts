@@ -16,7 +16,7 @@ import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { inVersion } from "../data/state_conversion.ts";
 import { Semaphore } from "../host/semaphore.ts";
-import { mergePages } from "./pages.ts";
+import { fillPage, mergePages } from "./pages.ts";
 import type { OpenHosts, PageInput } from "./requests.ts";
 
 /** After a failover all pages are read again, which must leave room for other requests. */
@@ -220,7 +220,8 @@ export class LiveQueries {
       return { ...query.input, watch: { feed: feed.id, id, read } };
     });
     for (const { shards, result } of answers) this.#confirm(feeds.get(shards)!, result.instance!);
-    const { sessions } = mergePages(answers.map((it) => it.result), query.input);
+    const first = mergePages(answers.map((it) => it.result), query.input);
+    const sessions = await fillPage(hosts, query.input, first);
     query.page = { version, sessions: await inVersion(hosts, query.input.stateVersion, sessions) };
   }
 

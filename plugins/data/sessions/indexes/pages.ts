@@ -1,8 +1,14 @@
 /** Reads a page from all hosts of a type, and merges their answers. */
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { mebibyte } from "../../../../core/kit/byte_size.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { sortable } from "../host/row_order.ts";
+import { restOfRange } from "./conditions.ts";
 import { isExclusive } from "./entries.ts";
 import { askAboutTerms, type HostPage, type IndexHosts, type PageInput } from "./requests.ts";
+
+/** The most that the states of a live query's page may take, in MiB. */
+const maxLiveMiB = 32;
 
 /** The first sessions of all shards. */
 export interface MergedPage {
@@ -29,6 +35,32 @@ export async function queryPage(
   const page = await readShards(hosts, claimants ?? [], { ...input, isProbe: true });
   // Claims are hints, so only all shards together can tell that no session has a value.
   return page.sessions.length > 0 ? page : await readShards(hosts, hosts.all, input);
+}
+
+/**
+ * Reads on where its size has cut a page short, because a live query has no cursor.
+ * @throws `too_large`.
+ */
+export async function fillPage(
+  hosts: IndexHosts,
+  input: PageInput,
+  first: MergedPage,
+): Promise<readonly ListedSession[]> {
+  let { sessions, next } = first;
+  while (next !== undefined && sessions.length < input.limit) {
+    if (sessions.reduce((sum, [, bytes]) => sum + bytes, 0) > maxLiveMiB * mebibyte) {
+      const message = `a live query of "${input.name}" has more than ${maxLiveMiB} MiB of states`;
+      throw new MycnetError("too_large", message, { remedy: "Lower its limit." });
+    }
+    const range = restOfRange(input.range, next, input.isBackward);
+    const limit = input.limit - sessions.length;
+    const more = await readShards(hosts, hosts.all, { ...input, range, limit });
+    // A session may have moved in the order since the last read.
+    const keys = new Set(more.sessions.map(([key]) => key));
+    sessions = [...sessions.filter(([key]) => !keys.has(key)), ...more.sessions];
+    next = more.next;
+  }
+  return sessions;
 }
 
 /** Asks each host for its likely share of the page, and for a whole page if that was too little. */

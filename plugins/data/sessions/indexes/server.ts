@@ -51,7 +51,8 @@ export const indexReads: Handlers<keyof IndexReads> = {
     const watched = input.watch && shared.watchers.register(from, input);
     const page = await readPage(primaries, input);
     if (watched === undefined) return page;
-    if (page.hasMore) watched.narrow(page.items.at(-1)![0]);
+    const isFull = page.hasMore && page.items.length === input.limit;
+    if (isFull) watched.narrow(page.items.at(-1)![0]);
     return { ...page, instance: watched.instance };
   },
 
