@@ -113,6 +113,25 @@ scenario("a wrong declaration is reported, and the answers are right", once, asy
   await assertHeals(sim, items.hosts);
 });
 
+scenario("a random indexed value from migrate is reported", once, async (sim) => {
+  const { items } = await canary(sim, newer, (it) => ({ ...it, email: crypto.randomUUID() }));
+  assert.match(items.hosts[2].value.health().reasons.join(), /cannot be migrated/);
+  items.migrate = lowered;
+  await items.deploy(newer);
+  await assertHeals(sim, items.hosts);
+});
+
+scenario("a session for which migrate hangs delays no other query", once, async (sim) => {
+  const hanging = (it) => it.isBad ? new Promise(() => {}) : it;
+  const { items, owned, keyOn } = await canary(sim, newer, hanging);
+  await items.set(keyOn(false), { isBad: true });
+  await sim.run(40_000);
+  await items.set(keyOn(false), { note: 1 });
+  const sinceMs = sim.now;
+  assert.deepEqual(await owned(newer, "Bob"), []);
+  assert.ok(sim.now - sinceMs < 500, `${sim.now - sinceMs} ms`);
+});
+
 scenario("a corrected migrate repeats the pass", once, async (sim) => {
   const { items, owned } = await canary(sim, newer, (it) => ({ ...it, owner: "typo" }));
   items.migrate = lowered;

@@ -20,6 +20,8 @@ import { type IndexSpec, specsOf } from "../indexes/spec.ts";
 
 /** How long `migrate` has for one state, in ms. */
 const migrateMs = 10_000;
+/** The same while queries wait, for a state that it has failed for. */
+const retryMs = 100;
 /** One request has at most so many states, and ends with the one that passes this size. */
 const batchStates = 256;
 const batchBytes = 512 * 1024;
@@ -35,14 +37,32 @@ export async function convertHere(
     );
   const lacksIndex = index !== undefined && spec === undefined;
   if (type.stateVersion !== stateVersion || lacksIndex) return null;
-  const results: ConvertedState[] = states.map(() =>
-    `migrate did not return within ${migrateMs} ms`
-  );
+  const results: ConvertedState[] = states.map(() => "migrate did not return in time");
   const all = states.map(async (it, at) => {
     results[at] = await convertOne(type, it, spec).catch(textOf);
   });
-  await raceTimeout(type.host, migrateMs, Promise.all(all), () => []);
+  const trusted = all.filter((_, at) => !states[at].hasFailed);
+  await Promise.all([
+    raceTimeout(type.host, migrateMs, Promise.all(trusted), () => []),
+    raceTimeout(type.host, retryMs, Promise.all(all), () => []),
+  ]);
   return [...results];
+}
+
+async function migrateOne(
+  type: SessionType,
+  stored: KeyedState,
+  spec: IndexSpec | undefined,
+): Promise<ConvertedState> {
+  const migrate = () => inCleanContext(() => type.migrate(stored.key, stored));
+  const { state } = await migrate();
+  if (spec === undefined) return { state };
+  const termsOf = (it: Uint8Array) =>
+    entriesOf(spec, decodeState(it), type.stateVersion).terms.join();
+  const terms = termsOf(state);
+  if (terms === termsOf(stored.state)) return { state };
+  const second = await migrate();
+  return { state, isRandom: terms !== termsOf(second.state) };
 }
 
 async function convertOne(
@@ -50,10 +70,7 @@ async function convertOne(
   stored: KeyedState,
   spec: IndexSpec | undefined,
 ): Promise<ConvertedState> {
-  if (stored.stateVersion < type.stateVersion) {
-    const { state } = await inCleanContext(() => type.migrate(stored.key, stored));
-    return { state };
-  }
+  if (stored.stateVersion < type.stateVersion) return await migrateOne(type, stored, spec);
   const schema = type.definition.session.state;
   const first = decodeState(stored.state);
   if (spec === undefined || !fillDefaults(schema, first)) return { state: stored.state };

@@ -12,6 +12,8 @@ import { haveSameState, type ShardIndexes } from "./shard_indexes.ts";
 
 /** The longest reason that is stored for a failure. */
 const maxReasonLength = 500;
+const randomValues = "migrate gives other indexed values each time, so no query could find them. " +
+  "Derive them from the state, or store them with `mycnet sessions migrate`";
 
 /** One batch of results. It is used within one turn of the event loop. */
 export class ConversionStep {
@@ -72,6 +74,7 @@ export class ConversionStep {
   /** Returns the entries of a converted state, or why it has none. */
   #entriesOf(result: ConvertedState): Entries | string {
     if (typeof result === "string") return result;
+    if (result.isRandom) return randomValues;
     const { spec } = this.#index;
     const entries = entriesOf(spec, decodeState(result.state), spec.stateVersion);
     return entries.problem?.message ?? entries;

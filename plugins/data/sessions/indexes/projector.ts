@@ -19,7 +19,7 @@ import { entriesOf, type Places } from "./entries.ts";
 import { afterStep, currentIndex } from "./pacing.ts";
 import { isSameLevel, needsConversion, newPass, type Projection } from "./projections.ts";
 import type { ConvertedState, KeyedState, OpenHosts } from "./requests.ts";
-import { projectionMarks, sessionIn } from "./rows.ts";
+import { projectionMark, projectionMarks, sessionIn } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import { covers, levelIn } from "./spec.ts";
 
@@ -196,7 +196,7 @@ export class Projector {
     progress.lastRetried = await this.#convertMarked(
       target,
       [progress.lastRetried ?? start, end],
-      retriedRows,
+      { isRetry: true },
     );
     await afterStep(this.#indexes);
     // After a success, the others follow at once.
@@ -208,8 +208,9 @@ export class Projector {
   async #convertMarked(
     known: Target,
     marks: RowRange,
-    limit: number = stepRows,
+    { isRetry = false }: { isRetry?: boolean } = {},
   ): Promise<string | undefined> {
+    const limit = isRetry ? retriedRows : stepRows;
     const { term } = this.#indexes;
     const target = this.#current(known);
     if (target === undefined) return undefined;
@@ -217,7 +218,11 @@ export class Projector {
       const key = recordRow(sessionIn(mark.key));
       return { key, value: term.peek(key) };
     });
-    await this.#convertAndRecord(target, states);
+    const hasFailed = (key: string) =>
+      term.peek(projectionMark(target.index, "failed", target.projection.id, key)) !== undefined;
+    // A retry gives `migrate` all its time, since no query waits for it.
+    const given = isRetry ? states : states.map((it) => ({ ...it, hasFailed: hasFailed(it.key) }));
+    await this.#convertAndRecord(target, given);
     return last;
   }
 

@@ -112,6 +112,8 @@ export interface KeyedState {
   readonly key: string;
   readonly stateVersion: number;
   readonly state: Uint8Array;
+  /** True if its last conversion has failed, so queries do not wait long for this one. */
+  readonly hasFailed?: boolean;
 }
 
 /** States for the code of a version to convert. */
@@ -129,6 +131,8 @@ export type ConvertedState = string | {
   readonly state: Uint8Array;
   /** True if the index has a default that differs each time, such as a random id. */
   readonly isComputed?: boolean;
+  /** True if `migrate` gives other values for the index each time. */
+  readonly isRandom?: boolean;
 };
 
 /** The requests that need the permission to read sessions, by name. */
