@@ -13,6 +13,7 @@ import { benchDiscovery } from "./discovery.ts";
 import { benchHandshakes } from "./handshakes.ts";
 import { benchMemory } from "./memory.ts";
 import { benchOneWay } from "./oneway.ts";
+import { benchOpenPages } from "./open_pages.ts";
 import { benchComparison } from "./comparison.ts";
 import { benchPriorities } from "./priorities.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
@@ -107,6 +108,10 @@ Deno.test("the bench of memory tells what a node and a link cost", async () => {
     "a stalled peer: 200 senders that do not wait",
   ]);
   assertFigures(report, ["resident", "sent"]);
+});
+
+Deno.test("the bench of open pages measures the gateway and the server", async () => {
+  assertFigures(await benchOpenPages(tiny, 3, 50), ["empty", "resident", "cpu"]);
 });
 
 Deno.test("the bench of one-way messages has a row for each promise and kind of socket", async () => {

@@ -26,6 +26,7 @@ import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchFalsePositives } from "./false_positives.ts";
 import { benchGateway } from "./gateway.ts";
+import { benchOpenPages } from "./open_pages.ts";
 import { benchHandshakes } from "./handshakes.ts";
 import { benchIndexes } from "./indexes.ts";
 import { benchInstalled } from "./installed.ts";
@@ -80,6 +81,7 @@ if (import.meta.main) {
     benchCalls,
     benchComparison,
     benchGateway,
+    benchOpenPages,
     benchBroadcast,
     benchDashboard,
     benchOneWay,
