@@ -88,10 +88,13 @@ export const peersConfig = z.strictObject({
       .describe("Minimum body size to compress, in bytes."),
   }).prefault({}),
   link: z.strictObject({
-    maxStreams: z.int().min(1).max(65_536).default(100)
-      .describe("Maximum concurrent streams that each side may open on a link."),
-    maxExchanges: z.int().min(1).max(1_000_000).default(4096)
-      .describe("Maximum in-flight requests that each side may open on a link."),
+    maxStreams: z.int().min(1).max(65_536).optional()
+      .describe(
+        "Maximum concurrent streams that each side may open on a link. Default: four fifths of " +
+          "`maxExchanges`, which leaves the rest for calls.",
+      ),
+    maxExchanges: z.int().min(1).max(1_000_000).default(20_480)
+      .describe("Maximum in-flight requests that each side may open on a link, including streams."),
     streamWindowBytes: z.int().min(1024).max(2 ** 30).default(256 * kib)
       .describe(
         "Flow control window per stream, in bytes. A larger window is faster on high-latency " +
@@ -239,7 +242,7 @@ export function linkBounds(
     activePingIntervalMs: healthCheck.activeInterval,
     pingTimeoutMs: healthCheck.timeout,
     failureThreshold: healthCheck.failureThreshold,
-    maxStreams: link.maxStreams,
+    maxStreams: link.maxStreams ?? Math.ceil(link.maxExchanges * 4 / 5),
     maxExchanges: link.maxExchanges,
     streamWindowBytes: link.streamWindowBytes,
     outputHighWaterBytes: link.highWaterBytes,

@@ -479,8 +479,7 @@ Deno.test("the configuration has its documented defaults", () => {
     dialAttempts: 3,
     linksPerPeer: 4,
     link: {
-      maxStreams: 100,
-      maxExchanges: 4096,
+      maxExchanges: 20_480,
       streamWindowBytes: 262_144,
       highWaterBytes: 1_048_576,
       maxOutputBytes: 41_943_040,

@@ -46,7 +46,7 @@ const plugin: Plugin<AdminRoutes> = definePlugin({
   // The endpoint outlives the gateway, so that in-flight calls can still be answered.
   needs: { services, endpoint: live(admin) },
   config: z.strictObject(limitsConfig).meta({
-    "x-remote": ["maxCalls", "maxBodyBytes", "drainTimeout"],
+    "x-remote": ["maxCalls", "maxStreams", "maxBodyBytes", "drainTimeout"],
   }),
   setup(scope) {
     const { host, needs: { services }, config: limits } = scope;

@@ -135,6 +135,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       "maxConnections",
       "maxTimeout",
       "maxCalls",
+      "maxStreams",
       "maxBodyBytes",
       "drainTimeout",
     ],

@@ -62,7 +62,13 @@ Deno.test("the inputs of calls that were given up count until their handlers hav
   const clock = new CachedClock(host);
   const [deadlines, chain, tracing] = [new Deadlines(host), new MiddlewareChain(), new Tracing()];
   const results = defaultResultLimits;
-  const limits = () => ({ maxConcurrentCalls: 1000, maxDepth: 1, results, rates: new Map() });
+  const limits = () => ({
+    maxConcurrentCalls: 1000,
+    maxEndlessStreams: 1000,
+    maxDepth: 1,
+    results,
+    rates: new Map(),
+  });
   const keys = new KeyedRequests({ now: () => host.now() });
   const policy = new NodePolicy(host);
   const deps = { host, clock, deadlines, chain, limits, keys, tracing, policy, self: "b" };

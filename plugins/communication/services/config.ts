@@ -22,6 +22,12 @@ export const config = z.strictObject({
       "Maximum concurrent calls per caller; the total for all callers is twice this. Further " +
         "calls fail as overloaded.",
     ),
+  maxEndlessStreams: z.int().min(1).max(1_000_000).optional()
+    .describe(
+      "Maximum subscriptions and endless streams per caller, which do not count as calls; the " +
+        "total for all callers is twice this. Default: 50000, or maxConcurrentCalls if that is " +
+        "higher.",
+    ),
   balancer: z.string().min(1).default("adaptive")
     .describe(
       "The default load balancer, used when a client specifies none: the id of a balancer " +
@@ -109,6 +115,7 @@ export function settingsOf(it: z.output<typeof config>) {
   const { timeout, ...breaker } = it.breaker;
   return {
     maxConcurrentCalls: it.maxConcurrentCalls,
+    maxEndlessStreams: it.maxEndlessStreams ?? Math.max(50_000, it.maxConcurrentCalls),
     balancer: it.balancer,
     weights: it.weights,
     routes: it.routes,

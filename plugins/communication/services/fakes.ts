@@ -48,6 +48,7 @@ import type { LayerSettings } from "./config.ts";
 /** The settings of a test node. */
 const testSettings: LayerSettings = {
   maxConcurrentCalls: 1000,
+  maxEndlessStreams: 1000,
   rates: new Map(),
   maxDepth: 8,
   balancer: "round_robin",

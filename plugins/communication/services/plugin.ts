@@ -54,6 +54,7 @@ const plugin: Plugin<Services> = definePlugin({
   config: config.meta({
     "x-remote": [
       "maxConcurrentCalls",
+      "maxEndlessStreams",
       "balancer",
       "weights",
       "routes",

@@ -46,7 +46,7 @@ import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "./middleware.ts";
 import { ServedCall, type ServedCallOwner, type ServerExchange } from "./served_call.ts";
-import type { ServedMethod } from "./served_method.ts";
+import { isEndless, type ServedMethod } from "./served_method.ts";
 import { TurnServer } from "./suspect_turns.ts";
 import { decodeMetadata, noMetadata } from "./wire.ts";
 import { isRuntimeService } from "./runtime_services.ts";
@@ -67,6 +67,8 @@ const smallBytes = 4096;
 interface ServerLimits {
   /** The maximum number of running handlers per caller. The total for all callers is twice this. */
   readonly maxConcurrentCalls: number;
+  /** The same for endless streams, which mostly wait and so do not count as calls. */
+  readonly maxEndlessStreams: number;
   /** The maximum depth of nested calls. */
   readonly maxDepth: number;
   /** The limits on cached responses for idempotency keys. */
@@ -163,7 +165,9 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   readonly #routes = new Map<string, Route>();
   /** Running handlers, by calling node. */
   readonly #places: FairShareQuota;
-  /** Bytes of their inputs. */
+  /** Endless streams, by calling node. */
+  readonly #streams: FairShareQuota;
+  /** Bytes of the inputs of both. */
   readonly #inputs: FairShareQuota;
   readonly #memoryGuard: MemoryGuard | undefined;
   /** The callbacks of drains that wait for calls to finish. */
@@ -180,6 +184,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     this.callTurns = new CallTurns(host);
     this.#limits = limits;
     this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
+    this.#streams = new FairShareQuota(() => 2 * limits().maxEndlessStreams);
     this.#memoryGuard = deps.memoryGuard;
     this.#inputs = new FairShareQuota(() => inputQuota(this.#memoryGuard?.limitBytes ?? Infinity));
     this.#keyed = keys;
@@ -197,7 +202,19 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
 
   /** The number of admitted calls that have not been released. */
   get active(): number {
-    return this.#places.total;
+    return this.#places.total + this.#streams.total;
+  }
+
+  /** Describes a limit that is nearly used up, if there is one. */
+  get nearLimit(): string | undefined {
+    const { maxConcurrentCalls, maxEndlessStreams } = this.#limits();
+    const calls = this.#places.total;
+    if (calls >= maxConcurrentCalls * 0.9) {
+      return `${calls} calls are in flight; the limit per caller is ${maxConcurrentCalls}`;
+    }
+    const streams = this.#streams.total;
+    if (streams < maxEndlessStreams * 0.9) return undefined;
+    return `${streams} endless streams are open; the limit per caller is ${maxEndlessStreams}`;
   }
 
   /** True if the application serves a stream, or a call that may take longer than `limitMs`. */
@@ -377,7 +394,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     const waitMs = this.#waitMs(route.owner, caller, fields);
     if (waitMs > 0) return this.#refuseForNow(route, exchange, waitMs);
     const bytes = body.length;
-    const full = this.#enter(id, bytes, fields.priority);
+    const full = this.#enter(route, id, bytes, fields.priority);
     if (full !== undefined) return this.#refuse(route, exchange, "overloaded", full);
     if (upload !== route.uploads) {
       const message = upload
@@ -468,7 +485,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     if (timing !== undefined && !wasRedirected) {
       meter.time(timing.sinceMs, this.host.now(), timing.times);
     }
-    this.#leave(call.caller.id, call.bytes);
+    this.#leave(call.method, call.caller.id, call.bytes);
     call.waiting?.[Symbol.dispose]();
     if (!wasRedirected && !isRuntimeService(owner.definition.name)) {
       if (!call.begun) this.counts.refused++;
@@ -506,22 +523,36 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   }
 
   /** Takes a concurrency slot for a call. Returns the reason if none is free. */
-  #enter(id: string, bytes: number, priority: Priority = "normal"): string | undefined {
-    const placed = this.#places.take(id) ||
-      (this.#backlog.makeRoom(id, priority) && this.#places.take(id));
+  #enter(
+    route: Route,
+    id: string,
+    bytes: number,
+    priority: Priority = "normal",
+  ): string | undefined {
+    const slots = this.#slotsFor(route);
+    if (slots === this.#streams && !slots.fits(id)) {
+      return `node "${id}" already has ${slots.of(id)} endless streams open on this node ` +
+        `(services.maxEndlessStreams is ${this.#limits().maxEndlessStreams}); close some, or ` +
+        "add servers";
+    }
+    const placed = slots.take(id) || (this.#backlog.makeRoom(id, priority) && slots.take(id));
     if (!placed) {
       return `node "${id}" already has ${this.#places.of(id)} calls in flight on this node ` +
         `(services.maxConcurrentCalls is ${this.#limits().maxConcurrentCalls}); make fewer ` +
         "concurrent calls, or add servers";
     }
     if (bytes <= smallBytes || this.#inputs.take(id, bytes)) return undefined;
-    this.#places.give(id);
+    slots.give(id);
     return `the inputs of in-flight calls from node "${id}" already use ${this.#inputs.of(id)} ` +
       "bytes on this node; make fewer concurrent calls";
   }
 
-  #leave(id: string, bytes: number): void {
-    this.#places.give(id);
+  #slotsFor(method: ServedMethod): FairShareQuota {
+    return method.kind === "stream" && isEndless(method) ? this.#streams : this.#places;
+  }
+
+  #leave(method: ServedMethod, id: string, bytes: number): void {
+    this.#slotsFor(method).give(id);
     if (bytes > smallBytes) this.#inputs.give(id, bytes);
   }
 
@@ -529,10 +560,11 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   #turnAway(
     id: string,
     bytes: number,
-    ...refusal: [Route, ServerExchange, ErrorCode, string, boolean?]
+    route: Route,
+    ...refusal: [ServerExchange, ErrorCode, string, boolean?]
   ): undefined {
-    this.#leave(id, bytes);
-    this.#refuse(...refusal);
+    this.#leave(route, id, bytes);
+    this.#refuse(route, ...refusal);
   }
 
   #refuseUnknown(exchange: ServerExchange, route: string | undefined): undefined {

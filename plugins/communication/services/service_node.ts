@@ -430,7 +430,6 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (sick !== undefined) {
       return { status: "degraded", reason: `"${sick[0]}" is not healthy: ${sick[1].reason}` };
     }
-    const { maxConcurrentCalls } = this.#deps.settings();
     const { balancers } = this.#deps;
     const missing = this.#rules.named().find(({ balancer }) => !hasBalancer(balancer, balancers));
     if (missing !== undefined) {
@@ -439,10 +438,8 @@ export class ServiceNode implements Services, AsyncDisposable {
         "adaptive balancing";
       return { status: "degraded", reason };
     }
-    const { active } = this.#server;
-    if (active < maxConcurrentCalls * 0.9) return { status: "healthy" };
-    const reason = `${active} calls are in flight; the limit per caller is ${maxConcurrentCalls}`;
-    return { status: "degraded", reason };
+    const reason = this.#server.nearLimit;
+    return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }
 
   /** Counters by category. */

@@ -19,7 +19,7 @@ const { custom } = messageTypes;
 async function guarded(plugins: Record<string, unknown> = {}): Promise<Guarded> {
   const node = await tcpNode("node", {
     plugins: {
-      peers: { healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" } },
+      peers: { link: { maxExchanges: 4096, maxStreams: 100 }, healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" } },
       ...plugins,
     },
   });

@@ -64,7 +64,7 @@ for (const maxConnections of [false, 16]) {
 Deno.test("each stream has its own credentials and limits, and ends alone when they are revoked", async () => {
   const other = "0123456789-of-the-other";
   const tokens = { till: { token }, other: { token: other, services: ["shop/follow"] } };
-  await using it = await openShop({ tokens, maxCalls: 4, maxBodyBytes: 100 });
+  await using it = await openShop({ tokens, maxStreams: 4, maxBodyBytes: 100 });
   using seen = watchTransports();
   const second = await follow(it.url, { token: other });
   const first = await follow(it.url, { token });
@@ -73,7 +73,7 @@ Deno.test("each stream has its own credentials and limits, and ends alone when t
   await assert.rejects(count({}), { code: "unauthenticated" });
   await assert.rejects(count({ token: other }), { code: "permission_denied" });
   await assert.rejects(count({ token }), { code: "overloaded" });
-  await it.change({ maxCalls: 100, tokens: { till: { token } } });
+  await it.change({ maxStreams: 100, tokens: { till: { token } } });
   await assert.rejects(second.next(), { code: "unauthenticated" });
   await assert.rejects(count({ token }, "x".repeat(200)), { code: "too_large" });
   await assert.rejects(count({ token, metadata: { client: "x" } }), { code: "invalid_argument" });

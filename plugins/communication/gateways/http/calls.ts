@@ -68,6 +68,7 @@ import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { checkTransport } from "./transport_check.ts";
 import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
+import { defaultMaxStreams } from "./stream_quota.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits, maxDrainMs } from "./in_flight.ts";
 import { replayedResponse, scopedKey } from "./idempotency.ts";
@@ -77,8 +78,12 @@ import { errorReason } from "../../../../core/kit/error_reason.ts";
 /** The fields of a gateway's configuration that bound its calls. */
 export const limitsConfig = {
   maxCalls: z.int().min(1).max(100_000).default(2048).describe(
-    "Maximum concurrent calls and streams; further ones fail as overloaded. One client may " +
-      "use at most half.",
+    "Maximum concurrent calls; further ones fail as overloaded. One client may use at most " +
+      "half, and may have that many response streams too.",
+  ),
+  maxStreams: z.int().min(1).max(1_000_000).optional().describe(
+    "Maximum open response streams; further ones fail as overloaded. Default: " +
+      `${defaultMaxStreams}, or maxCalls if that is higher.`,
   ),
   maxBodyBytes: z.int().min(1).max(16 * maxBodyBytes).default(maxBodyBytes)
     .describe("Maximum size of a call's input and of each uploaded item, in bytes."),
@@ -205,6 +210,11 @@ export class HttpCalls implements AsyncDisposable {
    */
   drain(idle: Promise<void>): Promise<void> {
     return this.#inFlight.drain(idle);
+  }
+
+  /** Resolves when no call or stream is in flight. */
+  idle(): Promise<void> {
+    return this.#inFlight.idle();
   }
 
   /** Like {@linkcode drain}, for the streams of WebSockets only. */
@@ -405,6 +415,7 @@ export class HttpCalls implements AsyncDisposable {
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
       call.isEndless = method.endless === true;
       call.uploads = upload !== undefined;
+      if (isLightStream(method, headers, input)) this.#inFlight.countAsStream(call);
       if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, service, name);
       isSent = true;
       if (streaming) {
@@ -479,6 +490,11 @@ export class HttpCalls implements AsyncDisposable {
       return { ...found, data: undefined }; // The code and the message still say most of it.
     }
   }
+}
+
+/** True for a response stream with a short input. A stream keeps its input while it is open. */
+function isLightStream({ kind }: MethodDescription, headers: CallHeaders, input: unknown): boolean {
+  return kind === "stream" && (input === undefined || headers.isBodyWithin(shortBytes));
 }
 
 /** True if a method was published, and its last server had gone when the call was sent. */

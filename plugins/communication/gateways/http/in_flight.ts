@@ -2,7 +2,9 @@
  * Tracks a gateway's in-flight calls, for limits, cancellation and draining.
  *
  * Clients have fair shares of the call limit, so slow requests or unread streams from one client do
- * not starve the others. A stopping gateway waits for calls and streams in flight, and ends the
+ * not starve the others. Response streams have a limit of their own, so open pages block no call.
+ *
+ * A stopping gateway waits for calls and streams in flight, and ends the
  * rest with `closed` at its drain timeout. A stream declared `endless` would never finish, so it is
  * ended at its next pause, and its reader can reconnect elsewhere.
  */
@@ -16,6 +18,8 @@ import { type Host, raceTimeout, type Timer } from "../../../../core/kernel/host
 import { CallError } from "../../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { type Deadline, Deadlines } from "../../../../core/kit/time.ts";
+import { type StreamLimits, StreamQuota } from "./stream_quota.ts";
+import { Sweep } from "./sweep.ts";
 
 /** The longest time for which a stopping gateway waits for sockets and calls together, in ms. */
 export const maxDrainMs = 25_000;
@@ -37,9 +41,7 @@ const localCallMicrotasks = 24;
 const resolved = Promise.resolve();
 
 /** The limits of {@linkcode InFlightCalls}. */
-export interface InFlightLimits {
-  /** The maximum number of concurrent calls. */
-  readonly maxCalls: number;
+export interface InFlightLimits extends StreamLimits {
   /** How long calls may take once the gateway stops, in ms. */
   readonly drainTimeout: number;
 }
@@ -71,12 +73,15 @@ export class InFlightCall implements IntrusiveSetMember {
   uploads = false;
   /** True for a stream that a WebSocket carries. */
   isOverSocket = false;
+  /** True once it counts against `maxStreams` instead of `maxCalls`. */
+  countsAsStream = false;
   readonly #deadlines: Deadlines;
   #step: Step | undefined;
   readonly #abort = new AbortController();
   readonly #finished: (call: InFlightCall) => void;
   readonly #host: Host;
-  #checking: Timer | undefined;
+  readonly #checks: Sweep;
+  #checking: Disposable | undefined;
   #request: AbortSignal | undefined;
   #isFinished = false;
   /** True until the microtasks of {@linkcode followSoon} have passed. */
@@ -86,12 +91,14 @@ export class InFlightCall implements IntrusiveSetMember {
   constructor(
     host: Host,
     deadlines: Deadlines,
+    checks: Sweep,
     client: string,
     finished: (call: InFlightCall) => void,
   ) {
     this.client = client;
     this.#host = host;
     this.#deadlines = deadlines;
+    this.#checks = checks;
     this.#finished = finished;
   }
 
@@ -160,11 +167,16 @@ export class InFlightCall implements IntrusiveSetMember {
    * error.
    */
   keepWhile(allowed: () => Promise<void>): void {
-    const timer = this.#checking = this.#host.after(checkMs, () => {
-      allowed().then(() => this.#checking === timer && this.keepWhile(allowed), (error) => {
-        this.#abort.abort(error);
-        this.finish(); // Its client may not be reading.
-      });
+    let isPending = false;
+    const passed = (): void => void (isPending = false);
+    const failed = (error: unknown): void => {
+      this.#abort.abort(error);
+      this.finish(); // Its client may not be reading.
+    };
+    this.#checking = this.#checks.add(() => {
+      if (isPending) return;
+      isPending = true;
+      allowed().then(passed, failed);
     });
   }
 
@@ -243,8 +255,11 @@ export class InFlightCalls implements AsyncDisposable {
   readonly #deadlines: Deadlines;
   readonly #calls = new IntrusiveSet<InFlightCall>();
   #limits: InFlightLimits;
-  #shares: FairShareQuota;
-  #emptied: (() => void) | undefined;
+  readonly #shares = new FairShareQuota(() => this.#limits.maxCalls);
+  readonly #streams = new StreamQuota(() => this.#limits);
+  readonly #checks: Sweep;
+  #idle: PromiseWithResolvers<void> | undefined;
+  #isClosed = false;
   /** How long {@linkcode drainSockets} has waited, in ms. */
   #socketDrainMs = 0;
 
@@ -252,7 +267,7 @@ export class InFlightCalls implements AsyncDisposable {
     this.#host = host;
     this.#deadlines = new Deadlines(host);
     this.#limits = limits;
-    this.#shares = new FairShareQuota(limits.maxCalls);
+    this.#checks = new Sweep(host, checkMs);
   }
 
   get size(): number {
@@ -262,8 +277,6 @@ export class InFlightCalls implements AsyncDisposable {
   /** Changes the limits. In-flight calls continue. */
   set limits(limits: InFlightLimits) {
     this.#limits = limits;
-    this.#shares = new FairShareQuota(limits.maxCalls);
-    for (const { client } of this.#calls) this.#shares.take(client);
   }
 
   /**
@@ -271,7 +284,7 @@ export class InFlightCalls implements AsyncDisposable {
    * stops.
    */
   begin(client: string): InFlightCall {
-    if (this.#emptied !== undefined) throw new CallError("closed", "the gateway is stopping");
+    if (this.#isClosed) throw new CallError("closed", "the gateway is stopping");
     if (!this.#shares.take(client)) {
       const own = this.#shares.of(client);
       throw new CallError(
@@ -279,16 +292,47 @@ export class InFlightCalls implements AsyncDisposable {
         `${this.#shares.total} calls are already in flight, ${own} of them from ${client}`,
       );
     }
-    const call = new InFlightCall(this.#host, this.#deadlines, client, this.#finished);
+    const call = new InFlightCall(
+      this.#host,
+      this.#deadlines,
+      this.#checks,
+      client,
+      this.#finished,
+    );
     this.#calls.add(call);
     return call;
+  }
+
+  /** Moves a call from its slot to one for streams. @throws `overloaded`. */
+  countAsStream(call: InFlightCall): void {
+    const { client } = call;
+    if (!this.#streams.take(client)) {
+      const own = this.#streams.of(client);
+      const message =
+        `${this.#streams.total} streams are already open, ${own} of them from ${client}`;
+      const remedy = "Close some streams, or raise the gateway's maxStreams (in total) or " +
+        "maxCalls (for one client).";
+      throw new CallError("overloaded", message, { remedy });
+    }
+    this.#shares.give(client);
+    call.countsAsStream = true;
+  }
+
+  /** Resolves when no call or stream is in flight. */
+  async idle(): Promise<void> {
+    if (this.#calls.size === 0) return;
+    this.#idle ??= Promise.withResolvers();
+    await this.#idle.promise;
   }
 
   readonly #finished = (call: InFlightCall): void => {
     if (call.setIndex < 0) return;
     this.#calls.delete(call);
-    this.#shares.give(call.client);
-    if (this.#calls.size === 0) this.#emptied?.();
+    const quota = call.countsAsStream ? this.#streams : this.#shares;
+    quota.give(call.client);
+    if (this.#calls.size > 0) return;
+    this.#idle?.resolve();
+    this.#idle = undefined;
   };
 
   /**
@@ -297,7 +341,7 @@ export class InFlightCalls implements AsyncDisposable {
   async drain(idle: Promise<void>): Promise<void> {
     const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs - this.#socketDrainMs);
     await this.#waitFor(idle, limitMs, () => true);
-    this.#emptied ??= () => {};
+    this.#isClosed = true;
     for (const call of this.#calls) stop(call);
     this.#deadlines[Symbol.dispose]();
   }
@@ -332,10 +376,8 @@ export class InFlightCalls implements AsyncDisposable {
    * Stops accepting calls, waits for in-flight calls until the drain timeout, and ends the rest.
    */
   [Symbol.asyncDispose](): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>();
-    this.#emptied = resolve;
-    if (this.#calls.size === 0) resolve();
-    return this.drain(promise);
+    this.#isClosed = true;
+    return this.drain(this.idle());
   }
 }
 

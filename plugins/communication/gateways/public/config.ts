@@ -139,7 +139,7 @@ export const config = z.strictObject({
   }).default({ perSecond: 1000 }).describe("The rate limit for each client."),
   maxConnections: z.union([z.int().min(1), z.literal(false)]).optional()
     .describe(
-      "Maximum open connections; false for no limit. Default: 4096 with tls, otherwise no " +
+      "Maximum open connections; false for no limit. Default: 16384 with tls, otherwise no " +
         "limit (left to the proxy).",
     ),
   maxTimeout: duration("60s").describe("Maximum timeout that a client may request for a call."),

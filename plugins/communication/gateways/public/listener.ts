@@ -49,7 +49,7 @@ const switchingProtocols = 101;
  * avoids the cost of front.ts.
  */
 export function connectionLimit({ maxConnections, tls }: Config): number | false {
-  return maxConnections ?? (tls !== undefined && 4096);
+  return maxConnections ?? (tls !== undefined && 16_384);
 }
 
 /** @throws `config_invalid` unless both files exist and match. */

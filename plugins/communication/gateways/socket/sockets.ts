@@ -13,6 +13,7 @@ import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import type { Caller, HttpCalls } from "../http/calls.ts";
 import type { ResponseStream } from "../http/response_stream.ts";
+import { StreamQuota } from "../http/stream_quota.ts";
 import type { Access, Peer } from "../public/access.ts";
 import type { Config } from "../public/config.ts";
 import { Connection, type Opening } from "./connection.ts";
@@ -50,14 +51,14 @@ export class Sockets {
   /** Each with a promise that resolves when its socket has closed. */
   readonly #connections = new Map<Connection, Promise<void>>();
   /** The sockets that have not closed, by the client of their first stream. */
-  readonly #quota: FairShareQuota;
+  readonly #quota: StreamQuota;
   /** The length of the requests that have no answer yet, by the same client. */
   readonly #unanswered = new FairShareQuota(maxUnansweredLength);
   #isDraining = false;
 
   constructor(deps: SocketsDependencies) {
     this.#deps = deps;
-    this.#quota = new FairShareQuota(() => deps.config().maxCalls);
+    this.#quota = new StreamQuota(deps.config);
   }
 
   /** The number of open sockets. */
