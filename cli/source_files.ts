@@ -1,11 +1,11 @@
 /** Notices changes of a project's source files, for `mycnet node --watch`. */
 import { textOf } from "@mycnet/protocols/text";
 import { parse } from "jsonc-parser";
-import { basename, dirname, join } from "node:path";
+import { basename, dirname, join, sep } from "node:path";
 import { MycnetError } from "../core/kernel/errors.ts";
 import { readTextSync } from "../core/kit/text_input.ts";
 
-const sourceFile = /^[^.].*\.[cm]?[jt]sx?$|^package\.json$/;
+const sourceFile = /^[^.].*\.[cm]?[jt]sx?$/;
 const denoConfig = /^deno\.jsonc?$/;
 const skippedFolder = /^(\.|(node_modules|dist|coverage)$)/;
 
@@ -37,14 +37,16 @@ function holdsSources(folder: string): boolean {
 }
 
 /**
- * Watches a folder. `changed` resolves with the path of the first source file that changes, or of
- * the first folder with source files that appears.
+ * Watches a folder. `changed` resolves with the path of the first imported file that changes, or of
+ * a folder with one. The project's package.json and deno.json count too.
+ * @param imported returns the imported files, or undefined if any source file may be one.
  * @param project the folder below or at `root` whose deno.json counts.
  * @throws `usage` if the system refuses the watches.
  */
 export function watchSources(
   root: string,
   project: string,
+  imported: () => Promise<readonly string[] | undefined>,
 ): Disposable & { readonly changed: Promise<string> } {
   const watchers = new DisposableStack();
   const { promise: changed, resolve, reject } = Promise.withResolvers<string>();
@@ -56,8 +58,15 @@ export function watchSources(
       for (const path of paths.filter((it) => !isSkipped(root, it))) {
         if (dirname(path) === root) watchSubfolders();
         if (denoConfig.test(basename(path)) && denoSettings(project) !== settings) resolve(path);
+        if ([root, project].some((it) => path === join(it, "package.json"))) resolve(path);
         const hasAppeared = kind === "create" || kind === "rename";
-        if (sourceFile.test(basename(path)) || hasAppeared && holdsSources(path)) resolve(path);
+        const isSource = sourceFile.test(basename(path)) || hasAppeared && holdsSources(path);
+        if (watchers.disposed || !isSource && !path.endsWith(".json")) continue;
+        const files = await imported();
+        const isManifest = basename(path) === "package.json";
+        const affected = isManifest ? dirname(path) : path;
+        const isImported = files?.some((it) => it === affected || it.startsWith(affected + sep));
+        if (isImported ?? (isSource || isManifest)) resolve(path);
       }
     }
   };

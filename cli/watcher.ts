@@ -1,15 +1,18 @@
 /**
- * `mycnet node --watch`: runs the node as a child, and restarts it gracefully when a source file
- * changes. Deno's own `--watch` is not used, because its process ignores SIGTERM once the program
+ * `mycnet node --watch`: runs the node as a child, and restarts it gracefully when a file that it
+ * imports changes. Deno's own `--watch` is not used, because its process ignores SIGTERM once the program
  * in it has exited.
  *
  * A running node reloads its configuration by itself. One that has failed is restarted when its
- * configuration changes, too.
+ * configuration or any source file changes.
  */
-import { join, resolve } from "node:path";
+import { parse } from "jsonc-parser";
+import { dirname, join, resolve } from "node:path";
 import { MycnetError } from "../core/kernel/errors.ts";
 import type { Host } from "../core/kernel/host.ts";
 import { readTextSync } from "../core/kit/text_input.ts";
+import { importedFiles } from "./import_graph.ts";
+import type { Invocation } from "./program.ts";
 import type { CliIo } from "./io.ts";
 import { exitCodes } from "./output.ts";
 import { ancestors, findProject, workspaceRoot } from "./project.ts";
@@ -35,6 +38,8 @@ export interface WatchedFiles {
   readonly folder: string;
   /** The paths at which the node's configuration may be. */
   readonly configPaths: readonly string[];
+  /** The paths or URLs of the application's entry modules. */
+  readonly modules: readonly string[];
 }
 
 /** The options of {@linkcode watch}. */
@@ -50,6 +55,7 @@ export function watchedFiles(
   io: CliIo,
   module: string | undefined,
   config: string | undefined,
+  invocation?: Invocation,
 ): WatchedFiles {
   if (Deno.build.standalone) {
     throw new MycnetError("usage", "--watch: an executable has no source files to watch");
@@ -61,7 +67,9 @@ export function watchedFiles(
     : [named];
   const overlay = io.env("MYCNET_CONFIG_OVERLAY");
   const paths = overlay === undefined ? bases : [...bases, overlay];
-  return { folder, configPaths: paths.map((it) => resolve(io.cwd, it)) };
+  const entries = [module, invocation?.isCustom ? invocation.entry : undefined];
+  const modules = entries.filter((it) => it !== undefined).map((it) => locate(it, io.cwd));
+  return { folder, modules, configPaths: paths.map((it) => resolve(io.cwd, it)) };
 }
 
 /** Runs a command again after each change, until asked to stop. Returns its last exit code. */
@@ -77,7 +85,11 @@ export async function watch(options: WatchOptions): Promise<number> {
   while (true) {
     const woken = Promise.withResolvers<void>();
     wake = woken.resolve;
-    using sources = watchSources(workspaceRoot(folder), folder);
+    const imported = importReader(options);
+    let hasExited = false;
+    // A broken module may hide its imports.
+    const relevant = async () => hasExited ? undefined : await imported();
+    using sources = watchSources(workspaceRoot(folder), folder, relevant);
     // Read before the start, so that a correction is noticed even while the node still fails.
     const config = textsOf(configPaths);
     const running = runOnce(options, (it) => void (child = it)).finally(() => endGroup(child));
@@ -85,6 +97,7 @@ export async function watch(options: WatchOptions): Promise<number> {
     if (changed === undefined && !isStopping) {
       const { code, how } = await running;
       if (code === exitCodes.restart) continue;
+      hasExited = true;
       const hasFailed = code !== exitCodes.ok;
       const what = hasFailed ? "a source file or its configuration" : "a source file";
       note(`The node stopped (${how}). It restarts when ${what} changes.`);
@@ -102,6 +115,35 @@ export async function watch(options: WatchOptions): Promise<number> {
       await Promise.all([running, host.sleep(settleMs)]);
     }
     if (isStopping) return (await running).code;
+  }
+}
+
+/** Returns a function that reads the imports on first use, and again if a reload adds a plugin. */
+function importReader(options: WatchOptions): () => Promise<string[] | undefined> {
+  const root = workspaceRoot(options.folder);
+  let last: { readonly key: string; readonly files: Promise<string[] | undefined> } | undefined;
+  return () => {
+    const modules = [...options.modules, ...options.configPaths.flatMap(pluginModules)];
+    const key = JSON.stringify(modules);
+    if (last?.key !== key) last = { key, files: importedFiles({ ...options, modules, root }) };
+    return last.files;
+  };
+}
+
+function locate(module: string, folder: string): string {
+  return /^(file|npm|jsr|https?):/.test(module) ? module : resolve(folder, module);
+}
+
+/** Returns the modules that a configuration file names as plugins. */
+function pluginModules(path: string): string[] {
+  try {
+    const file = parse(readTextSync(path, { lossy: true }));
+    const plugins = Object.values((file.mycnet ?? file).plugins ?? {});
+    return plugins.map((it): string => Object(it).use ?? "")
+      .filter((it) => /^(\.{0,2}\/|file:)/.test(it))
+      .map((it) => locate(it, dirname(path)));
+  } catch {
+    return []; // The file is missing, or the node reports what is wrong with it.
   }
 }
 

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { createHost } from "../core/kernel/real_host.ts";
 import { FakeIo, inFolder } from "./fakes.ts";
+import { importedFiles } from "./import_graph.ts";
 import { watch, watchedFiles } from "./watcher.ts";
 
 Deno.test("after a failed start it waits for a source file to change, and for no other", () =>
@@ -18,6 +19,7 @@ Deno.test("after a failed start it waits for a source file to change, and for no
       command: [Deno.execPath(), "eval", "Deno.exit(2)"],
       folder,
       configPaths: [],
+      modules: [],
       host: createHost(),
       asked: () => requests.pop() ?? new Promise(() => {}),
       note: (text) => void writer.write(text),
@@ -59,6 +61,7 @@ Deno.test("what the application started ends with it", () =>
       command: [Deno.execPath(), "eval", app],
       folder,
       configPaths: [],
+      modules: [],
       host: createHost(),
       asked: () => requests.pop() ?? new Promise(() => {}),
       note: () => stop.resolve(),
@@ -89,3 +92,50 @@ for (const [name, given] of [["deno.json", undefined], ["other.json", "other.jso
       assert.equal(notes[1], "The configuration changed. Restarting the node.");
     }));
 }
+
+const project: Record<string, string> = {
+  "deno.json":
+    '{ "imports": { "#db": "./src/db.ts" }, "mycnet": { "plugins": { "own": { "use": "./own.ts" } } } }',
+  "package.json": '{ "type": "module", "workspaces": ["shared"] }',
+  "shared/package.json":
+    '{ "name": "shared", "version": "1.0.0", "type": "module", "exports": "./mod.js" }',
+  "shared/mod.js": 'import "./deep.js";',
+  "shared/deep.js": "",
+  "app.ts": `import "#db"; import "shared"; import type {} from "./src/types.ts";
+    import prices from "./prices.json" with { type: "json" }; await import("./src/late.ts");`,
+  "own.ts": "",
+  "prices.json": "1",
+  "src/db.ts": "",
+  "src/late.ts": "",
+  "src/types.ts": "",
+};
+
+for (const name of ["src/db.ts", "src/late.ts", "prices.json", "own.ts", "shared/deep.js"]) {
+  Deno.test(`a running node restarts for the imported ${name}, and not for a page`, () =>
+    inFolder(async (folder) => {
+      const write = (path: string) =>
+        Deno.writeTextFileSync(join(folder, path), project[path] ?? "");
+      for (const it of ["src", "shared", "node_modules"]) await Deno.mkdir(join(folder, it));
+      await Deno.symlink("../shared", join(folder, "node_modules/shared"));
+      Object.keys(project).forEach(write);
+      const noted = Promise.withResolvers<string>();
+      const requests = [noted.promise];
+      const watching = watch({
+        ...watchedFiles(Object.assign(new FakeIo(), { cwd: folder }), "app.ts", undefined),
+        command: ["cat"],
+        host: createHost(),
+        asked: () => requests.pop() ?? new Promise(() => {}),
+        note: noted.resolve,
+      });
+      ["src/page.tsx", "src/types.ts", "app_test.ts", "other.json", name].forEach(write);
+      await watching;
+      assert.equal(await noted.promise, `${join(folder, name)} changed. Restarting the node.`);
+    }));
+}
+
+Deno.test("any file may be imported by a program that computes a module's name", () =>
+  inFolder(async (folder) => {
+    await Deno.writeTextFile(join(folder, "app.ts"), 'await import("./" + Deno.args[0]);');
+    const options = { modules: ["app.ts"], command: [], folder, root: folder };
+    assert.equal(await importedFiles(options), undefined);
+  }));

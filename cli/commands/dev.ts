@@ -14,6 +14,7 @@ import {
 } from "../../plugins/shared/storage/state_files.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";
 import { editableConfig, withSettings, writeConfig } from "../config_edit.ts";
+import { inspectOptions } from "../inspector.ts";
 import { moduleSpecifier } from "../module.ts";
 import { withOwnClone } from "../new/link.ts";
 import { type NodeToStart, startOptions } from "../port_offset.ts";
@@ -30,7 +31,8 @@ const options = {
     value: "FILE",
     description: "The configuration file. Default: the nearest deno.json with a mycnet key.",
   },
-  watch: { type: "boolean", description: "Restart the nodes when a source file changes." },
+  watch: { type: "boolean", description: "Restart the nodes when an imported file changes." },
+  ...inspectOptions,
   "log-level": {
     type: "string",
     value: "LEVEL",
@@ -74,13 +76,15 @@ async function initialize({ io, runtime, options }: Context): Promise<DevCluster
 
 /** Returns the command line of each node. */
 async function nodeCommands(context: Context, cluster: DevCluster): Promise<string[][]> {
-  const { config, "log-level": level } = context.options;
+  const { config, "log-level": level, inspect, "inspect-port": inspectPort } = context.options;
   const common = [
     ...await context.runtime.program(),
     ...["node", ...context.positionals, "--json", "--exit-with-stdin"],
     `--state-dir=${cluster.stateDir}`,
     ...(config === undefined ? [] : [`--config=${config}`]),
     ...(level === undefined ? [] : [`--log-level=${level}`]),
+    ...(inspect ? ["--inspect"] : []),
+    ...(inspectPort === undefined ? [] : [`--inspect-port=${inspectPort}`]),
   ];
   const own = startOptions(nodes, 0, cluster.config);
   return nodes.map(({ id }, at) => [...common, `--id=${id}`, ...own[at]]);
@@ -95,8 +99,8 @@ async function broadcast(requests: StopRequests, queues: readonly StopRequests[]
 }
 
 async function run(context: Context): Promise<number> {
-  const { io, runtime: { host }, options, positionals: [module] } = context;
-  const watched = options.watch ? watchedFiles(io, module, options.config) : undefined;
+  const { io, runtime: { host, invocation }, options, positionals: [module] } = context;
+  const watched = options.watch ? watchedFiles(io, module, options.config, invocation) : undefined;
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
   using requests = new StopRequests(io, options["exit-with-stdin"]);
   const cluster = await initialize(context);

@@ -27,6 +27,7 @@ import { loadApp, moduleSpecifier } from "../module.ts";
 import { exitCodes, type Output } from "../output.ts";
 import type { RunningNode, StartOptions } from "../runtime.ts";
 import { configOf } from "../state_folder.ts";
+import { inspectOptions, openInspector } from "../inspector.ts";
 import { StopRequests } from "../stop_requests.ts";
 import { isSupervised, supervise } from "../supervisor.ts";
 
@@ -90,8 +91,9 @@ const options = {
   },
   watch: {
     type: "boolean",
-    description: "Restart the node when a source file changes (needs --allow-run).",
+    description: "Restart the node when an imported file changes (needs --allow-run).",
   },
+  ...inspectOptions,
 } as const;
 
 function oneOf<T extends string>(
@@ -215,7 +217,7 @@ async function runAsParent(context: CommandContext<typeof options>): Promise<num
   };
   if (supervises) return await supervise(supervision);
   const { watch, watchedFiles } = await import("../watcher.ts");
-  const files = watchedFiles(io, module, context.options.config);
+  const files = watchedFiles(io, module, context.options.config, runtime.invocation);
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
   return await watch({ ...supervision, ...files });
 }
@@ -248,6 +250,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const startMs = startTimeoutOf(context.options["start-timeout"]);
   // Install the signal handlers before anything starts, so that no signal is missed.
   using requests = new StopRequests(io, context.options["exit-with-stdin"]);
+  using _inspector = await openInspector(context.options);
   const file = await configOf(io, context.options.config);
   await using log = await openLog(io.stderr, () => runtime.host.wallTime(), level, format);
 

@@ -1,5 +1,6 @@
 /** `mycnet dev` with real processes. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { connect, defineService } from "../../../mod.ts";
 import { z } from "zod";
 import { clusterTest } from "../../harness/leaks.ts";
@@ -62,7 +63,10 @@ clusterTest("dev runs three nodes with merged logs, and Ctrl-C stops them all", 
   await using folder = await tempFolder();
   const cwd = folder.path;
   const gateway = await writeProject(cwd);
-  await using dev = startMycnet(["dev", "--watch", "app.ts"], { cwd });
+  const inspectPort = 10_229; // Three in a row, below those of `freePorts`.
+  await using dev = startMycnet(["dev", "--watch", "app.ts", `--inspect-port=${inspectPort}`], {
+    cwd,
+  });
 
   await t.step("it prints the addresses, and each line with its node", async () => {
     await printed(dev, /^Dashboard: http:.*#code=/);
@@ -85,6 +89,20 @@ clusterTest("dev runs three nodes with merged logs, and Ctrl-C stops them all", 
     assert.equal((await logs.ended()).code, 0);
   });
 
+  const detached: Promise<unknown>[] = [];
+  const attach = async () => {
+    for (const [at, pid] of nodePids(dev).slice(-3).entries()) {
+      const [target] = await (await fetch(`http://127.0.0.1:${inspectPort + at}/json`)).json();
+      const socket = new WebSocket(target.webSocketDebuggerUrl);
+      await once(socket, "open");
+      detached.push(once(socket, "close"));
+      socket.send('{"id":1,"method":"Runtime.evaluate","params":{"expression":"Deno.pid"}}');
+      const [{ data }] = await once(socket, "message");
+      assert.equal(JSON.parse(data).result.result.value, pid);
+    }
+  };
+  await t.step("a debugger attaches to each node", attach);
+
   await t.step("a change restarts every node", async () => {
     await Deno.writeTextFile(`${cwd}/app.tmp`, app("Welcome"));
     await Deno.rename(`${cwd}/app.tmp`, `${cwd}/app.ts`);
@@ -92,8 +110,11 @@ clusterTest("dev runs three nodes with merged logs, and Ctrl-C stops them all", 
     await waitFor("the new processes", () => nodePids(dev), (it) => new Set(it).size === 6);
   });
 
+  await t.step("and again after the restart", attach);
+
   dev.signal("SIGINT");
   assert.equal((await dev.ended()).code, 0);
+  await Promise.all(detached);
   assert.deepEqual(nodePids(dev).filter(isRunning), []);
   const entries = await Array.fromAsync(Deno.readDir(`${cwd}/.mycnet`));
   assert.deepEqual(entries.map((it) => it.name), ["dev"], "the project's own cluster is untouched");
