@@ -63,7 +63,11 @@ async function assertAnswers(address: string): Promise<void> {
 }
 
 /** Measures the memory and the idle CPU time of both nodes. */
-export async function benchOpenPages(_: BenchOptions, count = 5000, idleMs = 60_000): Promise<Report> {
+export async function benchOpenPages(
+  _: BenchOptions,
+  count = 5000,
+  idleMs = 60_000,
+): Promise<Report> {
   await using cluster = await makePairCluster();
   const start = (seed?: string) =>
     Program.start<string>(program, { stateDir: cluster.stateDir, seed }, unstableFlags);

@@ -14,7 +14,9 @@ const room = defineSession("room", {
 });
 const lists = defineService("lists", {
   version: 1,
-  methods: { mine: { input: z.void(), stream: z.array(z.string()), endless: true, idempotent: true } },
+  methods: {
+    mine: { input: z.void(), stream: z.array(z.string()), endless: true, idempotent: true },
+  },
 });
 
 const { stateDir, seed } = programArgument<{ stateDir: string; seed?: string }>();

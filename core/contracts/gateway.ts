@@ -56,6 +56,17 @@ export interface PublicGateway {
   readonly address: string;
   /** Adds an authenticator for requests without a configured token or a JWT, until disposed. */
   use(authenticate: Authenticate): Disposable;
+  /**
+   * Answers a request that the application's own server has received, WebSockets included.
+   *
+   * @param request The request as `Deno.serve` has made it. A path before `/services` is ignored.
+   * @param info The second argument of the server's handler, which is `c.env` in Hono. Without it,
+   * all clients appear to have one address.
+   */
+  readonly fetch: (
+    request: Request,
+    info?: { readonly remoteAddr?: { readonly transport?: string; readonly hostname?: string } },
+  ) => Promise<Response>;
 }
 
 /** The capability token of {@linkcode PublicGateway}. */

@@ -8,10 +8,15 @@ export const executablePath = Deno.env.get("PATH")?.split(":").map((it) => `${it
 );
 
 /** A test with a browser of its own. It is left out where there is none. */
-export function browserTest(name: string, fn: (browser: Browser) => Promise<void>): void {
+export function browserTest(
+  name: string,
+  fn: (browser: Browser) => Promise<void>,
+  { ignore = false } = {},
+): void {
   Deno.test({
     name,
-    ignore: executablePath === undefined && Deno.env.get("MYCNET_REQUIRE_SERVERS") !== "1",
+    ignore: ignore ||
+      executablePath === undefined && Deno.env.get("MYCNET_REQUIRE_SERVERS") !== "1",
     // Playwright's pipes and timers outlast its `close`.
     sanitizeOps: false,
     sanitizeResources: false,

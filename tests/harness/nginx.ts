@@ -15,8 +15,9 @@ export const withoutNginx: boolean = program === undefined &&
 export async function startNginx(
   folder: string,
   upstreams: readonly string[],
+  { port = freePort(), edit = (site: string): string => site } = {},
 ): Promise<AsyncDisposable & { readonly url: string; readonly stderr: readonly string[] }> {
-  const address = `127.0.0.1:${freePort()}`;
+  const address = `127.0.0.1:${port}`;
   const guide = await Deno.readTextFile(`${rootPath}docs/operations/restarts.md`);
   const site = guide.split("```nginx\n")[1].split("```")[0]
     .replace(
@@ -29,7 +30,7 @@ export async function startNginx(
   await Deno.writeTextFile(
     `${folder}/nginx.conf`,
     `daemon off; master_process off; pid ${folder}/nginx.pid; error_log stderr error; events {}
-    http { access_log off; ${temporary} ${site} }`,
+    http { access_log off; ${temporary} ${edit(site)} }`,
   );
   const child = new Child(program ?? "nginx", ["-e", "stderr", "-c", `${folder}/nginx.conf`]);
   // nginx does not say when it listens.

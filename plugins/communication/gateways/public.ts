@@ -31,6 +31,7 @@ import { type Config, config } from "./public/config.ts";
 import { backendAddress } from "./public/front.ts";
 import { ListedNames } from "./public/listed_names.ts";
 import { connectionLimit, Listener, readKeyPair } from "./public/listener.ts";
+import { Mount } from "./public/mount.ts";
 import { Requests } from "./public/requests.ts";
 import { checkRebind } from "../../shared/network/listening.ts";
 import { credentialHider } from "../../shared/certificates/private_files.ts";
@@ -58,7 +59,8 @@ function openListener(
   hide({ keyPath: config.tls?.keyPath });
   const listener = new Listener({ host, config, baseDir, answer: requests.answer, starting });
   scope.onReconfigure((next) => {
-    const socket = (it: Config) => JSON.stringify([it.bindAddress, !it.tls, connectionLimit(it)]);
+    const socket = (it: Config) =>
+      JSON.stringify([it.bindAddress, it.listen, !it.tls, connectionLimit(it)]);
     if (socket(next) !== socket(config)) return false;
     hide({ keyPath: next.tls?.keyPath });
     listener.reconfigure(next);
@@ -76,10 +78,52 @@ function guardOf(
   return {
     holds: () => calls.size + requests.sockets.size > 0 ? "calls or WebSockets" : undefined,
     check(next: Config) {
-      checkRebind(config.bindAddress, next.bindAddress);
+      if (next.listen) checkRebind(config.bindAddress, next.bindAddress);
       if (next.tls && !sameRaw(next.tls, config.tls)) readKeyPair(needs.settings.baseDir, next.tls);
     },
   };
+}
+
+interface GatewayParts {
+  readonly listener: Listener;
+  readonly mount: Mount;
+  readonly requests: Requests;
+  readonly calls: HttpCalls;
+}
+
+/** Stops taking requests when the plugin stops or its node is removed, and drains the open ones. */
+function closeOnStop(
+  scope: GatewayScope,
+  { listener, mount, requests, calls }: GatewayParts,
+): void {
+  const { sockets } = requests;
+  let closed: Promise<void> | undefined;
+  const close = (): Promise<void> => {
+    mount.close(requests);
+    return closed ??= listener.close();
+  };
+  // A removed node cannot serve calls, and a proxy fails over only from a closed port.
+  const closeIfRemoved = (): void => {
+    if (scope.needs.control.health().reports.removal?.status === "unhealthy") void close();
+  };
+  scope.own(scope.host.on(nodesRemoved, closeIfRemoved));
+  closeIfRemoved();
+  // Registered after the listener, so that it is disposed first and the last responses can be sent.
+  scope.own({
+    async [Symbol.asyncDispose]() {
+      await sockets.drain(); // First, because Deno closes a server's WebSockets with its port.
+      await close();
+      await calls.drain(listener.idle().then(() => calls.idle()));
+      sockets.close();
+    },
+  });
+}
+
+function startMessage({ listen }: Config, isStarting: boolean): string {
+  if (!listen) return "The gateway takes requests from the application's server";
+  return isStarting
+    ? "The gateway will listen once the application has started"
+    : "Gateway listening";
 }
 
 function contributeMetrics(scope: GatewayScope, requests: Requests): void {
@@ -174,30 +218,14 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     });
     const { control, control: { starting } } = scope.needs;
     const requests = new Requests({ host, control, calls, access: () => access });
-    const { sockets } = requests;
     contributeMetrics(scope, requests);
     scope.contribute(reloadGuards, guardOf(scope, calls, requests));
     const listener = scope.own(openListener(scope, requests, starting));
     const { address } = listener;
     scope.contribute(healthSources, () => listener.health());
-    let closed: Promise<void> | undefined;
-    const close = () => closed ??= listener.close();
-    // A removed node cannot serve calls, and a proxy fails over only from a closed port.
-    const closeIfRemoved = () => {
-      if (scope.needs.control.health().reports.removal?.status === "unhealthy") void close();
-    };
-    scope.own(host.on(nodesRemoved, closeIfRemoved));
-    closeIfRemoved();
-    // Registered after the listener, so that it is disposed first and the last responses can be
-    // sent.
-    scope.own({
-      async [Symbol.asyncDispose]() {
-        await sockets.drain(); // First, because Deno closes a server's WebSockets with its port.
-        await close();
-        await calls.drain(listener.idle());
-        sockets.close();
-      },
-    });
+    const mount = scope.lasting("mount", () => new Mount(requests));
+    mount.open(requests, starting);
+    closeOnStop(scope, { listener, mount, requests, calls });
     const checkNames = nameChecker(scope, () => functions.size > 0, isUnpublishedQueue);
     checkNames(config);
     scope.onReconfigure((next) => {
@@ -207,11 +235,12 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       return true;
     });
     host.log.info(
-      starting ? "The gateway will listen once the application has started" : "Gateway listening",
+      startMessage(config, starting !== undefined),
       { address, services: config.services.join(", ") },
     );
     return {
       address,
+      fetch: mount.fetch,
       use(authenticate) {
         functions.add(authenticate);
         return { [Symbol.dispose]: () => void functions.delete(authenticate) };

@@ -19,7 +19,10 @@ const { custom } = messageTypes;
 async function guarded(plugins: Record<string, unknown> = {}): Promise<Guarded> {
   const node = await tcpNode("node", {
     plugins: {
-      peers: { link: { maxExchanges: 4096, maxStreams: 100 }, healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" } },
+      peers: {
+        link: { maxExchanges: 4096, maxStreams: 100 },
+        healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" },
+      },
       ...plugins,
     },
   });

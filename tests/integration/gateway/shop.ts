@@ -1,7 +1,7 @@
 /** A shop on one node, behind the public gateway of another. */
 import { z } from "zod";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
-import { defineService, serviceError } from "../../../mod.ts";
+import { defineService, type NodeOptions, serviceError } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
 
 export const shop = defineService("shop", {
@@ -21,7 +21,7 @@ export const shop = defineService("shop", {
 export const token = "0123456789-of-the-till";
 
 /** Starts both. By default all of the shop is public, for {@linkcode token}. */
-export async function openShop(config: object = {}) {
+export async function openShop(config: object = {}, log?: NodeOptions["log"]) {
   const own = {
     bindAddress: "127.0.0.1:0",
     services: ["shop"],
@@ -30,7 +30,10 @@ export async function openShop(config: object = {}) {
     ...config,
   };
   const cluster = await createTestCluster(2, {
-    node: (at) => ({ plugins: { raft: false, "public-gateway": at === 0 && own } }),
+    node: (at) => ({
+      ...(log && { log }),
+      plugins: { raft: false, "public-gateway": at === 0 && own },
+    }),
   });
   const [front, back] = cluster.nodes;
   const begun = Promise.withResolvers<void>();

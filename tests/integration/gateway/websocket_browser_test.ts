@@ -2,6 +2,8 @@
 import assert from "node:assert/strict";
 import type { Browser, Page } from "playwright-core";
 import { browserTest } from "../../harness/chromium.ts";
+import { startNginx, withoutNginx } from "../../harness/nginx.ts";
+import { freePort } from "../../harness/ports.ts";
 import { rootPath, startDeno, tempFolder } from "../../harness/processes.ts";
 import { patienceMs } from "../../harness/wait.ts";
 import { openShop, token } from "./shop.ts";
@@ -71,6 +73,38 @@ browserTest("200 subscriptions share a socket, and miss nothing in a kill -9", a
   example.signal("SIGTERM");
   assert.equal((await example.ended()).code, 0, example.stderr.join("\n"));
 });
+
+browserTest(
+  "the manual's nginx passes the socket, and the log explains others",
+  async (browser) => {
+    const mistakes: [RegExp, string, RegExp | undefined][] = [
+      [/^/, "", undefined],
+      [/proxy_set_header Upgrade.*/, "", /no Upgrade header/],
+      [/\$http_host/, "$host", /Host header with its port/],
+    ];
+    for (const [right, wrong, reason] of mistakes) {
+      await using folder = await tempFolder();
+      const port = freePort();
+      const lines: string[] = [];
+      const config = { origins: [`http://127.0.0.1:${port}`], proxies: 1 };
+      await using it = await openShop(config, (...line) => void lines.push(JSON.stringify(line)));
+      it.gateway.use(({ headers }) => headers.has("cookie") ? { name: "ann" } : undefined);
+      const edit = (site: string) => site.replace(right, wrong);
+      await using nginx = await startNginx(folder.path, [new URL(it.url).host], { port, edit });
+      const { page, sockets, eventStreams } = await pageWithClient(browser, nginx.url);
+      await page.context().addCookies([{ name: "user", value: "ann", url: nginx.url }]);
+      const shop = `mycnet.client("/services/shop")`;
+      for (let count = reason ? 1 : 10; count > 0; count--) {
+        await page.evaluate(`${shop}.follow()[Symbol.asyncIterator]().next()`);
+        if (!reason) assert.deepEqual([sockets.length, eventStreams], [1, []]);
+      }
+      assert.equal(await page.evaluate(`${shop}.echo(1)`), 1);
+      assert.match(lines.filter((it) => it.includes("Refused a WebSocket")).join(), reason ?? /^$/);
+      await page.context().close();
+    }
+  },
+  { ignore: withoutNginx },
+);
 
 browserTest("a socket works over TLS, and a new cookie gets a new socket", async (browser) => {
   await using folder = await tempFolder();

@@ -79,6 +79,10 @@ const jwt = z.strictObject({
 export const config = z.strictObject({
   bindAddress: bindField().default("127.0.0.1:8080")
     .describe("The address to listen on. Port 0 picks a free port."),
+  listen: z.boolean().default(true).describe(
+    "Open the port. Set it to false if your own server listens on bindAddress, and passes " +
+      "requests to the gateway's `fetch`.",
+  ),
   tls: z.strictObject({
     certPath: z.string().describe("Path of the certificate and its chain (PEM)."),
     keyPath: z.string().describe("Path of the certificate's private key (PEM)."),
@@ -144,21 +148,28 @@ export const config = z.strictObject({
     ),
   maxTimeout: duration("60s").describe("Maximum timeout that a client may request for a call."),
   ...limitsConfig,
-}).superRefine(({ bindAddress, tls, insecure, services, anonymous }, context) => {
-  const refuse = (message: string, ...path: (string | number)[]) =>
-    context.addIssue({ code: "custom", path, message });
-  for (const [at, name] of anonymous.entries()) {
-    const [service, method] = name.split("/");
-    if (covers(services, service, method)) continue;
-    refuse(`${name} is not public; also list it under services`, "anonymous", at);
-  }
-  if (tls !== undefined || insecure || isLoopback(parseHostPort(bindAddress).host)) return;
-  refuse(
-    `${bindAddress} is not a loopback address; configure tls, or set insecure behind a ` +
-      "TLS-terminating proxy",
-    "bindAddress",
-  );
-});
+}).superRefine(
+  ({ bindAddress, listen, maxConnections, tls, insecure, services, anonymous }, context) => {
+    const refuse = (message: string, ...path: (string | number)[]) =>
+      context.addIssue({ code: "custom", path, message });
+    for (const [at, name] of anonymous.entries()) {
+      const [service, method] = name.split("/");
+      if (covers(services, service, method)) continue;
+      refuse(`${name} is not public; also list it under services`, "anonymous", at);
+    }
+    for (const [name, value] of Object.entries({ tls, maxConnections })) {
+      if (!listen && value) {
+        refuse("has no effect with listen: false; leave it to your server", name);
+      }
+    }
+    if (tls !== undefined || insecure || isLoopback(parseHostPort(bindAddress).host)) return;
+    refuse(
+      `${bindAddress} is not a loopback address; configure tls, or set insecure behind a ` +
+        "TLS-terminating proxy",
+      "bindAddress",
+    );
+  },
+);
 
 /** The validated configuration. */
 export type Config = z.output<typeof config>;

@@ -101,6 +101,7 @@ export class Listener implements AsyncDisposable {
     const { host: named, port } = parseHostPort(config.bindAddress);
     this.#bind = { host: named || "0.0.0.0", port };
     this.#tls = config.tls && readKeyPair(baseDir, config.tls);
+    if (!config.listen) return;
     // No proxy knows a port that the system chooses, and the application may ask which it is.
     if (starting === undefined || port === 0) this.#open();
     else {

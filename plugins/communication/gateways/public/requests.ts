@@ -11,9 +11,8 @@ import { pathOf } from "../http/routes.ts";
 import { cookieDigest } from "../socket/handshake.ts";
 import { isHandshake } from "../socket/messages.ts";
 import { Sockets } from "../socket/sockets.ts";
-import type { Access } from "./access.ts";
+import type { Access, Peer } from "./access.ts";
 import { preflight, withCorsHeaders } from "./cross_origin.ts";
-import type { Answer } from "./listener.ts";
 
 /** The dependencies of {@linkcode Requests}. */
 interface RequestsDependencies {
@@ -42,19 +41,25 @@ export class Requests {
     });
   }
 
-  /** Answers a request. Never rejects. */
-  readonly answer: Answer = async (request, peer) => {
+  /**
+   * Answers a request. Never rejects.
+   * @param closed the error to answer with, if the gateway takes no requests now.
+   */
+  readonly answer = async (request: Request, peer: Peer, closed?: Error): Promise<Response> => {
     const { host, control, calls, access } = this.#deps;
     if (request.method !== "POST" && pathOf(request.url) === "/readyz") {
-      const serving = isReady(control) && control.health().status !== "unhealthy";
+      const serving = closed === undefined && isReady(control) &&
+        control.health().status !== "unhealthy";
       return new Response(null, { status: serving ? 200 : 503 });
     }
     const requestId = host.id();
     let origin: string | undefined;
     let response: Response;
+    const wantsSocket = isHandshake(request);
     try {
       origin = access().originOf(request);
-      if (isHandshake(request)) return await this.sockets.accept(request, peer);
+      if (closed !== undefined && request.method !== "OPTIONS") throw closed;
+      if (wantsSocket) return await this.sockets.accept(request, peer);
       if (request.method === "OPTIONS") response = preflight(request);
       else if (request.method === "GET" && request.url.endsWith("/services/?cookies")) {
         response = cookieDigest(request);
@@ -64,6 +69,7 @@ export class Requests {
         response = await calls.answer(request, known, requestId);
       }
     } catch (error) {
+      if (wantsSocket) this.sockets.logRefusal(error);
       response = this.#refusal(requestError(error, request), requestId);
     }
     response.headers.set(requestIdHeader, requestId);

@@ -88,6 +88,8 @@ export class Connection {
   readonly #owner: ConnectionOwner;
   readonly #channels = new Map<number, Channel>();
   readonly #pings: Timer;
+  /** The channels whose stream was accepted. The gateway's limit on streams bounds them. */
+  #accepted = 0;
   #unansweredPings = 0;
   /** True if it had no stream at the last ping, and has had none since. */
   #isUnused = false;
@@ -208,7 +210,7 @@ export class Connection {
   async #serve(id: number, answer: Answer, answered: () => void): Promise<void> {
     if (this.#channels.has(id)) this.close(closeCodes.malformed, "the stream's id is in use");
     // One client gets half of the calls, so only a flood of requests comes this far.
-    const isFlood = this.#channels.size >= 2 * this.#owner.limits().maxCalls;
+    const isFlood = this.#channels.size - this.#accepted >= 2 * this.#owner.limits().maxCalls;
     if (isFlood) this.close(closeCodes.tooLarge, "overloaded");
     if (this.#hasEnded) return answered();
     const channel = new Channel();
@@ -221,7 +223,9 @@ export class Connection {
     if (opening?.stream !== undefined) {
       this.#isUnused = false;
       this.#send(`[${id},"open",null,"${opening.requestId}"]`);
+      this.#accepted++;
       await this.#pump(id, channel, opening.stream);
+      this.#accepted--;
     } else if (opening !== undefined) {
       this.#send(`[${id},"error",${opening.refusal},"${opening.requestId}"]`);
     }

@@ -29,7 +29,12 @@ export class Handshake {
   readonly #origin: string;
   readonly #headers: [string, string][];
 
+  /** @throws `not_acceptable`. */
   constructor({ url, headers }: Request) {
+    if (!headers.has("upgrade") && headers.has("sec-websocket-protocol")) {
+      const remedy = "Have the proxy pass the Upgrade and Connection headers, over HTTP/1.1.";
+      throw needsHttp("the handshake has no Upgrade header", remedy);
+    }
     this.#origin = new URL(url).origin;
     this.#headers = [...headers].filter(([name]) => !transportHeaders.test(name));
   }
@@ -40,8 +45,13 @@ export class Handshake {
     const headers = new Headers(this.#headers);
     if (!head.cookies) headers.delete("cookie");
     else if (headers.has("cookie") && !rules.credentials && isCrossOrigin(headers)) {
-      const remedy = "Set the gateway's `credentials` option.";
-      throw needsHttp("a page of another origin may not send cookies", remedy);
+      throw needsHttp(
+        `a page of ${headers.get("origin")} may not send cookies to the host ${
+          headers.get("host")
+        }`,
+        "Have the proxy pass the Host header with its port ($http_host in nginx). For a page of " +
+          "another origin, set the gateway's `credentials` option.",
+      );
     }
     for (const [name, value] of Object.entries(head.headers)) {
       addHeader(headers, name.toLowerCase(), value, rules.webSocket.headers);

@@ -50,10 +50,9 @@ export function openedId(text: string): number | undefined {
   return match === null ? undefined : Number(match[1]);
 }
 
-/** True if a request asks for a WebSocket with this protocol. */
+/** True if a request asks for a WebSocket with this protocol, even if a proxy has removed `Upgrade`. */
 export function isHandshake({ method, headers }: Request): boolean {
-  return method === "GET" && headers.get("upgrade")?.toLowerCase() === "websocket" &&
-    offeredProtocols(headers)[0] === subprotocol;
+  return method === "GET" && offeredProtocols(headers)[0] === subprotocol;
 }
 
 function offeredProtocols(headers: Headers): string[] {

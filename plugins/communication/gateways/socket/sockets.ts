@@ -7,9 +7,11 @@
  * stream is not authenticated a second time, because its credentials may be single-use.
  */
 import { isDeepStrictEqual } from "node:util";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { textOf } from "@mycnet/protocols/text";
+import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import type { Caller, HttpCalls } from "../http/calls.ts";
 import type { ResponseStream } from "../http/response_stream.ts";
@@ -24,6 +26,8 @@ import { firstHead, type Head, subprotocol } from "./messages.ts";
 const closingMs = 1000;
 /** The total length of the requests that have no answer yet, in characters. */
 const maxUnansweredLength = 64 * 1024 * 1024;
+/** The refusals that happen although everything is set up correctly. */
+const routineCodes: readonly unknown[] = ["unauthenticated", "rate_limited", "closed"];
 
 /** The dependencies of {@linkcode Sockets}. */
 interface SocketsDependencies {
@@ -54,10 +58,12 @@ export class Sockets {
   readonly #quota: StreamQuota;
   /** The length of the requests that have no answer yet, by the same client. */
   readonly #unanswered = new FairShareQuota(maxUnansweredLength);
+  readonly #log: RateLimitedLogger;
   #isDraining = false;
 
   constructor(deps: SocketsDependencies) {
     this.#deps = deps;
+    this.#log = new RateLimitedLogger(deps.host);
     this.#quota = new StreamQuota(deps.config);
   }
 
@@ -100,6 +106,15 @@ export class Sockets {
     return response;
   }
 
+  /** Logs why a client got no socket. A browser does not show that to its page. */
+  logRefusal(error: unknown): void {
+    const code = codeOf(error);
+    const isRoutine = routineCodes.includes(code) || this.#deps.config().webSocket === false;
+    const { remedy } = partsOf(error, "remedy");
+    const fields = { code, reason: textOf(error), ...(typeof remedy === "string" && { remedy }) };
+    this.#log.say(isRoutine ? "info" : "warn", "Refused a WebSocket", fields, code);
+  }
+
   /** Refuses further streams, drains the open ones, and waits for clients to read the last of them. */
   async drain(): Promise<void> {
     const { host, calls } = this.#deps;
@@ -138,6 +153,7 @@ export class Sockets {
       const overSocket = { ...caller, hasJustArrived: false, takeStream };
       response = await calls.answer(request, overSocket, requestId);
     } catch (error) {
+      if (codeOf(error) === "not_acceptable") this.logRefusal(error);
       response = refusal(error, requestId);
     }
     count(response.status);
@@ -151,7 +167,8 @@ function upgrade(request: Request): Deno.WebSocketUpgrade {
   try {
     // A connection sends its own pings, which a page can see.
     return Deno.upgradeWebSocket(request, { protocol: subprotocol, idleTimeout: 0 });
-  } catch {
-    throw invalidFields([{ field: "Upgrade", message: "is not a valid WebSocket handshake" }]);
+  } catch (error) {
+    const message = `is not a valid WebSocket handshake: ${textOf(error)}`;
+    throw invalidFields([{ field: "Upgrade", message }]);
   }
 }

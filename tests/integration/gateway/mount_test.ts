@@ -1,0 +1,51 @@
+/** The gateway's `fetch` handler in the application's own server. */
+import { client } from "@mycnet/client";
+import { Hono } from "hono";
+import assert from "node:assert/strict";
+import { freePort } from "../../harness/ports.ts";
+import { openShop, type shop, token } from "./shop.ts";
+
+const local = { hostname: "127.0.0.1", port: 0, onListen() {} };
+
+for (const prefix of ["", "/api"]) {
+  Deno.test(`Hono serves pages, calls and the socket on one port, under "${prefix}"`, async () => {
+    const port = freePort();
+    const bindAddress = `127.0.0.1:${port}`;
+    await using it = await openShop({ listen: false, bindAddress, anonymous: ["shop/who"] });
+    const statuses: number[] = [];
+    const app = new Hono<{ Bindings: Deno.ServeHandlerInfo }>()
+      .use((c, next) => next().then(() => void statuses.push(c.res.status)))
+      .get("/", (c) => c.text("home"))
+      .all(`${prefix}/*`, (c) => it.gateway.fetch(c.req.raw, c.env));
+    await using _server = Deno.serve({ ...local, port }, app.fetch);
+    const url = `${it.gateway.address}${prefix}/services/shop`;
+    const till = client<typeof shop>(url, { token, webSocket: true });
+    assert.deepEqual(await Array.fromAsync(till.count(2)), [0, 1]);
+    assert.deepEqual(statuses, [101]);
+    assert.equal(await till.echo(1), 1);
+    assert.equal(await (await fetch(it.gateway.address)).text(), "home");
+    const stranger = client<typeof shop>(url);
+    assert.equal((await stranger.who()).client, "anonymous:127.0.0.1");
+    await assert.rejects(stranger.echo(1), { code: "unauthenticated" });
+
+    const leaving = new AbortController();
+    const init = { method: "POST", headers: { authorization: `Bearer ${token}` } };
+    const waiting = assert.rejects(fetch(`${url}/wait`, { ...init, signal: leaving.signal }));
+    await it.begun;
+    leaving.abort();
+    await Promise.all([waiting, it.cancelled]);
+  });
+}
+
+Deno.test("the handler outlives a restart of the plugin, and refuses once the node stops", async () => {
+  await using it = await openShop({ listen: false });
+  await using server = Deno.serve(local, it.gateway.fetch);
+  const address = `http://127.0.0.1:${server.addr.port}`;
+  const till = client<typeof shop>(`${address}/services/shop`, { token, attempts: 1 });
+  await assert.rejects(it.change({ maxConnections: 5 }), /no effect with listen: false/);
+  await it.change({ listen: true });
+  assert.equal(await till.echo(1), 1);
+  await it.front.stop();
+  await assert.rejects(till.echo(1), { code: "closed", mayHaveRun: false });
+  assert.equal((await fetch(`${address}/readyz`, { method: "HEAD" })).status, 503);
+});
