@@ -1,7 +1,7 @@
 /** One call, with its retries and its failover between gateways. */
 import { CallError } from "./error.ts";
 import { type Gateways, neverConnected, sentOnce } from "./gateways.ts";
-import { optionsProblem } from "./options.ts";
+import { durationMs, optionsProblem } from "./options.ts";
 import type { StreamEvent } from "./socket.ts";
 import { openStream } from "./streams.ts";
 import type { CallOptions, ClientOptions, Problem } from "./types.ts";
@@ -27,6 +27,8 @@ const isBrowser = "isSecureContext" in globalThis;
 
 /** True for a failure that a retry may overcome. */
 export function isTransient({ status, error, code }: Problem): boolean {
+  // A proxy's page is `unavailable` too, with a status of its own such as 521.
+  if (code === "unavailable" && status! >= 500) return true;
   return !error && transientStatuses.includes(status) &&
     !/^(aborted|invalid_argument|state_lost)$/.test(code);
 }
@@ -52,24 +54,13 @@ export function checkOptions(method: string, options: object): void {
   });
 }
 
-/** Iterates a streamed response. A plain generator would notice `return` only at its next item. */
-export function iterate(answer: Promise<unknown>, cancel: () => void): AsyncIterator<unknown> {
-  let isLeft = false;
-  const items = (async function* () {
-    try {
-      yield* await answer as AsyncIterable<unknown>;
-    } catch (error) {
-      if (!isLeft) throw error;
-    }
-  })();
-  return {
-    next: () => items.next(),
-    return() {
-      isLeft = true;
-      cancel();
-      return items.return();
-    },
-  };
+/** The answer to a call of a streaming method. */
+export class StreamAnswer {
+  readonly events: AsyncIterable<StreamEvent>;
+
+  constructor(events: AsyncIterable<StreamEvent>) {
+    this.events = events;
+  }
 }
 
 /** One call with all its attempts. */
@@ -83,8 +74,10 @@ export class Call {
   readonly #options: ClientOptions & CallOptions;
   /** The session's key, for a call to a session. */
   readonly #key: string | undefined;
-  /** Receives the position at which a subscription starts. */
-  onPosition: ((after: number) => void) | undefined;
+  /** The encoded input, unless the call is an upload. */
+  #inputText: string | undefined;
+  /** True if it reopens a stream, and so may be repeated. */
+  #isReopening = false;
   /** True if the caller iterates the response, which may then come over the WebSocket. */
   isStream = false;
   readonly #abort = new AbortController();
@@ -102,10 +95,24 @@ export class Call {
     this.#method = method;
     this.#options = options;
     this.#untilMs = performance.now() +
-      Math.min(options.timeout ?? defaultTimeoutMs, longestTimeoutMs);
+      Math.min(durationMs(options.timeout ?? defaultTimeoutMs), longestTimeoutMs);
   }
 
-  /** Makes the call, and returns its result or its stream of items. */
+  /** Returns a call that opens this stream again, with one attempt at each gateway. */
+  reopening(): Call {
+    const options = { ...this.#options, timeout: undefined, attempts: this.#gateways.urls.length };
+    const call = new Call(this.#gateways, this.#method, options, this.#key);
+    call.isStream = true;
+    call.#isReopening = true;
+    return call;
+  }
+
+  /** Returns the input as it was sent. The caller may have changed its object since. */
+  sentInput(): unknown {
+    return this.#inputText && decode(this.#inputText);
+  }
+
+  /** Makes the call, and returns its result or a {@linkcode StreamAnswer}. */
   async make(
     input: unknown,
     items: Items | undefined,
@@ -150,7 +157,8 @@ export class Call {
       }
       encodeURIComponent(this.#key!); // Throws for a lone surrogate.
       if (items) return uploadBody(input, items, (it) => this.#end("aborted", `upload: ${it}`, it));
-      return input === undefined ? null : encode(input);
+      if (input !== undefined) this.#inputText = encode(input);
+      return this.#inputText ?? null;
     } catch (error) {
       const detail = `${this.#method}: ${error}`;
       throw new CallError({ code: "invalid_argument", detail, mayHaveRun: false }, error);
@@ -165,7 +173,7 @@ export class Call {
     const pinned = gateways.pinned(key);
     let failure: CallError | undefined;
     for (let made = 1;; made++) {
-      let isAsking = !isSession && failure?.mayHaveRun;
+      let isAsking = !isSession && !this.#isReopening && failure?.mayHaveRun;
       this.#url = pinned ?? gateways.current;
       this.#requestId = undefined;
       try {
@@ -176,9 +184,10 @@ export class Call {
       } catch (error) {
         const { problem, mayHaveRun, cause } = this.#failure(error);
         const { code, status } = problem;
-        if (code !== "aborted" && (status ?? 502) >= 502) gateways.failed(this.#url);
+        const isDown = code === "unavailable" || (code !== "aborted" && (status ?? 502) >= 502);
+        if (isDown) gateways.failed(this.#url);
         // A failed request for the description says nothing about the call.
-        if (isAsking && !transientStatuses.includes(status)) break;
+        if (isAsking && code !== "aborted" && !isTransient(problem)) break;
         failure = new CallError(
           { ...problem, mayHaveRun: failure?.mayHaveRun || mayHaveRun || !!pinned },
           cause,
@@ -213,6 +222,7 @@ export class Call {
     const headers = await this.#headers({
       ...more,
       "mycnet-encoding": "2",
+      "mycnet-resume": query ? undefined : "1",
       "mycnet-version": version?.toString(),
       "idempotency-key": idempotencyKey,
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
@@ -238,11 +248,12 @@ export class Call {
       : await overHttp();
     if ("events" in response) {
       this.#requestId = response.requestId;
-      return this.#items(response.events);
+      return new StreamAnswer(this.#untilEnd(response.events));
     }
     this.#requestId = requestIdOf(response);
-    if (hasType(response, "text/event-stream")) return this.#items(this.#events(response));
+    if (hasType(response, "text/event-stream")) return new StreamAnswer(this.#untilEnd(this.#events(response)));
     const answer = decode(await response.text());
+    if (this.#isReopening) throw new Error("the response is not a stream");
     this.#options.signal?.removeEventListener("abort", this.cancel);
     return answer;
   }
@@ -279,7 +290,10 @@ export class Call {
     if (response.ok && isAnswer) return response;
     const text = await response.text();
     if (hasType(response, "application/problem+json")) {
-      throw new CallError({ ...decode(text) as Problem, requestId: requestIdOf(response) });
+      const problem = decode(text) as Problem & { type?: string };
+      if (problem.type?.startsWith("urn:mycnet:")) {
+        throw new CallError({ ...problem, requestId: requestIdOf(response) });
+      }
     }
     const { ok, status } = response; // From a proxy, or a site that serves a page for every path.
     const type = response.headers.get("content-type") ?? "no content type";
@@ -303,7 +317,7 @@ export class Call {
     }
   }
 
-  async *#items(source: AsyncIterable<StreamEvent>): AsyncGenerator<unknown> {
+  async *#untilEnd(source: AsyncIterable<StreamEvent>): AsyncGenerator<StreamEvent> {
     try {
       for await (const [name, value] of source) {
         this.#abort.signal.throwIfAborted();
@@ -312,13 +326,12 @@ export class Call {
         if (name === "error") {
           throw new CallError({ ...value as Problem, requestId: this.#requestId });
         }
-        if (name === "position") this.onPosition?.(value as number);
-        if (name === "item") yield value;
+        yield [name, value];
       }
       throw new Error("the stream ended unexpectedly");
     } catch (error) {
       const failure = this.#failure(error);
-      if (this.#key && failure.code === "unreachable") this.#gateways.failed(this.#url);
+      if (failure.code === "unreachable") this.#gateways.failed(this.#url);
       throw failure;
     } finally {
       this.cancel();

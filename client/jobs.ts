@@ -2,6 +2,7 @@
 import { backoffMs, Call, checkOptions, defaultTimeoutMs, isTransient, randomKey } from "./call.ts";
 import { CallError } from "./error.ts";
 import type { Gateways } from "./gateways.ts";
+import { durationMs } from "./options.ts";
 import type { AddedJob, CallOptions, ClientOptions, JobOptions } from "./types.ts";
 
 /** The timeout of one request. A worker answers it within 20 s. */
@@ -18,8 +19,8 @@ export interface QueueCall {
 /** Adds a job. It always has an id, so that a request with an unknown outcome can be repeated. */
 export async function addJob(call: QueueCall, input: unknown, job: JobOptions): Promise<AddedJob> {
   const request = { ...job, input, id: job.id ?? randomKey() };
-  const timeoutMs = call.options.timeout ?? defaultTimeoutMs;
-  const added = await repeat<AddedJob>(call, "add", request, timeoutMs, () => true);
+  const timeout = call.options.timeout ?? defaultTimeoutMs;
+  const added = await repeat<AddedJob>(call, "add", request, timeout, () => true);
   // Only an earlier attempt of this call can have used a random id.
   return job.id === undefined ? { ...added, duplicate: false } : added;
 }
@@ -43,11 +44,11 @@ async function repeat<T>(
   { gateways, options, own }: QueueCall,
   method: string,
   input: { readonly id: string },
-  timeoutMs: number,
+  limit: number | string,
   isFinal: (answer: T) => boolean,
 ): Promise<T> {
   checkOptions(method, own);
-  const untilMs = performance.now() + Number(timeoutMs);
+  const untilMs = performance.now() + durationMs(limit);
   let failure: CallError | undefined;
   for (let pauses = 0; performance.now() < untilMs; pauses++) {
     const timeout = Math.min(requestMs, untilMs - performance.now());

@@ -6,16 +6,16 @@
  *
  * Transient failures are retried with jittered backoff if no handler ran or the method is
  * idempotent. With several gateways, the next one is tried immediately. Uploads from an async
- * source and streams that have started are not retried. An interrupted stream always fails; it
- * never appears to have ended normally.
+ * source are not retried. Subscriptions and endless, idempotent streams resume. Any other
+ * interrupted stream fails; it never appears to have ended normally.
  * @module
  */
-import { Call, checkOptions, iterate, randomKey } from "./call.ts";
+import { Call, checkOptions, randomKey, StreamAnswer } from "./call.ts";
 import { CallError } from "./error.ts";
 import { Gateways } from "./gateways.ts";
 import { addJob, jobResult, type QueueCall } from "./jobs.ts";
+import { ResumingStream } from "./resume.ts";
 import { type RunCall, runReply, runResult } from "./runs.ts";
-import { subscribe } from "./subscribe.ts";
 import type {
   CallOptions,
   Client,
@@ -61,15 +61,14 @@ export function client<D extends Service>(
   return withMethods((name) => (input: unknown, second?: object, third?: object) => {
     const uploads = second && (Symbol.iterator in second || Symbol.asyncIterator in second);
     const own: CallOptions = (uploads ? third : second) ?? {};
-    const call = new Call(gateways, name, merged(options, own));
+    const all = merged(options, own);
+    const call = new Call(gateways, name, all);
     const answer = call.make(input, uploads ? second as Items : undefined, own);
-    answer.catch(() => {}); // A stream may fail before its loop begins.
-    return Object.assign(answer, {
-      [Symbol.asyncIterator]() {
-        call.isStream = true; // In time if the loop begins at once, since no call is sent at once.
-        return iterate(answer, call.cancel);
-      },
-    });
+    // A loop that begins at once is in time for the WebSocket, since no call is sent at once.
+    const iterate = () => new ResumingStream(call, () => answer, all);
+    const result = answer.then((it) => it instanceof StreamAnswer ? iterate() : it);
+    result.catch(() => {}); // A stream may fail before its loop begins.
+    return Object.assign(result, { [Symbol.asyncIterator]: iterate });
   });
 }
 
@@ -187,6 +186,17 @@ function callSession(
 ): Promise<unknown> {
   const idempotencyKey = own.idempotencyKey ?? randomKey();
   return new Call(gateways, method, { ...all, idempotencyKey }, key).make(input, undefined, own);
+}
+
+function subscribe(
+  gateways: Gateways,
+  key: string,
+  input: object | undefined,
+  all: ClientOptions & CallOptions,
+  own: CallOptions,
+): AsyncIterator<unknown> {
+  const call = new Call(gateways, "subscribe", all, key);
+  return new ResumingStream(call, () => call.make(input, undefined, own), all);
 }
 
 function merged(options: ClientOptions, own: CallOptions): ClientOptions & CallOptions {

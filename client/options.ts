@@ -3,13 +3,23 @@ import type { CallOptions, ClientOptions } from "./types.ts";
 
 type Rule = (value: unknown) => boolean;
 
+const unitsMs: Record<string, number> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+
+/** Converts a duration such as `"5s"` to ms. Returns NaN if it is malformed. */
+export function durationMs(duration: number | string): number {
+  const [, count, unit] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(duration as string) ?? [];
+  return unit ? Number(count) * unitsMs[unit] : Number(duration);
+}
+
+const isBoolean: Rule = (it) => typeof it === "boolean";
+const isFunction: Rule = (it) => typeof it === "function";
 const isNumeric: Rule = (it) => !isNaN(it as number);
 const isObject: Rule = (it) => typeof it === "object";
 const isNotObject: Rule = (it) => !isObject(it);
 
 /** One table for both, because a call's options are merged over its client's. */
 const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
-  timeout: isNumeric,
+  timeout: (it) => isNumeric(durationMs(it as string)),
   attempts: isNumeric,
   version: isNumeric,
   signal: (it) => "aborted" in Object(it),
@@ -19,8 +29,10 @@ const rules: Record<keyof (ClientOptions & CallOptions), Rule> = {
   headers: isObject,
   token: (it) => isNotObject(it) || "then" in Object(it),
   credentials: (it) => /^(include|same-origin|omit)$/.test(it as string),
-  webSocket: (it) => typeof it === "boolean",
-  fetch: (it) => typeof it === "function",
+  webSocket: isBoolean,
+  fetch: isFunction,
+  resume: isBoolean,
+  onStatus: isFunction,
 };
 
 const warned = new Set<string>();

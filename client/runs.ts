@@ -2,6 +2,7 @@
 import { backoffMs, Call, checkOptions, defaultTimeoutMs, isTransient } from "./call.ts";
 import { CallError } from "./error.ts";
 import type { Gateways } from "./gateways.ts";
+import { durationMs } from "./options.ts";
 import type { CallOptions, ClientOptions } from "./types.ts";
 
 /** The timeout of one poll. A host answers it within 20 s. */
@@ -35,7 +36,7 @@ interface Answer {
 /** Returns a run's result. Only the call's own `timeout` limits the wait, not the client's. */
 export async function runResult(call: RunCall): Promise<unknown> {
   checkOptions("result", call.own);
-  const untilMs = performance.now() + Number(call.own.timeout ?? Infinity);
+  const untilMs = performance.now() + durationMs(call.own.timeout ?? Infinity);
   const { state, result } = await poll(call, "result", null, untilMs);
   if (state === "completed") return result;
   throw failure(call, errorCodes[state], `is in the state "${state}"`);
@@ -47,7 +48,7 @@ export async function runReply(
   name: string,
   send: () => Promise<unknown>,
 ): Promise<unknown> {
-  const untilMs = performance.now() + Number(call.options.timeout ?? defaultTimeoutMs);
+  const untilMs = performance.now() + durationMs(call.options.timeout ?? defaultTimeoutMs);
   const { state, value, reason } = await poll(call, "reply", await send(), untilMs);
   if (state === "replied") return value;
   if (state !== "refused") {

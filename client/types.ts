@@ -6,11 +6,12 @@
 /** Options of a call. They take precedence over the client's options. */
 export interface CallOptions {
   /**
-   * The timeout for all attempts together, in ms. For a stream it applies to the first item.
+   * The timeout for all attempts together, such as `"5s"` or in ms. For a stream it applies to
+   * the first item.
    * Default: the gateway allows each attempt the method's timeout or 5 s, and the client waits 30 s
    * or the method's timeout if that is longer. A stream without any timeout may stay idle.
    */
-  readonly timeout?: number;
+  readonly timeout?: number | string;
   /** Cancels the call, including on the server. */
   readonly signal?: AbortSignal;
   /** The maximum attempts for retryable calls. Default: 3, or the number of URLs if higher. */
@@ -21,10 +22,20 @@ export interface CallOptions {
   readonly affinity?: string;
   /** Metadata for the handler. The gateway forwards only the keys that it is configured to. */
   readonly metadata?: Readonly<Record<string, string>>;
+  /**
+   * Whether a subscription or an endless, idempotent stream is reopened when it breaks. The latter
+   * starts again, and so may repeat items. Default true.
+   */
+  readonly resume?: boolean;
+  /** Called when a stream opens, and with the cause before each attempt to reopen it. */
+  readonly onStatus?: (status: StreamStatus, error?: Error) => void;
 }
 
+/** Whether a stream is connected. */
+export type StreamStatus = "live" | "reconnecting";
+
 /** Options of a client. */
-export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" | "metadata"> {
+export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" | "metadata" | "resume"> {
   /** The bearer token or JWT, or a function that is called for it before each request. */
   readonly token?: string | (() => string | Promise<string>);
   /**

@@ -19,7 +19,8 @@ const pluginFolder =
 
 /** From the bottom up. A file belongs to the first layer that matches. */
 const layers: readonly Layer[] = [
-  { name: "client", holds: /^client\//, packages: [] },
+  { name: "client", holds: /^client\/(?!react\.ts)/, packages: [] },
+  { name: "the React hook", holds: /^client\//, packages: ["react"] },
   { name: "protocols", holds: /^protocols\//, packages: ["@msgpack/msgpack", "re2js"] },
   { name: "core/kernel", holds: /^core\/kernel\//, packages: ["zod"] },
   { name: "core/contracts", holds: /^core\/contracts\//, packages: [] },

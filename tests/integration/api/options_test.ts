@@ -86,7 +86,7 @@ Deno.test("public methods validate their options", async (t) => {
     ["membership.query", "throws", (o) => gossip.query("a", bytes, o), { nodes: id }, "timeout"],
     ["membership.onMembers", "throws", (o) => gossip.onMembers(() => {}, o), { maxMs: "1s" }, "quiet"],
     ["HTTP client", "throws", (o) => httpClient("http://gateway.invalid", o), { fetch: 1 }, "header"],
-    ["HTTP call", "rejects", (o) => http.say("x", o), { timeout: "5s" }, "timeoutMs"],
+    ["HTTP call", "rejects", (o) => http.say("x", o), { timeout: "soon" }, "timeoutMs"],
   ];
   for (const [name, how, call, malformed, typo] of rows) {
     await t.step(name, async () => {

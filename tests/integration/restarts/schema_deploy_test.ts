@@ -50,7 +50,19 @@ function renameSubject(folder: string): void {
   }
 }
 
-Deno.test("a rolling restart with a renamed field fails no request of a gateway's client", async () => {
+/** Follows the list as a page does, without retry code. */
+function holdList(url: string, signal: AbortSignal): { newest?: string; error?: unknown } {
+  const shown = { newest: undefined, error: undefined };
+  const follow = async () => {
+    for await (const rows of client(url).watch(undefined, { signal })) {
+      shown.newest = rows[0].subject;
+    }
+  };
+  follow().catch((error) => shown.error = error);
+  return shown;
+}
+
+Deno.test("a rolling restart with a renamed field fails no request and ends no live list", async () => {
   await using folder = await tempFolder();
   const cwd = folder.path;
   const gateways = writeProject(cwd);
@@ -79,6 +91,14 @@ Deno.test("a rolling restart with a renamed field fails no request of a gateway'
     await waitFor(id, status, (it) => it.health.status === "healthy" && !it.waitingFor);
   }
 
+  // One list through each gateway, so that some are served by old code when the first state changes.
+  const left = new AbortController();
+  stack.defer(() => left.abort());
+  const lists = gateways.map((it) => holdList(`${it}/services/desk`, left.signal));
+  const showNewest = () =>
+    waitFor("the live lists", () => lists, (all) => all.every((it) => it.newest === `t${count}`));
+  await showNewest();
+
   renameSubject(cwd);
   let outcome;
   const restart = mycnet("rolling-restart", "--node", "a", "--delay", "1s").then((it) =>
@@ -90,5 +110,7 @@ Deno.test("a rolling restart with a renamed field fails no request of a gateway'
     await restart;
   }
   assert.equal(outcome.code, 0, outcome.err);
+  await openAndList();
+  await showNewest();
   assert.equal((await ticket("t1").get()).title, "t1");
 });

@@ -33,6 +33,8 @@ export class CallHeaders {
   options: Map<string, string> | undefined;
   encoding: Encoding = 1;
   traceparent: string | undefined;
+  /** True if the client wants to be told whether it may reopen a stream. */
+  resumes = false;
   #contentLength = NaN;
   #isChunked = false;
 
@@ -42,6 +44,7 @@ export class CallHeaders {
       else if (name === "transfer-encoding") this.#isChunked = true;
       else if (name === "traceparent") this.traceparent = value;
       else if (name === "mycnet-encoding") this.encoding = value === "2" ? 2 : 1;
+      else if (name === "mycnet-resume") this.resumes = true;
       else if (name.startsWith("mycnet-") || name === "idempotency-key") {
         (this.options ??= new Map()).set(name, value);
       }

@@ -419,7 +419,8 @@ export class HttpCalls implements AsyncDisposable {
       if (method.kind !== "unary") this.#keepWhileAllowed(call, caller, service, name);
       isSent = true;
       if (streaming) {
-        const stream = { service, method: name, input: sent, options: all, encoding };
+        const isResumable = headers.resumes && call.isEndless && method.idempotent && !upload;
+        const stream = { service, method: name, input: sent, options: all, encoding, isResumable };
         return await this.#stream(stream, call, format, caller.takeStream);
       }
       if (key === undefined || upload !== undefined || isSession) {

@@ -15,20 +15,27 @@ export interface StreamRequest {
   /** The timeout is in ms. */
   readonly options: NamedCallOptions & { readonly timeout?: number };
   readonly encoding: Encoding;
+  /** True if a service's stream starts with the event `resumable`. */
+  readonly isResumable?: boolean;
 }
 
 /** Calls a service's method. Resolves once a server has accepted the call or sent an item. */
 export async function openServiceStream(
   services: Services,
-  { service, method, input, options }: StreamRequest,
+  { service, method, input, options, isResumable }: StreamRequest,
 ): Promise<StreamItems> {
   const { promise: hasAccepted, resolve: accepted } = Promise.withResolvers<void>();
   const stream = services.stream(service, method, input, { ...options, accepted });
   const items = stream[Symbol.asyncIterator]();
   let first: Promise<IteratorResult<unknown>> | undefined = items.next();
   await Promise.race([first, hasAccepted]);
+  let owesNote = isResumable;
   return {
     async next(): Promise<StreamItem | undefined> {
+      if (owesNote) {
+        owesNote = false;
+        return new StreamItem("resumable", true);
+      }
       const { done, value } = await (first ?? items.next());
       first = undefined;
       return done ? undefined : new StreamItem("item", value);

@@ -2,10 +2,10 @@
 import { jsonEvent } from "../../../shared/http/event_stream.ts";
 import { type Encoding, toJsonValue } from "../../../shared/http/json_values.ts";
 
-/** A value, or the position at which a subscription starts. */
+/** A value, the position at which a subscription starts, or the note that a stream is resumable. */
 export class StreamItem {
   /** The name of its server-sent event, and the type of its WebSocket message. */
-  readonly name: "item" | "position";
+  readonly name: "item" | "position" | "resumable";
   /** The number after which a session's subscriber resumes once it has this item. */
   readonly sequence: number | undefined;
   readonly #value: unknown;
@@ -13,7 +13,7 @@ export class StreamItem {
   readonly #texts: [string?, string?] = [undefined, undefined];
   #frames: [Uint8Array?, Uint8Array?] | undefined;
 
-  constructor(name: "item" | "position", value: unknown, sequence?: number) {
+  constructor(name: StreamItem["name"], value: unknown, sequence?: number) {
     this.name = name;
     this.#value = value;
     this.sequence = sequence;
