@@ -2,8 +2,8 @@
  * Builds the npm packages. npm runs this before it packs one, and when it installs from git.
  *
  * `runtime` writes dist/npm: bundles of the entry points and of the protocols, which share their
- * code in chunks, with type declarations and the launcher. Deno loads no TypeScript from
- * node_modules, so the sources themselves cannot be the package. `client` writes client/dist.
+ * code in chunks, with type declarations, the launcher and the client. Deno loads no TypeScript
+ * from node_modules, so the sources themselves cannot be the package. `client` writes client/dist.
  */
 import { basename, join } from "node:path";
 import { writeDeclarations } from "./declarations.ts";
@@ -42,6 +42,7 @@ async function buildRuntime(): Promise<void> {
     await write(join(out, "node", withExtension(entry, ".js")), await nodeStub(entry));
   }
   await write(join(out, "protocols/package.json"), protocolsManifest());
+  await includeClient(join(out, "client"));
   await write(join(out, "THIRD_PARTY_LICENSES.txt"), await thirdPartyLicenses("mod.ts", shared));
 }
 
@@ -92,10 +93,20 @@ function protocolsManifest(): string {
   return `${JSON.stringify(protocols, null, 2)}\n`;
 }
 
-async function buildClient(): Promise<void> {
-  const out = await emptyFolder("client/dist");
-  await write(join(out, "mod.js"), await bundle("client/mod.ts", "--platform=browser"));
-  await writeDeclarations(["client/mod.ts"], out, "client", []);
+/** Makes dist/npm/client a package too. It is already built, so it has no scripts. */
+async function includeClient(folder: string): Promise<void> {
+  await buildClient(join(folder, "dist"));
+  const client = { ...readJson<object>("client/package.json"), scripts: undefined };
+  await write(join(folder, "package.json"), `${JSON.stringify(client, null, 2)}\n`);
+}
+
+async function buildClient(out: string): Promise<void> {
+  const entries = Object.values(entryPoints("client/"));
+  for (const entry of entries) {
+    const code = await bundle(entry, "--platform=browser", "--external=react");
+    await write(join(out, withExtension(basename(entry), ".js")), code);
+  }
+  await writeDeclarations(entries, out, "client", []);
   for (const license of ["LICENSE-APACHE", "LICENSE-MIT"].map((it) => join(root, it))) {
     await Deno.copyFile(license, join(out, basename(license)));
   }
@@ -110,5 +121,5 @@ function withExtension(path: string, extension: string): string {
 }
 
 if (Deno.args[0] === "runtime") await buildRuntime();
-else if (Deno.args[0] === "client") await buildClient();
+else if (Deno.args[0] === "client") await buildClient(await emptyFolder("client/dist"));
 else throw new Error("Name the package to build: runtime or client");

@@ -26,8 +26,9 @@ export function linkPath(clone: string, folder: string): string {
 /** The keys for a clone at this {@linkcode linkPath}. */
 export function linkKeys(link: string): LinkKeys {
   return {
-    links: [link, `${link}/protocols`],
+    links: [link, `${link}/protocols`, `${link}/client`],
     imports: {
+      "@mycnet/client": `jsr:@mycnet/client@^${runtimeVersion}`,
       "@mycnet/runtime": `jsr:@mycnet/runtime@^${runtimeVersion}`,
       "zod": `npm:zod@${zodVersion}`,
     },

@@ -116,6 +116,17 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
 
   await t.step("a script connects to the project's node", () => connectsAScript(shell, plain));
 
+  await t.step("the client and its hook load in Node, with the project's React", async () => {
+    const web = await emptyProject(shell, at("web"), tarball, "react@18", "react-dom@18");
+    const script = `import { client } from "@mycnet/client";
+      import { useLive } from "@mycnet/client/react";
+      import { createElement } from "react";
+      import { renderToString } from "react-dom/server";
+      const Page = () => useLive(() => client("").watch(), []).status;
+      console.log(renderToString(createElement(Page)));`;
+    assert.equal(await shell.run(["node", "--input-type=module", "-e", script], web), "connecting");
+  });
+
   await t.step("every entry point type-checks and loads, with the project's zod", async () => {
     await Deno.writeTextFile(
       join(plain, "all.ts"),
@@ -125,6 +136,7 @@ Deno.test("the npm packages work in projects outside the repository", async (t) 
       import "@mycnet/runtime/service";
       import "@mycnet/runtime/simulation";
       import "@mycnet/runtime/testing";
+      import "@mycnet/client";
       import "@mycnet/protocols";
       import { decode, encode } from "@mycnet/protocols/codec";
       import { greeter } from "./app.ts";

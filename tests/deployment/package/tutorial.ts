@@ -248,6 +248,8 @@ export async function followTutorial(
   const project = output.split("\n").at(-1)!;
   // The browser's program could not download this there either.
   await new Shell().run([Deno.execPath(), "cache", browserProgram], rootPath);
+  // Nor could `deno bundle` fetch its bundler.
+  await shell.run(["npx", "deno", "bundle", "--packages=external", "app.ts"], project);
 
   await using network = await Namespaces.create(["desk"]);
   await using reader = new Reader(shell, project, network);
