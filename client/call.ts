@@ -1,5 +1,6 @@
 /** One call, with its retries and its failover between gateways. */
 import { CallError } from "./error.ts";
+import type { TokenChoice } from "./first_user.ts";
 import { type Gateways, neverConnected, sentOnce } from "./gateways.ts";
 import { durationMs, optionsProblem } from "./options.ts";
 import type { StreamEvent } from "./socket.ts";
@@ -80,6 +81,8 @@ export class Call {
   #isReopening = false;
   /** True if the caller iterates the response, which may then come over the WebSocket. */
   isStream = false;
+  /** Set for a call that may have an effect. A poll or a reopened stream takes any fresh token. */
+  chooseToken: TokenChoice | undefined;
   readonly #abort = new AbortController();
   #untilMs: number;
   readonly cancel = () => this.#end("aborted", "aborted by the caller's signal");
@@ -228,7 +231,7 @@ export class Call {
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
-    });
+    }, this.chooseToken);
     const overHttp = () =>
       this.#request(url, headers, {
         method: "POST",
@@ -270,9 +273,10 @@ export class Call {
     this.#untilMs += Math.max(0, Math.min(timeoutMs + 1000, longestTimeoutMs) - defaultTimeoutMs);
   }
 
-  async #headers(more: Record<string, string | undefined>): Promise<Headers> {
+  async #headers(more: Record<string, string | undefined>, choose?: TokenChoice): Promise<Headers> {
     const { token } = this.#options;
-    const bearer = await this.#unlessAborted(typeof token === "function" ? token() : token);
+    const present = await this.#unlessAborted(typeof token === "function" ? token() : token);
+    const bearer = choose ? choose(present) : present;
     const headers = new Headers(this.#options.headers);
     if (bearer) headers.set("authorization", `Bearer ${bearer}`);
     for (const [name, value] of Object.entries(more)) if (value) headers.set(name, value);

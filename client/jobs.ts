@@ -1,12 +1,15 @@
 /** Adds jobs to a published queue, and waits for their results. */
 import { backoffMs, Call, checkOptions, defaultTimeoutMs, isTransient, randomKey } from "./call.ts";
 import { CallError } from "./error.ts";
+import { firstUser, type TokenChoice } from "./first_user.ts";
 import type { Gateways } from "./gateways.ts";
 import { durationMs } from "./options.ts";
 import type { AddedJob, CallOptions, ClientOptions, JobOptions } from "./types.ts";
 
 /** The timeout of one request. A worker answers it within 20 s. */
 const requestMs = 25_000;
+/** How long an add that may have run is repeated, in ms. Its queue remembers it for 15 minutes. */
+const repeatAddMs = 600_000;
 
 /** A call about a queue. */
 export interface QueueCall {
@@ -14,13 +17,16 @@ export interface QueueCall {
   /** The call's options over those of its client. */
   readonly options: ClientOptions & CallOptions;
   readonly own: CallOptions;
+  readonly chooseToken?: TokenChoice;
 }
 
-/** Adds a job. It always has an id, so that a request with an unknown outcome can be repeated. */
+/** Adds a job. Job and call have ids, so that a request with an unknown outcome can be repeated. */
 export async function addJob(call: QueueCall, input: unknown, job: JobOptions): Promise<AddedJob> {
   const request = { ...job, input, id: job.id ?? randomKey() };
   const timeout = call.options.timeout ?? defaultTimeoutMs;
-  const added = await repeat<AddedJob>(call, "add", request, timeout, () => true);
+  const headers = { ...call.options.headers, "mycnet-call-id": randomKey() };
+  const adding = { ...call, options: { ...call.options, headers }, chooseToken: firstUser() };
+  const added = await repeat<AddedJob>(adding, "add", request, timeout, () => true);
   // Only an earlier attempt of this call can have used a random id.
   return job.id === undefined ? { ...added, duplicate: false } : added;
 }
@@ -41,7 +47,7 @@ export async function jobResult(call: QueueCall, id: string): Promise<unknown> {
 
 /** Returns the first final answer, through any transient failure. */
 async function repeat<T>(
-  { gateways, options, own }: QueueCall,
+  { gateways, options, own, chooseToken }: QueueCall,
   method: string,
   input: { readonly id: string },
   limit: number | string,
@@ -50,11 +56,15 @@ async function repeat<T>(
   checkOptions(method, own);
   const untilMs = performance.now() + durationMs(limit);
   let failure: CallError | undefined;
-  for (let pauses = 0; performance.now() < untilMs; pauses++) {
+  // By the wall clock, which goes on while a device sleeps.
+  let forgottenAt = Infinity;
+  for (let pauses = 0; performance.now() < untilMs && Date.now() < forgottenAt; pauses++) {
+    const sentAt = Date.now();
     const timeout = Math.min(requestMs, untilMs - performance.now());
     try {
-      const answer = await new Call(gateways, method, { ...options, timeout, idempotencyKey: "" })
-        .make(input, undefined, own, pauses && backoffMs(pauses)) as T;
+      const call = new Call(gateways, method, { ...options, timeout, idempotencyKey: "" });
+      call.chooseToken = chooseToken;
+      const answer = await call.make(input, undefined, own, pauses && backoffMs(pauses)) as T;
       if (isFinal(answer)) return answer;
       // The shortest pause remains, because a stopping worker answers at once.
       pauses = 0;
@@ -62,6 +72,7 @@ async function repeat<T>(
       const { problem, cause, mayHaveRun } = error as CallError;
       failure = new CallError({ ...problem, mayHaveRun: failure?.mayHaveRun || mayHaveRun }, cause);
       if (!isTransient(problem)) throw failure;
+      if (method === "add" && mayHaveRun) forgottenAt = Math.min(forgottenAt, sentAt + repeatAddMs);
     }
   }
   const detail = `${method} of job ${JSON.stringify(input.id)} timed out`;

@@ -12,6 +12,7 @@
  */
 import { Call, checkOptions, randomKey, StreamAnswer } from "./call.ts";
 import { CallError } from "./error.ts";
+import { firstUser } from "./first_user.ts";
 import { Gateways } from "./gateways.ts";
 import { addJob, jobResult, type QueueCall } from "./jobs.ts";
 import { ResumingStream } from "./resume.ts";
@@ -63,6 +64,7 @@ export function client<D extends Service>(
     const own: CallOptions = (uploads ? third : second) ?? {};
     const all = merged(options, own);
     const call = new Call(gateways, name, all);
+    call.chooseToken = firstUser();
     const answer = call.make(input, uploads ? second as Items : undefined, own);
     // A loop that begins at once is in time for the WebSocket, since no call is sent at once.
     const iterate = () => new ResumingStream(call, () => answer, all);
@@ -184,8 +186,11 @@ function callSession(
   all: ClientOptions & CallOptions,
   own: CallOptions,
 ): Promise<unknown> {
-  const idempotencyKey = own.idempotencyKey ?? randomKey();
-  return new Call(gateways, method, { ...all, idempotencyKey }, key).make(input, undefined, own);
+  // The prefix lets an anonymous client repeat the key from another address.
+  const idempotencyKey = own.idempotencyKey ?? `random-${randomKey()}`;
+  const call = new Call(gateways, method, { ...all, idempotencyKey }, key);
+  call.chooseToken = firstUser();
+  return call.make(input, undefined, own);
 }
 
 function subscribe(

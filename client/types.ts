@@ -36,7 +36,10 @@ export type StreamStatus = "live" | "reconnecting";
 
 /** Options of a client. */
 export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" | "metadata" | "resume"> {
-  /** The bearer token or JWT, or a function that is called for it before each request. */
+  /**
+   * The bearer token or JWT, or a function that is called for it before each request. A call's
+   * retries keep its first token, unless the new one is a JWT with the same claims.
+   */
   readonly token?: string | (() => string | Promise<string>);
   /**
    * As in `fetch`: `"include"` sends cookies to a gateway of another origin, which must set
@@ -217,7 +220,7 @@ export interface AddedJob {
 
 /** The typed client of a queue. */
 export interface QueueClient<D extends Queue> {
-  /** Adds a job, and resolves once it is durable. */
+  /** Adds a job once, durably. @throws `conflict` if another client's different job has the id. */
   add(
     input: Infer<D["queue"]["input"], "input">,
     options?: JobOptions & Pick<CallOptions, "timeout" | "signal" | "metadata">,

@@ -32,6 +32,7 @@ export function enterKeyed<M extends ServedMethod>(
   key: string,
   exchange: ServerExchange,
   body: Uint8Array,
+  claims: string | undefined,
 ): KeyedExchange<M> | Refusal {
   const subject = `${method.service.name}/${method.name}`;
   if (method.streaming || method.uploads) {
@@ -39,7 +40,7 @@ export function enterKeyed<M extends ServedMethod>(
       `${subject} is a streaming method, so its response is not cached; omit idempotencyKey`;
     return { code: "invalid_argument", message, mayHaveRun: false };
   }
-  const request = requests.enter(caller, subject, key, canonicalInput(body));
+  const request = requests.enter(caller, subject, key, canonicalInput(body), claims);
   return request.refusal ?? new KeyedExchange(method, exchange, request);
 }
 

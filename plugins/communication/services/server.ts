@@ -32,6 +32,7 @@ import type { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import type { Tracing } from "../../shared/calls/tracing.ts";
 import { ownedBytes } from "../../../core/kit/slab.ts";
 import { mayBeLate } from "../../shared/calls/late_request.ts";
+import { claimsDigest } from "../../shared/calls/gateway_client.ts";
 import { callCheck } from "./authorization.ts";
 import { Backlog } from "./backlog.ts";
 import { serveOnStack, serveWithin } from "../../../core/kit/call_context.ts";
@@ -423,7 +424,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     const { idempotencyKey: key } = fields;
     const keyed = key === undefined || route.isSession
       ? undefined
-      : enterKeyed(this.#keyed, route, id, key, exchange, body);
+      : enterKeyed(this.#keyed, route, id, key, exchange, body, claimsDigest(metadata, depth));
     if (keyed !== undefined && "code" in keyed) {
       const { code, message, mayHaveRun } = keyed;
       return this.#turnAway(id, bytes, route, exchange, code, message, mayHaveRun);

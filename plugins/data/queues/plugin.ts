@@ -115,7 +115,7 @@ const plugin: Plugin<Queues> = definePlugin({
       const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
       return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
     });
-    const published = new PublishedQueues(needs.services, clientOf, draining.signal);
+    const published = new PublishedQueues(needs.services, connection, clientOf, draining.signal);
     contribute(unpublishedQueues, (name: string) => published.lacks(name));
     return {
       queue: (definition) => clientOf(definition) as never,

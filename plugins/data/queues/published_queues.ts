@@ -2,14 +2,21 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { UntypedAuthorize } from "../../../core/contracts/gateway.ts";
-import type { JobInfo, QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
+import type { AddedJob, JobInfo, QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
 import type { CallContext, ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { defineService, inputError } from "../../../core/kit/define_service.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { parseValue } from "../../../core/kit/parsing.ts";
+import { currentRequestId } from "../../../core/kit/request_id.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
-import { arrivalMs, noSuchJob } from "./wire.ts";
+import { callIdKey, claimsDigest, shortDigest } from "../../shared/calls/gateway_client.ts";
+import { requestMs } from "../../shared/shards/client.ts";
+import { type NewJob, newJob, settingsOf } from "../../shared/shards/jobs.ts";
+import { Adder } from "./adder.ts";
+import type { Connection } from "./connection.ts";
+import type { AddAnswer } from "./state/adding.ts";
+import { arrivalMs, jobLabel, noSuchJob } from "./wire.ts";
 
 /** The longest time for which a request for a result is held, in ms. */
 const longPollMs = 20_000;
@@ -61,6 +68,7 @@ type Registration = AsyncDisposable & ReadinessProbe;
 /** The queues that this node works. Those with an `authorize` function are served by their names. */
 export class PublishedQueues {
   readonly #services: Services;
+  readonly #connection: Connection;
   readonly #clientOf: (definition: QueueDefinition) => QueueClient;
   readonly #draining: AbortSignal;
   /** The workers without such a function, with the names of their queues. */
@@ -69,10 +77,12 @@ export class PublishedQueues {
   /** @param draining ends the waits for results, which would hold up a drain. */
   constructor(
     services: Services,
+    connection: Connection,
     clientOf: (definition: QueueDefinition) => QueueClient,
     draining: AbortSignal,
   ) {
     this.#services = services;
+    this.#connection = connection;
     this.#clientOf = clientOf;
     this.#draining = draining;
   }
@@ -113,11 +123,41 @@ export class PublishedQueues {
 
   #serve(queue: PublishedQueue, disposed: AbortSignal): Registration {
     const stopping = anySignal(this.#draining, disposed);
+    const { definition } = queue;
+    const adder = new Adder(this.#connection, definition.name, settingsOf(definition));
     return this.#services.serve(serviceOf(queue.definition), {
-      add: ({ input, ...options }) => queue.client.add(input, options).catch(toCaller),
+      add: (request, context) => this.#addJob(definition, adder, request, context).catch(toCaller),
       result: ({ id }, context) => outcomeOf(queue.client, id, context, stopping),
     }, { authorize: authorizeJobs(queue) });
   }
+
+  async #addJob(
+    definition: QueueDefinition,
+    adder: Adder,
+    { input, ...options }: z.output<Methods["add"]["input"]>,
+    context: CallContext,
+  ): Promise<AddedJob> {
+    const job = newJob(definition, input, options, this.#connection.trace, currentRequestId());
+    const origin = originOf(job, context);
+    const [added]: AddAnswer[] = await adder.add([{ ...job, origin }], requestMs);
+    if (!added.isConflict) return added;
+    const message = `${jobLabel(definition.name, added.id)} was added by someone else, ` +
+      "with a different input or key";
+    throw new CallError("conflict", message, {
+      remedy: "Nothing was added. All clients share a queue's ids, so put the user into the id.",
+    });
+  }
+}
+
+function originOf({ id }: NewJob, { metadata }: CallContext): NewJob["origin"] {
+  if (id === undefined || metadata.client === undefined) return undefined;
+  const callId = metadata[callIdKey];
+  // An anonymous client's name is its address, which may change between two attempts.
+  const caller = metadata.client.replace(/^anonymous:.*/, "");
+  return {
+    client: shortDigest(metadata.client, claimsDigest(metadata, 0)),
+    call: callId && shortDigest(caller, callId, id),
+  };
 }
 
 /** Gives the application's function the job's key and input, instead of the request's fields. */

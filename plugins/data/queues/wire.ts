@@ -212,6 +212,7 @@ function define(): PlacedType {
     z.object({
       ...optional,
       requestId: token,
+      origin: z.object({ client: token, call: token.optional() }),
       delayMs: z.number(),
       dueAt: z.number(),
       replace: z.literal(true),

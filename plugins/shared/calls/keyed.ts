@@ -91,10 +91,11 @@ export class KeyedRequests {
    * Registers a request that has a key.
    * @param subject what it calls, e.g. `service/method`.
    * @param body its input; valid during the call only.
+   * @param claims the digest of a gateway client's claims, which a repeat must share too.
    */
-  enter(caller: string, subject: string, key: string, body: Uint8Array): KeyedRequest {
+  enter(caller: string, subject: string, key: string, body: Uint8Array, claims = ""): KeyedRequest {
     const results = this.#resultsOf(caller);
-    const digest = createHash("sha256").update(body).digest("base64");
+    const digest = createHash("sha256").update(body).digest("base64") + claims;
     const claim = results.claim(`${subject}\n${key}`, digest, this.#now());
     const request = new KeyedRequest(subject, claim, results, this.#now, this.#headOf);
     if (claim.kind === "gone") {
@@ -103,7 +104,7 @@ export class KeyedRequests {
       request.refusal = { code: "answer_gone", message, mayHaveRun: true };
     } else if (claim.kind === "differs") {
       const message = `idempotencyKey ${JSON.stringify(key)} was already used for ${subject} ` +
-        "with a different input";
+        `with a different input${claims && " or different claims"}`;
       // The first one may have run: a new key could do its work twice.
       request.refusal = { code: "invalid_argument", message, mayHaveRun: true };
     } else if (claim.kind === "full") {

@@ -84,6 +84,8 @@ export interface NewJob {
   readonly trace?: string | undefined;
   /** The gateway's request that has added it. Release 4 ignores it. */
   readonly requestId?: string | undefined;
+  /** Digests of the gateway client that has chosen its id, and of that call. Release 5 ignores it. */
+  readonly origin?: { readonly client: string; readonly call?: string | undefined } | undefined;
   readonly replace?: true | undefined;
   readonly watch?: Watch | undefined;
 }

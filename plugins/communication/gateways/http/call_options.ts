@@ -35,6 +35,8 @@ export class CallHeaders {
   traceparent: string | undefined;
   /** True if the client wants to be told whether it may reopen a stream. */
   resumes = false;
+  /** The id that all attempts of one `add` share. */
+  callId: string | undefined;
   #contentLength = NaN;
   #isChunked = false;
 
@@ -45,6 +47,7 @@ export class CallHeaders {
       else if (name === "traceparent") this.traceparent = value;
       else if (name === "mycnet-encoding") this.encoding = value === "2" ? 2 : 1;
       else if (name === "mycnet-resume") this.resumes = true;
+      else if (name === "mycnet-call-id") this.callId = value;
       else if (name.startsWith("mycnet-") || name === "idempotency-key") {
         (this.options ??= new Map()).set(name, value);
       }

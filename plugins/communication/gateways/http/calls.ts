@@ -71,8 +71,9 @@ import { openServiceStream, ResponseStream, type StreamRequest } from "./respons
 import { defaultMaxStreams } from "./stream_quota.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits, maxDrainMs } from "./in_flight.ts";
-import { replayedResponse, scopedKey } from "./idempotency.ts";
-import { inputBytes, type KeyedRequest, type KeyedRequests } from "../../../shared/calls/keyed.ts";
+import { enterKey, replayedResponse, scopedKey } from "./idempotency.ts";
+import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
+import type { KeyedRequest, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { errorReason } from "../../../../core/kit/error_reason.ts";
 
 /** The fields of a gateway's configuration that bound its calls. */
@@ -252,6 +253,7 @@ export class HttpCalls implements AsyncDisposable {
       const headers = new CallHeaders(request.headers);
       const options = caller.options(headers.options);
       options.metadata = { ...options.metadata, [requestIdKey]: requestId };
+      if (headers.callId) options.metadata = { ...options.metadata, [callIdKey]: shortDigest(headers.callId) };
       const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
       const call = this.#inFlight.begin(caller.name);
       call.isOverSocket = caller.takeStream !== undefined;
@@ -429,7 +431,7 @@ export class HttpCalls implements AsyncDisposable {
       }
       all.idempotencyKey = scopedKey(caller.name, key);
       const answer = await this.#answerOnce(
-        this.#idempotencyCache.enter(caller.name, subject, key, inputBytes(toJsonValue(input, 2))),
+        enterKey(this.#idempotencyCache, caller.name, subject, key, input, all.metadata!),
         request.signal,
         call,
         left(),

@@ -4,28 +4,36 @@ import { shortLived } from "../../../../core/kit/short_lived.ts";
 import type { NewJob } from "../../../shared/shards/jobs.ts";
 import type { JobStop, Watch } from "../../../shared/shards/watched_jobs.ts";
 import { type FinishedState, isFinished, type Job, positionOf, stateOf } from "./jobs.ts";
+import { isConflict, isRetry, rememberOrigin } from "./origins.ts";
 import type { Queue } from "./queue.ts";
 
-type Identity = Pick<NewJob, "id" | "replace" | "watch">;
+type Identity = Pick<NewJob, "id" | "replace" | "watch" | "origin">;
+
+/** The answer to an add. Only a job with an `origin` can have a conflict. */
+export type AddAnswer = AddedJob & { readonly isConflict?: true };
 
 /** True if adding a job would make one more wait. */
 export function needsRoom(queue: Queue, added: Identity, time: number): boolean {
   if (added.id === undefined) return true;
+  if (isRetry(queue.jobs, added)) return false;
   const earlier = queue.jobs.get(added.id);
   if (added.replace) return earlier === undefined || isFinished(earlier);
   return !isDuplicate(queue, added, earlier, time);
 }
 
 /** Adds a job, unless its id is known. It replaces a finished job with that id. */
-export function addJob(queue: Queue, added: NewJob, time: number): AddedJob {
+export function addJob(queue: Queue, added: NewJob, time: number): AddAnswer {
   const { watch, replace } = added;
   const id = added.id ?? added.randomId;
+  if (isRetry(queue.jobs, added)) return { id: id!, duplicate: false };
   const earlier = id === undefined ? undefined : queue.get(id);
   if (id !== undefined && isDuplicate(queue, { id, watch, replace }, earlier, time)) {
     if (watch !== undefined) watchKnownJob(queue, id, earlier, watch, time);
+    if (isConflict(queue.jobs, added, earlier)) return { id, duplicate: true, isConflict: true };
     return { id, duplicate: true };
   }
   if (added.id !== undefined) rememberId(queue, added, time);
+  rememberOrigin(queue.jobs, added, time);
   queue.meta.totals.added++;
   const dueAt = added.dueAt ?? time + (added.delayMs ?? 0);
   const startsInOrder = added.key === undefined && dueAt <= time;
@@ -158,5 +166,6 @@ function newRow(id: string, added: NewJob, time: number): Job {
     watcher,
   });
   if (added.requestId !== undefined) job.requestId = added.requestId;
+  if (added.origin !== undefined) job.addedBy = added.origin.client;
   return job;
 }

@@ -11,7 +11,7 @@
  *     running/<slot>                  index; slots are reused, so few of these rows reach the disk
  *     completed|failed|cancelled/<n>  index
  *     keyed/<n>                       the waiting jobs that have a key, by age
- *     key/<key>, id/<id>              a key's limits; a known id
+ *     key/<key>, id/<id>              a key's limits; a known id, or its origin (origins.ts)
  *     expiry/<due><n>                 when to look at one of those two again
  *     from/<sender>                   the last batch of an outbox
  *     outcome/<type>/<shard>/<n>      the end of a watched job, until that shard has it
@@ -105,6 +105,8 @@ export interface Job {
   readonly trace: string | undefined;
   /** See `NewJob.requestId`. */
   requestId?: string | undefined;
+  /** The client of `NewJob.origin`. */
+  addedBy?: string | undefined;
   readonly addedAt: number;
   input: Uint8Array | undefined;
   /** The key of its index row, which starts with its state. */
@@ -165,6 +167,7 @@ export const jobLayout: RowLayout<Job> = new RowLayout<Job>("job/", {
   latestLost: 23,
   wasPostponed: 24,
   requestId: 25,
+  addedBy: 26,
 });
 
 /** The indexes that are filled in order. In others, a new entry would cost a read and stay alone. */

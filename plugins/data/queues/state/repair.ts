@@ -63,6 +63,7 @@ function describeRow(key: string): string | undefined {
         rest[0]
       }" waits for: it is asked for again`;
     case "id":
+      if (id.startsWith("@")) return `the record of which client added a job to "${queue}"`;
       return `the record that ${jobLabel(queue, id)} was added: that id can be added again`;
     case "staged":
       return `the jobs that the transaction ${id} added to "${queue}"`;

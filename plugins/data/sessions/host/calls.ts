@@ -14,6 +14,7 @@ import {
   type SessionCallContext,
 } from "../../../../core/kit/session_call.ts";
 import type { Admission } from "../indexes/admission.ts";
+import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { checkLimit, Effects } from "./draft.ts";
 import { HandlerRun } from "./handler_run.ts";
 import type { Outbox } from "./outbox.ts";
@@ -48,7 +49,8 @@ export type KeyedResult = [
   fingerprint: Uint8Array,
   result: Uint8Array,
   expires: number,
-  sentFingerprint?: Uint8Array,
+  sentFingerprint?: Uint8Array | null,
+  claimsDigest?: string,
 ];
 
 /** Counts what happens to the sessions of one type. */
@@ -211,7 +213,10 @@ export class Calls {
       const { key, method, input } = invocation;
       const due = time + idempotencyMs;
       const value: KeyedResult = [fingerprintOf(method, input), receipt!.result, due];
-      if (context!.sentInput) value.push(fingerprintOf(method, context!.sentInput));
+      const sent = context!.sentInput && fingerprintOf(method, context!.sentInput);
+      const claims = claimsDigest(context!.metadata, context!.ambient.depth);
+      if (claims !== undefined) value.push(sent ?? null, claims);
+      else if (sent) value.push(sent);
       rows.push({ key: idempotencyRow(key, idempotencyKey), value: encode(value), due });
     }
     this.#term.append({ time, rows, receipt, onCommit });
@@ -356,8 +361,9 @@ export class Calls {
   #earlierResult(
     method: SessionMethod,
     input: unknown,
-    { sessionCall: { key, client, sequence, idempotencyKey }, sentInput }: SessionCallContext,
+    context: SessionCallContext,
   ): Uint8Array | undefined {
+    const { sessionCall: { key, client, sequence, idempotencyKey }, sentInput } = context;
     const found = this.#term.resultOf(client, sequence);
     if (found === "gone") {
       const message = `this call to ${this.#type.name}/${key} is a late duplicate, and the ` +
@@ -367,7 +373,10 @@ export class Calls {
     if (found !== undefined || idempotencyKey === undefined) return found;
     const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
     if (stored === undefined) return undefined;
-    const [fingerprint, result, , sent] = decode(stored) as KeyedResult;
+    const [fingerprint, result, , sent, claims] = decode(stored) as KeyedResult;
+    if (claims !== undefined && claims !== claimsDigest(context.metadata, context.ambient.depth)) {
+      throw differentClaims(`${this.#type.name}/${key}`);
+    }
     if (sent && sentInput && sameBytes(sent, fingerprintOf(method, sentInput))) return result;
     if (sameBytes(fingerprint, fingerprintOf(method, input))) return result;
     const message = `idempotencyKey: "${idempotencyKey}" was already used for ` +

@@ -7,6 +7,7 @@ import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../values.ts";
 import { interactionsFormat, longPollMs, type ReplyAnswer, type SignalRequest } from "../wire.ts";
+import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { newRun, startRun } from "./starts.ts";
 
@@ -36,6 +37,9 @@ export function sendSignal<T>(
   const key = idempotencyKey && hashOf(name, idempotencyKey).slice(0, 16);
   // Only its sender can know it.
   const ticket = hashOf(id, run.startedAt, name, idempotencyKey ?? [client, sequence]);
+  const claims = key && claimsDigest(context.metadata, context.ambient.depth);
+  const first = key && run.signalKeys?.find((it) => it.startsWith(`${key}:`));
+  if (first && first !== `${key}:${claims}`) throw differentClaims(labelOf(call));
   const isRepeat = (key && run.signalKeys?.includes(key)) ||
     (wantsReply && store.replies.get(ticket) !== undefined);
   if (isRepeat) return answer(ticket);
@@ -45,12 +49,20 @@ export function sendSignal<T>(
   if (wantsReply) replySchema(definition, name);
   return store.atomically(() => {
     if (isNew) startRun(call, run);
-    if (key) run.signalKeys = [...run.signalKeys ?? [], key].slice(-maxSignalKeys);
+    if (key) run.signalKeys = withKey(run.signalKeys ?? [], key, claims);
     if (wantsReply) store.replies.open(ticket, id);
     store.addSignal(run, name, bytes, wantsReply ? ticket : undefined);
     runs.notify(run);
     return answer(ticket);
   }, context);
+}
+
+/** Adds a key, and drops the oldest. Claims follow as `<key>:<claims>`, which release 5 ignores. */
+function withKey(entries: readonly string[], key: string, claims: string | undefined): string[] {
+  const all = [...entries, key];
+  if (claims !== undefined) all.push(`${key}:${claims}`);
+  const oldest = all.filter((it) => !it.includes(":")).at(-maxSignalKeys);
+  return oldest === undefined ? all : all.slice(all.indexOf(oldest));
 }
 
 /** @throws `conflict` if a run has ended; `overloaded` if it has too many signals to receive. */

@@ -1,0 +1,34 @@
+/** Tells a gateway client's retry from a call on behalf of someone else, by the call's metadata. */
+import { createHash } from "node:crypto";
+import { CallError } from "../../../core/kit/failure.ts";
+import { inputBytes } from "./keyed.ts";
+
+type Metadata = Readonly<Record<string, string>>;
+
+/** The metadata key of the id that a client gives to all attempts of one call. */
+export const callIdKey = "call.id";
+
+/** All claims but a token's times and id, which change when it is refreshed. */
+const lastingClaim = /^client\.(?!(exp|iat|nbf|auth_time|jti)$)/;
+
+/** Returns a digest of 96 bits, which does not depend on the order of an object's keys. */
+export function shortDigest(...values: unknown[]): string {
+  return createHash("sha256").update(inputBytes(values)).digest("base64url").slice(0, 16);
+}
+
+/**
+ * Returns a digest of the claims of a call's client, or undefined unless a public gateway sent it.
+ * A nested call inherits the claims, but its key is the application's, which users may share.
+ */
+export function claimsDigest(metadata: Metadata, depth: number): string | undefined {
+  if (depth > 0 || metadata.client === undefined) return undefined;
+  const claims = Object.entries(metadata).filter(([name]) => lastingClaim.test(name));
+  return shortDigest(Object.fromEntries(claims));
+}
+
+/** Returns the refusal of a repeated key whose client's claims have changed. */
+export function differentClaims(subject: string): CallError {
+  const message = `this idempotencyKey was already used for ${subject} with different claims`;
+  const remedy = "Use a new key for a new call.";
+  return new CallError("invalid_argument", message, { mayHaveRun: true, remedy });
+}
