@@ -254,7 +254,9 @@ export class Call {
       return new StreamAnswer(this.#untilEnd(response.events));
     }
     this.#requestId = requestIdOf(response);
-    if (hasType(response, "text/event-stream")) return new StreamAnswer(this.#untilEnd(this.#events(response)));
+    if (hasType(response, "text/event-stream")) {
+      return new StreamAnswer(this.#untilEnd(this.#events(response)));
+    }
     const answer = decode(await response.text());
     if (this.#isReopening) throw new Error("the response is not a stream");
     this.#options.signal?.removeEventListener("abort", this.cancel);

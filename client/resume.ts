@@ -2,7 +2,7 @@
  * The loop that reopens a broken stream. The gateway's first event says whether that is safe:
  * `position` for a subscription, and `resumable` for an endless, idempotent stream of a service.
  */
-import { backoffMs, type Call, isTransient, type StreamAnswer } from "./call.ts";
+import { backoffMs, type Call, isTransient, StreamAnswer } from "./call.ts";
 import { CallError } from "./error.ts";
 import type { CallOptions, Problem, SessionEvent } from "./types.ts";
 
@@ -53,7 +53,10 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
     let answer = open();
     while (true) {
       try {
-        return yield* this.#read(await answer as StreamAnswer);
+        const result = await answer;
+        // Untyped code may also loop over a single result that is a list.
+        yield* result instanceof StreamAnswer ? this.#read(result) : result as unknown[];
+        return;
       } catch (error) {
         this.#call.cancel();
         if (this.#isLeft) return;

@@ -35,7 +35,8 @@ export interface CallOptions {
 export type StreamStatus = "live" | "reconnecting";
 
 /** Options of a client. */
-export interface ClientOptions extends Pick<CallOptions, "timeout" | "attempts" | "metadata" | "resume"> {
+export interface ClientOptions
+  extends Pick<CallOptions, "timeout" | "attempts" | "metadata" | "resume"> {
   /**
    * The bearer token or JWT, or a function that is called for it before each request. A call's
    * retries keep its first token, unless the new one is a JWT with the same claims.

@@ -17,6 +17,7 @@ export const impure: ReadonlyMap<string, string> = new Map([
   ["bin/mycnet.ts", "it runs before any node does, and under Node too"],
   ["client/call.ts", "it runs where there is no node, and so no Host"],
   ["client/jobs.ts", "it runs where there is no node, and so no Host"],
+  ["client/resume.ts", "it runs where there is no node, and so no Host"],
   ["client/runs.ts", "it runs where there is no node, and so no Host"],
   ["client/socket.ts", "it runs where there is no node, and so no Host"],
   ["client/streams.ts", "it runs where there is no node, and so no Host"],

@@ -2,7 +2,12 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { UntypedAuthorize } from "../../../core/contracts/gateway.ts";
-import type { AddedJob, JobInfo, QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
+import type {
+  AddedJob,
+  JobInfo,
+  QueueClient,
+  QueueDefinition,
+} from "../../../core/contracts/queues.ts";
 import type { CallContext, ReadinessProbe, Services } from "../../../core/contracts/services.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { defineService, inputError } from "../../../core/kit/define_service.ts";

@@ -115,7 +115,10 @@ Deno.test("a stream that is left or aborted while it reconnects sends nothing mo
   const left = watch(1, { onStatus: (_, error) => error && left.return() })[Symbol.asyncIterator]();
   assert.ok((await left.next()).done);
   const abort = new AbortController();
-  const aborted = watch(2, { signal: abort.signal, onStatus: (_, error) => error && abort.abort() });
+  const aborted = watch(2, {
+    signal: abort.signal,
+    onStatus: (_, error) => error && abort.abort(),
+  });
   await assert.rejects(Array.fromAsync(aborted), { code: "aborted" });
   assert.equal(requests.length, 2);
 });

@@ -253,7 +253,9 @@ export class HttpCalls implements AsyncDisposable {
       const headers = new CallHeaders(request.headers);
       const options = caller.options(headers.options);
       options.metadata = { ...options.metadata, [requestIdKey]: requestId };
-      if (headers.callId) options.metadata = { ...options.metadata, [callIdKey]: shortDigest(headers.callId) };
+      if (headers.callId) {
+        options.metadata = { ...options.metadata, [callIdKey]: shortDigest(headers.callId) };
+      }
       const trace = headers.traceparent ? parseTraceparent(headers.traceparent) : undefined;
       const call = this.#inFlight.begin(caller.name);
       call.isOverSocket = caller.takeStream !== undefined;

@@ -15,7 +15,12 @@ import { json, problemResponse } from "../../../shared/http/problem.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { claimsDigest } from "../../../shared/calls/gateway_client.ts";
-import { inputBytes, type KeyedRequest, KeyedRequests, type Replay } from "../../../shared/calls/keyed.ts";
+import {
+  inputBytes,
+  type KeyedRequest,
+  KeyedRequests,
+  type Replay,
+} from "../../../shared/calls/keyed.ts";
 import { toJsonValue } from "../../../shared/http/json_values.ts";
 
 /** A key that its client declares to be unguessable. */
@@ -28,7 +33,11 @@ function scopeOf(client: string, key: string): string {
 
 /** Registers a client's request in a gateway's response cache. */
 export function enterKey(
-  cache: KeyedRequests, client: string, subject: string, key: string, input: unknown,
+  cache: KeyedRequests,
+  client: string,
+  subject: string,
+  key: string,
+  input: unknown,
   metadata: Readonly<Record<string, string>>,
 ): KeyedRequest {
   const body = inputBytes(toJsonValue(input, 2));
