@@ -1,6 +1,7 @@
 /** Finds the files that a node imports, with `deno info`, so that `--watch` can ignore the others. */
 import { sep } from "node:path";
 import { fileURLToPath } from "node:url";
+import type { Host } from "../core/kernel/host.ts";
 import { decodeText, readTextSync } from "../core/kit/text_input.ts";
 import { optionValue } from "./project.ts";
 
@@ -22,6 +23,7 @@ interface ModuleGraph {
 
 /** The options of {@linkcode importedFiles}. */
 export interface GraphOptions {
+  readonly host: Pick<Host, "after">;
   /** The paths or URLs of the modules that the node loads. */
   readonly modules: readonly string[];
   /** The node's command line, whose flags decide how imports resolve. */
@@ -46,16 +48,21 @@ export async function importedFiles(options: GraphOptions): Promise<string[] | u
   }
 }
 
-async function readGraph(module: string, { command, folder }: GraphOptions): Promise<ModuleGraph> {
+async function readGraph(
+  module: string,
+  { command, folder, host }: GraphOptions,
+): Promise<ModuleGraph> {
   const denoFlags = command.slice(0, command.indexOf("node"));
   const flags = ["--config", "--import-map", "--lock"].flatMap((name) => {
     const value = optionValue(denoFlags, name);
     return value === undefined ? [] : [`${name}=${value}`];
   });
+  const timeout = new AbortController();
+  using _timer = host.after(timeoutMs, () => timeout.abort());
   const { stdout } = await new Deno.Command(Deno.execPath(), {
     args: ["info", "--json", ...flags, ...denoFlags.filter((it) => it === "--no-lock"), module],
     cwd: folder,
-    signal: AbortSignal.timeout(timeoutMs),
+    signal: timeout.signal,
   }).output();
   return JSON.parse(decodeText(stdout, "the output of deno info"));
 }

@@ -136,6 +136,6 @@ for (const name of ["src/db.ts", "src/late.ts", "prices.json", "own.ts", "shared
 Deno.test("any file may be imported by a program that computes a module's name", () =>
   inFolder(async (folder) => {
     await Deno.writeTextFile(join(folder, "app.ts"), 'await import("./" + Deno.args[0]);');
-    const options = { modules: ["app.ts"], command: [], folder, root: folder };
+    const options = { modules: ["app.ts"], command: [], folder, root: folder, host: createHost() };
     assert.equal(await importedFiles(options), undefined);
   }));
