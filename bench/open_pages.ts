@@ -70,7 +70,10 @@ export async function benchOpenPages(
 ): Promise<Report> {
   await using cluster = await makePairCluster();
   const start = (seed?: string) =>
-    Program.start<string>(program, { stateDir: cluster.stateDir, seed }, unstableFlags);
+    Program.start<string>(program, { stateDir: cluster.stateDir, seed }, [
+      ...unstableFlags,
+      "--v8-flags=--expose-gc",
+    ]);
   await using server = await start();
   await using gateway = await start(server.ready);
   await server.ask("serve");
@@ -87,6 +90,7 @@ export async function benchOpenPages(
   const { us } = await cpuOf(nodes, () => sleep(idleMs));
   const checks = await askBoth("checks");
   const resident = await askBoth("residentMiB");
+  const heap = await askBoth("liveHeapMiB");
   await assertAnswers(gateway.ready);
   assert.equal(pages.streams, 5 * count, "some streams have ended");
   return {
@@ -96,6 +100,7 @@ export async function benchOpenPages(
       { key: "node", title: "node" },
       { key: "empty", title: "MiB without pages" },
       { key: "resident", title: "MiB with them" },
+      { key: "heap", title: "live heap, MiB" },
       { key: "cpu", title: "% of a core" },
       { key: "checks", title: "authorize/s" },
     ],
@@ -103,6 +108,7 @@ export async function benchOpenPages(
       node,
       empty: empty[at],
       resident: resident[at],
+      heap: heap[at],
       cpu: us[at] / idleMs / 10,
       checks: Math.round((checks[at] - checksBefore[at]) * 1000 / idleMs),
     })),

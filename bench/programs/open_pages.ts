@@ -58,5 +58,9 @@ await serveCommands(node.gatewayAddress ?? node.addresses[0], {
   serve,
   cpu: cpuUs,
   checks: () => checks,
+  liveHeapMiB() {
+    Reflect.get(globalThis, "gc")();
+    return Math.round(Deno.memoryUsage().heapUsed / 2 ** 20);
+  },
   residentMiB: () => Math.round(Deno.memoryUsage().rss / 2 ** 20),
 });
