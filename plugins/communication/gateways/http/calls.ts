@@ -172,8 +172,6 @@ export class HttpCalls implements AsyncDisposable {
   readonly #feeds: Feeds;
   readonly #routes = new Routes();
   #maxBodyBytes: number;
-  /** Rises with each change of the configuration. */
-  #revision = 0;
 
   constructor(dependencies: HttpCallsDependencies) {
     const { host, services, limits, once, namesNodes } = dependencies;
@@ -197,7 +195,6 @@ export class HttpCalls implements AsyncDisposable {
   /** Changes the limits. In-flight calls continue. */
   set limits(limits: Limits) {
     this.#inFlight.limits = limits;
-    this.#revision++;
     this.#maxBodyBytes = limits.maxBodyBytes;
   }
 
@@ -453,14 +450,9 @@ export class HttpCalls implements AsyncDisposable {
   }
 
   #keepWhileAllowed(call: InFlightCall, caller: Caller, service: string, method: string): void {
-    let knownRevision: number | undefined;
     call.keepWhile(async () => {
-      const revision = this.#revision;
-      const renewed = await caller.renewed();
-      // Keeping each one for a second would fill V8's old generation with garbage.
-      if (revision !== knownRevision) caller = renewed;
-      knownRevision = revision;
-      this.#mustSee(renewed, service, method);
+      caller = await caller.renewed();
+      this.#mustSee(caller, service, method);
     });
   }
 
