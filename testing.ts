@@ -22,16 +22,24 @@
  * (`@mycnet/runtime/simulation`).
  * @module
  */
+import * as browser from "@mycnet/client";
+import type { GatewayClient } from "./core/contracts/gateway.ts";
+import type { QueueDefinition } from "./core/contracts/queues.ts";
+import { type ServiceDefinition, services } from "./core/contracts/services.ts";
+import type { SessionDefinition } from "./core/contracts/sessions.ts";
+import type { WorkflowDefinition } from "./core/contracts/workflows.ts";
 import type { BackupSource } from "./core/contracts/backup_source.ts";
 import type { SessionCode, SessionFinding } from "./core/contracts/session_checks.ts";
 import type { WorkflowCode, WorkflowFinding } from "./core/contracts/workflow_checks.ts";
 import { bindMethods } from "./core/kit/bind_methods.ts";
 import {
   consoleWarnings,
+  invalidOption,
   nullable,
   option,
   type OptionRules,
   validateOptions,
+  validateStrictly,
 } from "./core/kit/options.ts";
 import type { NodeOptions } from "./core/node/config/options.ts";
 import { createNodeWith } from "./core/node/create_node.ts";
@@ -46,6 +54,9 @@ import {
   type RaftParticipant,
   raftParticipants,
 } from "./plugins/cluster/coordination/raft/formation.ts";
+import { inProcessGateway } from "./plugins/communication/gateways/in_process.ts";
+import { config as gatewayConfig } from "./plugins/communication/gateways/public/config.ts";
+import { formatIssues } from "./core/kit/parsing.ts";
 import { checkStates } from "./plugins/data/sessions/schema/backup_check.ts";
 import { checkRuns } from "./plugins/data/workflows/check/check.ts";
 import { catalog } from "./plugins/mod.ts";
@@ -129,6 +140,57 @@ export async function createTestCluster(
     throw error;
   }
   return cluster;
+}
+
+/** The settings of the public gateway that {@linkcode asClient} stands in for. */
+export interface TestClientOptions {
+  /** Refuses requests for a name that has no `authorize` function. Default false. */
+  readonly requireAuthorize?: boolean;
+  /** The time within which a refused stream ends, or false for never. Default `"30s"`. */
+  readonly recheckInterval?: number | string | false;
+}
+
+/** The clients of `@mycnet/client` for one user. They try each call once. */
+export interface TestClient {
+  /** Returns the client of a service. */
+  client<D extends ServiceDefinition>(definition: D): browser.Client<D>;
+  /** Returns the client of a session. */
+  session<D extends SessionDefinition>(definition: D, key: string): browser.SessionClient<D>;
+  /** Returns the client of a run, which starts the definition's version. */
+  workflow<D extends WorkflowDefinition>(definition: D, id: string): browser.RunClient<D>;
+  /** Returns the client of a queue. */
+  queue<D extends QueueDefinition>(definition: D): browser.QueueClient<D>;
+}
+
+/**
+ * Calls as a client of a public gateway on that node, so that `authorize` applies. It needs no
+ * gateway, port or credentials.
+ * @throws `invalid_argument` for a client without a name, or an invalid option.
+ */
+export function asClient(
+  node: Node,
+  client: Pick<GatewayClient, "name" | "claims">,
+  options: TestClientOptions = {},
+): TestClient {
+  if (typeof client?.name !== "string") {
+    throw invalidOption("asClient", 'the client needs a name, as in { name: "jwt:ada" }');
+  }
+  validateStrictly("asClient", options, {
+    requireAuthorize: option.boolean,
+    recheckInterval: option.delegated,
+  });
+  const config = gatewayConfig.safeParse(options);
+  if (!config.success) throw invalidOption("asClient", formatIssues(config.error.issues));
+  const fetch = inProcessGateway(createHost(), () => node.get(services), config.data, client);
+  const common = { fetch, attempts: 1 };
+  const urlOf = (name: string): string => `http://localhost/services/${name}`;
+  return {
+    client: (it) => browser.client<typeof it>(urlOf(it.name), common),
+    session: (it, key) => browser.sessions<typeof it>(urlOf(it.name), common)(key),
+    workflow: (it, id) =>
+      browser.workflows<typeof it>(urlOf(it.name), { ...common, version: it.workflow.version })(id),
+    queue: (it) => browser.queue<typeof it>(urlOf(it.name), common),
+  };
 }
 
 /**

@@ -6,11 +6,11 @@ import { join, posix } from "node:path";
 import ts from "typescript";
 import { entryPoints, root, write } from "./workspace.ts";
 
-/** The modules of the protocols, by the specifiers that import them. */
-const protocols = new Map(
+/** The modules of the protocols and the client, by the specifiers that import them. */
+const members = new Map(
   Object.entries(entryPoints("protocols/"))
     .map(([name, path]) => [posix.join("@mycnet/protocols", name), path]),
-);
+).set("@mycnet/client", "client/mod.ts");
 
 /**
  * Writes the declarations.
@@ -31,7 +31,7 @@ export async function writeDeclarations(
     target: ts.ScriptTarget.ESNext,
     module: ts.ModuleKind.Preserve,
     types: [],
-    paths: Object.fromEntries([...protocols].map(([name, path]) => [name, [join(root, path)]])),
+    paths: Object.fromEntries([...members].map(([name, path]) => [name, [join(root, path)]])),
   });
   const files = new Set(entries);
   for (const file of files) {
@@ -40,7 +40,7 @@ export async function writeDeclarations(
       if (specifier.startsWith("node:") || allowed.includes(specifier)) continue;
       const target = specifier.startsWith(".")
         ? posix.join(posix.dirname(file), specifier.replace(/\.js$/, ".ts"))
-        : protocols.get(specifier);
+        : members.get(specifier);
       if (target === undefined) {
         throw new Error(`The types of ${file} import "${specifier}", which users do not have`);
       }

@@ -44,6 +44,7 @@ export const builtInCommands: Commands = {
   "transactions": () => import("./transactions.ts").then((it) => it.transactions),
   "certs": () => import("./certs.ts").then((it) => it.certs),
   "gateway-token": () => import("./gateway_token.ts").then((it) => it.gatewayToken),
+  "authorize": () => import("./authorize.ts").then((it) => it.authorize),
   "vm": () => import("./vm.ts").then((it) => it.vm),
   "keyring": () => import("./gossip.ts").then((it) => it.keyring),
   "force-leave": () => import("./gossip.ts").then((it) => it.forceLeave),

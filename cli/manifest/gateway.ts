@@ -32,7 +32,7 @@ function instanceOf(project: unknown, name: string): [string, Record<string, unk
 export function gatewayOf(project: unknown): Gateway | "private" | undefined {
   const config = pluginConfig(project, "public-gateway");
   if (config === undefined) return undefined;
-  if (config.bindAddress === undefined) return "private";
+  if (config.bindAddress === undefined) return config.listen === false ? undefined : "private";
   const field = "plugins.public-gateway.bindAddress";
   const { host, port } = parseHostPort(String(config.bindAddress), field);
   return isLoopback(host) || port === 0 ? "private" : { port, tls: config.tls !== undefined };

@@ -24,7 +24,13 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
     ".dockerignore": ".git\n**/.mycnet\n**/node_modules\ndist\n.env\n",
     "Dockerfile": dockerfile(name, dependency),
   };
-  const config = { unstable: ["net", "no-legacy-abort"], exclude: ["dist"], mycnet: {} };
+  // It opens no port until the project has something to publish.
+  const gateway = { listen: false, services: [], requireAuthorize: true };
+  const config = {
+    unstable: ["net", "no-legacy-abort"],
+    exclude: ["dist"],
+    mycnet: { plugins: { "public-gateway": gateway } },
+  };
   const tasks = (mycnet: string, compileFlags: string) => ({
     dev: `${mycnet} init --if-missing && ${mycnet} node --watch app.ts`,
     cluster: `${mycnet} dev --watch app.ts`,
@@ -75,7 +81,10 @@ export const greeter = defineService("greeter", {
 
 /** Runs on every node, once the node has started. */
 export default function app(node: Node): void {
-  node.serve(greeter, { hello: (name) => \`Hello, \${name}, from \${node.id}\` });
+  node.serve(greeter, { hello: (name) => \`Hello, \${name}, from \${node.id}\` }, {
+    // Decides on a gateway's requests, once deno.json publishes the service.
+    authorize: () => true,
+  });
 }
 `;
 

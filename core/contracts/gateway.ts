@@ -4,15 +4,15 @@ import { type Capability, capability } from "../kernel/plugin.ts";
 /** The authenticated client of a gateway request. */
 export interface GatewayClient {
   /**
-   * The client name, seen by handlers as `metadata.client`. It scopes rate limits, concurrency
+   * The client name, seen by handlers as `client.name`. It scopes rate limits, concurrency
    * limits and idempotency keys. Built-in names start with `token:`, `jwt:` or `anonymous:`.
    */
   readonly name: string;
   /** The public services that it may call, each `"service"` or `"service/method"`. Default: all. */
   readonly services?: readonly string[] | undefined;
   /**
-   * Further attributes of the client, such as its tenant. `authorize` gets them as `client.claims`,
-   * and handlers see each as `metadata["client.<name>"]`.
+   * Further attributes of the client, such as its tenant. `authorize` and handlers get them as
+   * `client.claims`, and middleware sees each as `metadata["client.<name>"]`.
    */
   readonly claims?: Readonly<Record<string, string>> | undefined;
   /** When the client's streams and uploads are closed, in ms since the epoch. Default: never. */
@@ -54,6 +54,8 @@ export type UntypedAuthorize = (request: UntypedGatewayRequest) => boolean | Pro
 export interface PublicGateway {
   /** The gateway's URL: `https://host:port`, or `http://` without TLS. */
   readonly address: string;
+  /** True while it neither listens nor publishes anything, as in a new project. */
+  readonly isUnused?: boolean;
   /** Adds an authenticator for requests without a configured token or a JWT, until disposed. */
   use(authenticate: Authenticate): Disposable;
   /**

@@ -9,7 +9,7 @@ import type { AllowedCaller } from "@mycnet/protocols/policy";
 import { type Logger, type Topic, topic } from "../kernel/host.ts";
 import { type Capability, capability, type Minimum, type WithOptional } from "../kernel/plugin.ts";
 import type { JsonSchema, Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
-import type { UntypedAuthorize } from "./gateway.ts";
+import type { AuthenticatedClient, UntypedAuthorize } from "./gateway.ts";
 import type { HealthReport, HealthStatus, HistogramValue } from "./telemetry.ts";
 
 export type { JsonSchema, RoutingRule };
@@ -171,6 +171,13 @@ export interface NamedCallOptions extends CallOptions {
   readonly preferredVersion?: number;
   /** The headers of the HTTP request that makes this call. Only routing rules read them. */
   readonly headers?: RoutedCall["headers"];
+  /** Set by a gateway. Once a name has had `authorize`, the call goes only to servers with one. */
+  readonly authorization?: {
+    /** Requires `authorize` even of a name that has never had it. */
+    readonly isStrict?: boolean | undefined;
+    /** The time within which a stream ends once `authorize` refuses it. Default: no rechecks. */
+    readonly recheckMs?: number | undefined;
+  };
 }
 
 /** A schema with any input and output types. */
@@ -319,6 +326,8 @@ export interface CallContext {
   readonly signal: AbortSignal;
   /** The metadata of this call, including that inherited from its parent call. */
   readonly metadata: Readonly<Record<string, string>>;
+  /** The gateway's client as `authorize` gets it, also in nested calls. Undefined for other calls. */
+  readonly client?: AuthenticatedClient | undefined;
   /** The caller's priority. */
   readonly priority: Priority;
   /** The caller's affinity key. See {@linkcode CallOptions.affinity}. */
@@ -642,6 +651,9 @@ export interface Services {
    * Subscriptions with the same `feed` get the same events, so one of them can serve the readers of
    * all. Such a subscription has no timeout, and fails with `unavailable` where another would resume
    * at a new owner, because that owner has to admit each reader.
+   *
+   * `recheckable` gets a function that asks `authorize` again for the subscription's client, also
+   * after this call has ended. That returns undefined if the type has no `authorize`.
    */
   stream(
     service: string,
@@ -651,6 +663,7 @@ export interface Services {
       readonly accepted?: () => void;
       readonly subscribed?: (after: number) => void;
       readonly shareable?: (feed: string) => void;
+      readonly recheckable?: (check: (after: number) => Promise<void> | undefined) => void;
     },
   ): AsyncIterable<unknown>;
 }

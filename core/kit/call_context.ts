@@ -11,6 +11,7 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Priority } from "@mycnet/protocols/frame";
+import type { GatewayTerms } from "./gateway_call.ts";
 
 /** An in-flight nested call, which is cancelled with its parent. */
 export interface NestedCall {
@@ -27,6 +28,8 @@ export interface ParentCall {
   readonly depth: number;
   /** The sessions whose handlers wait for its nested calls, as `type/key`, outermost first. */
   sessions?: readonly string[] | undefined;
+  /** Set for some calls of a gateway. Nested calls do not inherit it. */
+  readonly terms?: GatewayTerms | undefined;
   /** The retry budget that its nested calls share. */
   retriesLeft: number;
   /** Returns the ms left until the deadline: `Infinity` without one, 0 once it has passed. */

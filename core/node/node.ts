@@ -230,7 +230,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /** The public gateway's URL, such as `http://127.0.0.1:8080`, or undefined without one. */
   get gatewayAddress(): string | undefined {
     const [gateway] = this.#kernel.live(publicGateway);
-    return gateway?.address;
+    return gateway?.isUnused ? undefined : gateway?.address;
   }
 
   /** The advertised gossip address, `host:port`, or undefined if the node does not gossip. */

@@ -117,7 +117,12 @@ const headers = {
   accepts: (it: unknown) => typeof (it as Partial<Headers> | undefined)?.get === "function",
 };
 
-type StreamCallbacks = { accepted?: unknown; subscribed?: unknown; shareable?: unknown };
+type StreamCallbacks = {
+  accepted?: unknown;
+  subscribed?: unknown;
+  shareable?: unknown;
+  recheckable?: unknown;
+};
 
 /** For calls by name. */
 export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
@@ -131,6 +136,8 @@ export const namedCall: OptionRules<NamedCallOptions & StreamCallbacks> = {
     accepted: option.function,
     subscribed: option.function,
     shareable: option.function,
+    recheckable: option.function,
+    authorization: object,
   }),
 };
 

@@ -119,6 +119,10 @@ function closeOnStop(
   });
 }
 
+function isUnused({ listen, services }: Config): boolean {
+  return !listen && services.length === 0;
+}
+
 function startMessage({ listen }: Config, isStarting: boolean): string {
   if (!listen) return "The gateway takes requests from the application's server";
   return isStarting
@@ -214,6 +218,7 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       limits: config,
       once,
       namesNodes: false,
+      isStarting: () => scope.needs.control.starting !== undefined,
       isUnpublishedQueue,
     });
     const { control, control: { starting } } = scope.needs;
@@ -234,12 +239,15 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       checkNames(next);
       return true;
     });
-    host.log.info(
+    host.log[isUnused(config) ? "debug" : "info"](
       startMessage(config, starting !== undefined),
       { address, services: config.services.join(", ") },
     );
     return {
       address,
+      get isUnused() {
+        return isUnused(access.config);
+      },
       fetch: mount.fetch,
       use(authenticate) {
         functions.add(authenticate);

@@ -27,6 +27,7 @@ import type { RoutedMethod, RuleRouter } from "./rules/method_routes.ts";
 import type { ServerNode } from "./server_node.ts";
 import { callErrorOf } from "./wire.ts";
 import type { SessionTarget } from "./sessions/session_target.ts";
+import type { GatewayTerms } from "../../../core/kit/gateway_call.ts";
 
 /** Counts of outgoing calls since the node started. */
 export interface CallCounts {
@@ -115,6 +116,9 @@ export interface CallArguments {
   readonly subscribed?: (after: number) => void;
   /** See {@linkcode Services.stream}. */
   readonly shareable?: ((feed: string) => void) | undefined;
+  /** See {@linkcode Services.stream}. */
+  readonly recheckable?: (check: (after: number) => Promise<void> | undefined) => void;
+  readonly terms?: GatewayTerms | undefined;
   readonly options?: CallOptions;
   /** The headers of the gateway request that makes the call. */
   readonly headers?: RoutedCall["headers"];
@@ -130,6 +134,8 @@ export interface CallPlan {
    * True if the timeout covers only a server's acceptance of the stream, and not its first item.
    */
   readonly patient: boolean;
+  /** See `GatewayTerms.isRequired`. */
+  readonly needsAuthorize: boolean;
   readonly signal: AbortSignal | undefined;
   readonly priority: Priority | undefined;
   readonly affinity: string | undefined;

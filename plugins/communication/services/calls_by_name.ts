@@ -20,10 +20,13 @@ import {
   type NamedOptions,
   type StreamOptions,
 } from "./client.ts";
+import type { GuardedNames } from "./authorization/guarded_names.ts";
+import type { GatewayTerms } from "../../../core/kit/gateway_call.ts";
 
 interface CallsByNameDependencies {
   readonly caller: Caller;
   readonly directory: Directory;
+  readonly guardedNames: GuardedNames;
   readonly routing: Routing;
   readonly deadlines: Deadlines;
 }
@@ -82,10 +85,10 @@ export class CallsByName {
     input: unknown,
     options: StreamOptions = {},
   ): AsyncIterableIterator<unknown> {
-    const { accepted, subscribed, shareable, ...others } = options;
+    const { accepted, subscribed, shareable, recheckable, ...others } = options;
     return new CancellableIterator(sourceOnDemand(async () => {
       const { target, args } = await this.#prepare(service, method, input, others, true);
-      const all = { ...args, accepted, subscribed, shareable };
+      const all = { ...args, accepted, subscribed, shareable, recheckable };
       return this.#deps.caller.stream(target, this.#defaults, all);
     }));
   }
@@ -104,6 +107,10 @@ export class CallsByName {
       throw failure("invalid_argument", `${service}/${method}: ${textOf(error)}`, service, method);
     }
     const options = { ...given }; // The caller may change its object while the call waits.
+    const loading = options.authorization && this.#deps.guardedNames.loading;
+    if (loading) {
+      return loading.then(() => this.#prepare(service, method, input, options, streaming));
+    }
     const target = this.#find(service, method, options);
     if (target !== undefined) return this.#bind(target, input, options, streaming);
     return this.#awaitService(service, method, options)
@@ -129,16 +136,37 @@ export class CallsByName {
         : "does not accept uploaded items";
       throw failure("invalid_argument", `${route} is of kind ${kind} and ${hint}`, service, method);
     }
+    const terms = this.#termsOf(target, options);
     if (target.session === undefined && (key ?? undefined) === undefined) {
-      return { target, args: { input, items: upload, options, headers } };
+      return { target, args: { input, items: upload, options, headers, terms } };
     }
     const problem = target.session === undefined
       ? `${service} is a service, not a session type; omit the key`
       : key === undefined
       ? `${service} is a session type, so a call needs a key`
       : keyProblem(key);
-    if (problem === undefined) return { target, args: { input, options, session: { key: key! } } };
+    if (problem === undefined) {
+      return { target, args: { input, options, terms, session: { key: key! } } };
+    }
     throw failure("invalid_argument", `${route}: ${problem}`, service, method);
+  }
+
+  #needsAuthorize(service: string, { authorization }: NamedOptions): boolean {
+    if (!authorization) return false;
+    return authorization.isStrict === true || this.#deps.guardedNames.has(service);
+  }
+
+  /** @throws `unavailable` if the call needs an `authorize` function that no server has. */
+  #termsOf(
+    { service, kind, session }: MethodTarget,
+    options: NamedOptions,
+  ): GatewayTerms | undefined {
+    const isServiceStream = kind !== "unary" && session === undefined;
+    const recheckMs = isServiceStream ? options.authorization?.recheckMs : undefined;
+    if (!this.#needsAuthorize(service, options)) return recheckMs ? { recheckMs } : undefined;
+    const refusal = this.#deps.guardedNames.refusal(service);
+    if (refusal !== undefined) throw refusal;
+    return { isRequired: true, isStrict: options.authorization!.isStrict, recheckMs };
   }
 
   /**
@@ -147,12 +175,13 @@ export class CallsByName {
    */
   #find(service: string, method: string, options: NamedOptions): MethodTarget | undefined {
     const { node, version = 1, preferredVersion = 1 } = options;
-    if (node !== undefined) return this.#search(service, method, options);
+    const needsAuthorize = this.#needsAuthorize(service, options);
+    if (node !== undefined) return this.#search(service, method, options, needsAuthorize);
     const { revision } = this.#deps.directory;
     if (revision !== this.#revision || this.#found.size >= maxTargets) this.#found.clear();
     this.#revision = revision;
-    const key = `${service}/${method}/${version}/${preferredVersion}`;
-    const target = this.#found.get(key) ?? this.#search(service, method, options);
+    const key = `${service}/${method}/${version}/${preferredVersion}/${needsAuthorize}`;
+    const target = this.#found.get(key) ?? this.#search(service, method, options, needsAuthorize);
     if (target !== undefined) this.#found.set(key, target);
     return target;
   }
@@ -161,11 +190,15 @@ export class CallsByName {
     service: string,
     method: string,
     { node, version: least = 1, preferredVersion = 1 }: NamedOptions,
+    needsAuthorize: boolean,
   ): MethodTarget | undefined {
-    const offers = this.#deps.directory.records()
+    const all = this.#deps.directory.records()
       .filter((record) => node === undefined || record.node === node)
       .flatMap((record) => record.services.filter((it) => it.name === service));
-    if (offers.length === 0) return undefined;
+    if (all.length === 0) return undefined;
+    // The version of a server that cannot get the call must not exclude those that can.
+    const checking = all.filter((it) => it.authorizes);
+    const offers = needsAuthorize && checking.length > 0 ? checking : all;
     const able = offers.flatMap((offer) => {
       const description = offer.methods.find((it) => it.name === method);
       return description === undefined ? [] : [{ version: offer.version, description }];
@@ -189,7 +222,16 @@ export class CallsByName {
       const session = namedSessionTarget(able, version, least);
       return methodTarget(service, version, method, kind, idempotent, timeoutMs, session);
     }
-    return this.#target(service, method, version, least, kind, idempotent, timeoutMs);
+    return this.#target(
+      service,
+      method,
+      version,
+      least,
+      kind,
+      idempotent,
+      timeoutMs,
+      needsAuthorize,
+    );
   }
 
   #target(
@@ -200,17 +242,16 @@ export class CallsByName {
     kind: MethodDescription["kind"],
     idempotent: boolean,
     timeoutMs: number | undefined,
+    needsAuthorize: boolean,
   ): MethodTarget {
-    const route = `${service}/${method}/${version}/${leastVersion}`;
+    const route = `${service}/${method}/${version}/${leastVersion}/${needsAuthorize}`;
     const known = this.#targets.get(route);
     if (known?.kind === kind && known.timeoutMs === timeoutMs && known.idempotent === idempotent) {
       return known;
     }
     if (this.#targets.size >= maxTargets) this.#targets.clear();
-    const target = {
-      ...methodTarget(service, version, method, kind, idempotent, timeoutMs, undefined),
-      leastVersion,
-    };
+    const plain = methodTarget(service, version, method, kind, idempotent, timeoutMs, undefined);
+    const target = { ...plain, leastVersion, routing: { ...plain.routing, needsAuthorize } };
     this.#targets.set(route, target);
     return target;
   }

@@ -53,6 +53,7 @@ import { sessionTarget } from "./sessions/session_target.ts";
 import { encodeInput, encodeMetadata, invalid } from "./wire.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 import { attemptsOf, checkSessionOptions, hedgeOf, keyOf, merged } from "./call_options.ts";
+import { subscriptionCheck } from "./sessions/subscription_check.ts";
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
@@ -230,7 +231,10 @@ export class Caller {
   }
 
   #beginStream(plan: CallPlan, args: CallArguments): AsyncIterableIterator<unknown> {
-    if (args.session !== undefined) return new Subscription(this.#deps, plan, args).items;
+    if (args.session !== undefined) {
+      args.recheckable?.(subscriptionCheck(this.#deps, plan, args.session));
+      return new Subscription(this.#deps, plan, args).items;
+    }
     return new StreamCall(this.#deps, plan, args, encodeInput(args.input)).items;
   }
 
@@ -336,7 +340,7 @@ export class Caller {
   #planOf(
     target: MethodTarget,
     defaults: ClientDefaults,
-    { items, options = noOptions }: CallArguments,
+    { items, options = noOptions, terms }: CallArguments,
     ambient: ParentCall | undefined,
     metadata?: Readonly<Record<string, string>>,
   ): CallPlan {
@@ -357,6 +361,7 @@ export class Caller {
       target,
       timeoutMs: ambient === undefined ? ownMs : Math.min(ownMs, ambient.deadline()),
       patient: givenMs === undefined && target.streaming,
+      needsAuthorize: terms?.isRequired === true,
       signal: options.signal,
       priority,
       affinity,
@@ -366,6 +371,7 @@ export class Caller {
         plainMetadata,
         ambient === undefined ? 0 : ambient.depth + 1,
         target.isCounted ? ambient?.sessions : undefined,
+        terms,
       ),
       node,
       attempts: attempts === undefined ? defaults.attempts : attemptsOf(attempts),
@@ -441,4 +447,4 @@ export type NamedOptions = NamedCallOptions;
 /** Options of a stream by name. */
 export type StreamOptions =
   & NamedOptions
-  & Pick<CallArguments, "accepted" | "subscribed" | "shareable">;
+  & Pick<CallArguments, "accepted" | "subscribed" | "shareable" | "recheckable">;

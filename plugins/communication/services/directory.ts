@@ -322,6 +322,7 @@ export class Directory implements Offers {
         generation,
         version,
         kind: serviceKindOf(service),
+        authorizes: service.authorizes,
         methods,
         described,
         dialable,
@@ -355,7 +356,7 @@ function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string
 
 /** Returns a service's description without its schemas, for a record that would be too large. */
 function withoutSchemas(
-  { name, version, methods, session, workflow }: ServiceDescription,
+  { name, version, methods, session, workflow, authorizes }: ServiceDescription,
 ): ServiceDescription {
   const bare = methods.map(({ name, kind, idempotent, readOnly }) => (
     { name, kind, idempotent, ...(readOnly && { readOnly }) }
@@ -366,5 +367,6 @@ function withoutSchemas(
     methods: bare,
     ...(session && { session }),
     ...(workflow && { workflow }),
+    ...(authorizes && { authorizes }),
   };
 }

@@ -8,6 +8,7 @@ import type { SessionCall, SessionCallContext } from "../../../core/kit/session_
 import type { Logger } from "../../../core/kernel/host.ts";
 import { ParsedUpload } from "./items.ts";
 import type { ServedMethod } from "./served_method.ts";
+import { clientOf } from "../../../core/kit/gateway_call.ts";
 
 /** The fields of a served call that its contexts expose. */
 interface ContextSource extends ParentCall, Omit<CallContext, "service" | "method"> {
@@ -57,6 +58,10 @@ class Context implements CallContext, HandlerLog {
 
   get metadata(): Readonly<Record<string, string>> {
     return this.#call.metadata;
+  }
+
+  get client(): CallContext["client"] {
+    return clientOf(this.metadata);
   }
 
   get priority(): Priority {

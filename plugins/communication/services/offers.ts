@@ -26,6 +26,8 @@ export interface Offer {
   readonly generation: number;
   readonly version: number;
   readonly kind?: ServiceKind;
+  /** True if the node has an `authorize` function for it. */
+  readonly authorizes?: boolean | undefined;
   /** The names of the service's methods. */
   readonly methods: ReadonlySet<string>;
   /** The methods with their schemas. */

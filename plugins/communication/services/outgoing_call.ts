@@ -65,6 +65,7 @@ import { UploadSender } from "./items.ts";
 import type { Choice } from "./routing.ts";
 import type { Route } from "./rules/method_routes.ts";
 import type { ServerNode } from "./server_node.ts";
+import { lacksAuthorize } from "./authorization/call_check.ts";
 
 /** The state that a hedge inherits from the original call. */
 export interface FirstAttempt {
@@ -372,6 +373,12 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.#bound !== undefined && link.peer.generation !== this.#bound.generation) {
       const message = "the node restarted, and the state of this call was lost";
       return this.#reject({ code: "link_lost", message, mayHaveRun: true, sent: true });
+    }
+    if (
+      this.plan.needsAuthorize &&
+      !this.deps.routing.upholdsAuthorize(link.peer, this.plan.target.service)
+    ) {
+      return this.#attemptFailed({ ...lacksAuthorize, sent: false });
     }
     this.#link = link;
     if (this.#place !== undefined) this.#place.node = link.peer;

@@ -121,6 +121,7 @@ const plugin: Plugin<Services> = definePlugin({
     scope.own(memberships.each((gossip) => node.heardOf(gossip.members())));
     scope.own(scope.needs.logs.each((log) => node.routeSessionsBy(log)));
     scope.contribute(adminRoutes, node.routingRoutes());
+    scope.contribute(adminRoutes, node.authorizeRoutes());
     scope.contribute(metricFamilies, node.ruleMetric());
     scope.contribute(gossipTags, node.tag);
     scope.contribute(reloadGuards, {

@@ -20,6 +20,8 @@ export interface RoutingTarget {
   /** The method to call; undefined for any method. */
   readonly method: string | undefined;
   readonly selection: Selection;
+  /** True if only nodes with an `authorize` function are eligible. */
+  readonly needsAuthorize?: boolean | undefined;
   /** Set for a group of a routing rule: returns the eligible nodes that belong to it. */
   readonly narrow?: (able: readonly RankedNode[]) => RankedNode[];
   /** All eligible nodes, ordered by id. */

@@ -100,6 +100,8 @@ const maxWaiting = 10_000;
 const maxServices = 1000;
 /** Methods of one service with latencies and breakers of their own. Further ones share theirs. */
 const maxMethods = 128;
+/** The first release whose servers heed `GatewayTerms`. */
+const termsRelease = 6;
 const rankingLastsMs = 100;
 /** The maximum number of concurrent background dials. */
 const dialsAtOnce = 4;
@@ -339,6 +341,19 @@ export class Routing {
     return link?.usable === true && link.peer.generation === generation;
   }
 
+  /**
+   * Returns true if this incarnation of a node would not run a gateway's request unchecked. A ranking
+   * may still have the offer of its previous incarnation.
+   */
+  upholdsAuthorize({ id, generation }: NodeRef, service: string): boolean {
+    if (id === this.#self.id) return true;
+    const isIt = (offer: Offer): boolean => offer.node === id && offer.generation === generation;
+    const offer = this.#view.serving(service).find(isIt);
+    if (offer !== undefined) return offer.authorizes === true;
+    const peer = this.#peers.get(id);
+    return peer?.generation === generation && (peer.release ?? 0) >= termsRelease;
+  }
+
   /** Returns a usable link to a node, dialling if necessary. */
   connect(node: ServerNode): Promise<PeerLink> {
     return node.connectionState.dialling ??= this.#dial(node.connectionState);
@@ -488,6 +503,7 @@ export class Routing {
       if (rank !== undefined && rank < avoidedRank) present++;
       if (rank === undefined || version < target.version) continue;
       if (this.lacksRules(target.service, offer)) continue;
+      if (target.needsAuthorize && !offer.authorizes) continue;
       if (leaving) rank = Math.max(rank, heldBackRank);
       if (trouble !== undefined) node.health = worse(node.health, trouble.status);
       if (trouble?.status === "unhealthy") rank = Math.max(rank, unhealthyRank);

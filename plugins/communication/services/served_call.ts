@@ -37,6 +37,7 @@ import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import type { CachedClock, Deadline, Deadlines } from "../../../core/kit/time.ts";
 import {
+  BackgroundCall,
   type NestedCall,
   type ParentCall,
   runIn,
@@ -45,12 +46,13 @@ import {
 } from "../../../core/kit/call_context.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import {
+  controlMethod,
   isMarker,
   isNotOwner,
   outOfTurn,
   type SessionCall,
 } from "../../../core/kit/session_call.ts";
-import { type CallCheck, isFromGateway } from "./authorization.ts";
+import { type CallCheck, isFromGateway, lacksAuthorize } from "./authorization/call_check.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { CallTurn, CallTurns } from "./sessions/call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./sessions/session_wire.ts";
@@ -63,6 +65,7 @@ import { decodeBody, encodeBody, encodeBodyShared, responseQueueFull } from "./w
 import { contextOf, middlewareCallOf } from "./handler_context.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { meantForCaller } from "./handler_errors.ts";
+import { Recheck, type RecheckedStream, undecided } from "../../shared/calls/recheck.ts";
 
 const nothing = new Uint8Array(0);
 /** The retry budget for nested calls if the caller sent none. */
@@ -103,6 +106,8 @@ export interface ServedCallOwner {
   readonly loadHint: number | undefined;
   /** True if a caller's session call may wait on this node for the one before it. */
   mayWaitForTurn(caller: Principal): boolean;
+  /** True if the cluster has had an `authorize` function for a service. */
+  isGuarded(service: string): boolean;
   /** Returns why a call may not start, if the node is short of memory and the call is new work. */
   memoryRefusal(call: ServedCall): Failure | undefined;
   /** Called when the handler has finished. `code` is set if the call failed. */
@@ -123,6 +128,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   readonly bytes: number;
   retriesLeft: number;
   sessions: readonly string[] | undefined;
+  terms: ParentCall["terms"];
   /** The session fields, once the body of a session call has been decoded. */
   sessionCall: SessionCall | undefined;
   /** See `SessionCallContext.sentInput`. */
@@ -157,6 +163,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   /** The handler's stream, until it has ended. */
   #source: Source<unknown> | undefined;
   #room: (() => void) | undefined;
+  #recheck: Recheck | undefined;
   /** True once the call has freed its slot. */
   #left = false;
   /** The number of items sent and received. */
@@ -271,21 +278,73 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
 
   #dispatch(input: unknown): void {
     const refusal = this.#owner.memoryRefusal(this);
-    const { check } = this.method;
+    const { check, isSession, name } = this.method;
+    // A gateway's node sends the control method by itself, to have a shard moved.
+    const isControl = isSession && name === controlMethod;
     if (refusal !== undefined) this.#answerFailure(refusal);
-    else if (check === undefined || !isFromGateway(this)) this.#proceed(input);
+    else if (!isFromGateway(this) || isControl) this.#proceed(input);
+    else if (check === undefined) this.#proceedUnchecked(input);
+    else if (this.terms?.isRecheck) this.#answerRecheck(check, input);
     else runIn(this, () => this.#authorize(check, input));
+  }
+
+  /** Serves a gateway's request without `authorize`, for as long as the cluster has never had one. */
+  #proceedUnchecked(input: unknown): void {
+    const isGuarded = (): boolean => this.#owner.isGuarded(this.method.service.name);
+    const { terms } = this;
+    if (terms?.isRequired || terms?.isRecheck || isGuarded()) {
+      return this.#answerFailure(lacksAuthorize);
+    }
+    const { code, message } = lacksAuthorize;
+    this.#recheckBy(
+      () => isGuarded() ? Promise.reject(new CallError(code, message)) : undefined,
+      () => true,
+    );
+    this.#proceed(input);
+  }
+
+  #answerRecheck(check: CallCheck, input: unknown): void {
+    runIn(this, () => check.recheck(this, input)).then(
+      () => this.over ? this.#release() : this.#respond(nothing),
+      (error) => this.#threw(error),
+    );
+  }
+
+  /** Starts the rechecks of a stream or an upload, if its gateway has asked for them. */
+  #recheckBy(check: RecheckedStream["check"], isRefusal: RecheckedStream["isRefusal"]): void {
+    const limitMs = this.terms?.recheckMs;
+    if (limitMs === undefined) return;
+    const refuse = (error: unknown): void => {
+      this.#threw(error);
+      this.#abort(new CallError("cancelled", "the client is no longer authorized"));
+    };
+    this.#recheck = new Recheck(this.#owner.host, limitMs, { check, isRefusal, refuse });
   }
 
   async #authorize(check: CallCheck, input: unknown): Promise<void> {
     let parsed: SchemaResult<unknown> | undefined;
     try {
-      parsed = await check(this, input).catch((refusal) => this.#allowRepeat(refusal));
+      parsed = await check.admit(this, input).catch((refusal) => this.#allowRepeat(refusal));
     } catch (error) {
-      return this.#threw(error);
+      return this.#authorizeThrew(check, error);
     }
-    if (this.over) this.#release();
-    else this.#proceed(input, parsed);
+    if (this.over) return this.#release();
+    // Middleware may go on to change the call's metadata.
+    const admitted = new BackgroundCall(this);
+    const value = parsed?.issues === undefined ? parsed?.value : undefined;
+    this.#recheckBy(
+      () => runIn(admitted, () => check.recheck(admitted, value)),
+      (error) => check.isRefusal(error),
+    );
+    this.#proceed(input, parsed);
+  }
+
+  /** A gateway that resumes a subscription must tell a failed check from the end of its session. */
+  #authorizeThrew(check: CallCheck, error: unknown): void {
+    const isSubscription = this.method.isSession && this.method.streaming;
+    if (this.over || !isSubscription || check.isRefusal(error)) return this.#threw(error);
+    const failure = this.#failureOf(error);
+    this.#answerFailure({ ...failure, details: { ...Object(failure.details), ...undecided } });
   }
 
   /** A call's own change may take its client's access away, but its retry must get the result. */
@@ -551,7 +610,8 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
         }
         let parsed = parseValue(schema, value);
         if (parsed instanceof Promise) parsed = await parsed;
-        if (this.over) return;
+        if (this.#recheck?.paused) await this.#recheck.paused;
+        if (this.over || this.#recheck?.hasRefused) return;
         if (parsed.issues !== undefined) {
           this.#answerFailure(this.#badOutput("stream", parsed.issues));
           return this.#closeSource();
@@ -659,6 +719,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #abandon(reason: CallError): void {
     this.over = true;
     this.#failure = reason;
+    this.#recheck?.[Symbol.dispose]();
     this.endTurn();
     this.#abort(reason);
   }
@@ -688,6 +749,7 @@ export class ServedCall implements IncomingHandlers, ParentCall, IntrusiveSetMem
   #leave(): void {
     if (this.#left) return;
     this.#left = true;
+    this.#recheck?.[Symbol.dispose]();
     this.endTurn();
     this.#deadline?.cancel();
     this.span?.end(this.wasRedirected ? undefined : this.#failure);

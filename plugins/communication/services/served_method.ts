@@ -5,7 +5,7 @@ import type {
   ServiceDefinition,
 } from "../../../core/contracts/services.ts";
 import type { SessionAdmission } from "../../../core/kit/session_call.ts";
-import type { CallCheck } from "./authorization.ts";
+import type { CallCheck } from "./authorization/call_check.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** A method that is served. */

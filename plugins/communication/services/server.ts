@@ -33,15 +33,11 @@ import type { Tracing } from "../../shared/calls/tracing.ts";
 import { ownedBytes } from "../../../core/kit/slab.ts";
 import { mayBeLate } from "../../shared/calls/late_request.ts";
 import { claimsDigest } from "../../shared/calls/gateway_client.ts";
-import { callCheck } from "./authorization.ts";
+import { CallCheck } from "./authorization/call_check.ts";
 import { Backlog } from "./backlog.ts";
 import { serveOnStack, serveWithin } from "../../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../../core/kit/define_service.ts";
-import {
-  admissionKey,
-  controlMethod,
-  type SessionAdmission,
-} from "../../../core/kit/session_call.ts";
+import { admissionKey, type SessionAdmission } from "../../../core/kit/session_call.ts";
 import { CallTurns } from "./sessions/call_turns.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
@@ -134,6 +130,7 @@ interface ServiceServerDependencies {
   readonly policy: Policy;
   /** The id of this node. */
   readonly self: string;
+  readonly isGuarded: ServedCallOwner["isGuarded"];
   /** Default: the node has no memory limit. */
   readonly memoryGuard?: MemoryGuard | undefined;
 }
@@ -152,6 +149,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
   readonly deadlines: Deadlines;
   readonly chain: MiddlewareChain;
   readonly callTurns: CallTurns;
+  readonly isGuarded: ServedCallOwner["isGuarded"];
   readonly counts: ServerCounts = { served: 0, failed: 0, refused: 0 };
   readonly #limits: () => ServerLimits;
   readonly #keyed: KeyedRequests;
@@ -178,6 +176,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     const { host, clock, deadlines, chain, limits, keys, tracing } = deps;
     this.#policy = deps.policy;
     this.#self = deps.self;
+    this.isGuarded = deps.isGuarded;
     this.host = host;
     this.clock = clock;
     this.deadlines = deadlines;
@@ -317,10 +316,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
         kind: kindOf(declared),
         isSession: isSessionType(definition),
         admission: Reflect.get(handlers, admissionKey) as SessionAdmission | undefined,
-        // A gateway's node sends the control method by itself, to have a shard moved.
-        check: method === controlMethod && isSessionType(definition)
-          ? undefined
-          : authorize && callCheck(authorize, name, method, declared, this.host.log),
+        check: authorize && new CallCheck(authorize, definition, method, this.host),
         lasting: declared.stream !== undefined || declared.upload !== undefined ||
           isAsyncFunction(handler),
         handler: handler.bind(handlers),
@@ -406,15 +402,14 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     let metadata = noMetadata;
     let depth = 0;
     let sessions: readonly string[] | undefined;
+    let terms: ServedCall["terms"];
     if (fields.metadata !== undefined) {
       const decoded = decodeMetadata(fields.metadata);
       if (decoded === undefined) {
         const message = "the metadata is not a map of strings";
         return this.#turnAway(id, bytes, route, exchange, "invalid_argument", message);
       }
-      metadata = decoded.metadata;
-      depth = decoded.depth;
-      sessions = decoded.sessions;
+      ({ metadata, depth, sessions, terms } = decoded);
       const { maxDepth } = this.#limits();
       if (depth > maxDepth) {
         const message = `${fields.route} is nested ${depth} calls deep; the limit is ${maxDepth}`;
@@ -433,6 +428,7 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
     const responder = keyed ?? exchange;
     const call = new ServedCall(this, method, responder, caller, fields, metadata, depth, bytes);
     call.sessions = sessions;
+    call.terms = terms;
     const { owner } = route;
     owner.calls.add(call);
     const times = route.meter.enter(this.clock.now());
@@ -520,7 +516,9 @@ export class ServiceServer implements ServedCallOwner, MessageHandler, Disposabl
       const rate = limits.rates.get(service.definition.name) ?? service.rate;
       if (rate !== service.limiter?.rate) service.limiter = rate && new RateLimiter(rate);
     }
-    return service.limiter?.take(rateKey(caller, fields), this.clock.now()) ?? 0;
+    if (!service.limiter) return 0;
+    const key = rateKey(caller, fields);
+    return key === undefined ? 0 : service.limiter.take(key, this.clock.now());
   }
 
   /** Takes a concurrency slot for a call. Returns the reason if none is free. */
@@ -621,14 +619,16 @@ function inputQuota(memoryLimitBytes: number): number {
 
 /**
  * Returns the rate limit key of a call: the gateway client that it names, or else the calling node.
- * A hyphae is not trusted to name a client, and a nested call only inherits the name.
+ * A hyphae is not trusted to name a client, and a nested call only inherits the name. A recheck
+ * has no key, because it is no request of the client.
  */
-function rateKey({ id, type }: Principal, { metadata }: MessageFields): string {
+function rateKey({ id, type }: Principal, { metadata }: MessageFields): string | undefined {
   const decoded = type === "hyphae" || metadata === undefined
     ? undefined
     : decodeMetadata(metadata);
   const client = decoded?.depth === 0 ? decoded.metadata.client : undefined;
-  return client === undefined ? id : `client ${client.slice(0, 512)}`;
+  if (client === undefined) return id;
+  return decoded!.terms?.isRecheck ? undefined : `client ${client.slice(0, 512)}`;
 }
 
 /** Returns true for async and generator functions, which continue after they have returned. */

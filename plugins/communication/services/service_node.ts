@@ -68,6 +68,8 @@ import { checkedRules } from "./rules/schema.ts";
 import { ServiceServer } from "./server.ts";
 import { SessionRouter } from "./sessions/session_router.ts";
 import type { LayerSettings } from "./config.ts";
+import { GuardedNames } from "./authorization/guarded_names.ts";
+import { authorizeRoutes } from "./authorization/admin_routes.ts";
 
 /**
  * The longest wait for linked nodes to confirm that services are withdrawn. Healthy ones need one
@@ -120,6 +122,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #routing: Routing;
   readonly #rules: RouteRules;
   readonly #clusterRules: ClusterRules;
+  readonly #guardedNames: GuardedNames;
   readonly #directory: Directory;
   readonly #gossip: DirectoryGossip;
   readonly #caller: Caller;
@@ -163,6 +166,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       policy,
       self: self.id,
       memoryGuard: deps.memoryGuard,
+      isGuarded: (name) => this.#guardedNames.has(name),
     });
     const directory = this.#directory = new Directory({
       host,
@@ -172,6 +176,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       policy,
       changed: (record, gone) => this.#recordChanged(record, gone),
     });
+    const guardedNames = this.#guardedNames = this.#stop.use(this.#newGuardedNames());
     const routing = this.#routing = new Routing({
       host,
       peers,
@@ -189,6 +194,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       router: new RuleRouter({ host, routing, rules, counts: memory.ruleCounts }),
       counts: this.#calls,
       sessions: this.#sessions,
+      guardedNames,
       parking: this.#parking,
       places,
       allowance,
@@ -200,7 +206,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       balancers,
       rules,
     });
-    this.#byName = new CallsByName({ caller, directory, routing, deadlines });
+    this.#byName = new CallsByName({ caller, directory, guardedNames, routing, deadlines });
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => directory.sporeChanged(held, gone)));
     this.#stop.use(host.on(policyChanged, () => directory.reapplyPolicy()));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
@@ -225,6 +231,18 @@ export class ServiceNode implements Services, AsyncDisposable {
     for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
     const changed = (service: string) => this.#clusterRulesChanged(service);
     this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
+  }
+
+  #newGuardedNames(): GuardedNames {
+    const { host, spores, identity: { self } } = this.#deps;
+    return new GuardedNames({
+      host,
+      spores,
+      self,
+      directory: this.#directory,
+      isCheckedHere: (name) => this.#descriptions.get(name)?.authorizes === true,
+      isGone: (node) => this.#gone(node),
+    });
   }
 
   serve<M extends Methods, E extends ErrorSchemas>(
@@ -255,6 +273,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       void this.#server.drain(name, 0);
       throw error;
     }
+    if (options.authorize) this.#guardedNames.remember(name);
     if (check !== undefined) this.#checks.set(name, this.#checked(name, check));
     const denied = this.#denied(name);
     if (denied !== undefined) {
@@ -324,6 +343,11 @@ export class ServiceNode implements Services, AsyncDisposable {
   /** Returns the admin routes of routing rules. */
   routingRoutes(): AdminRoutes {
     return routingRoutes(this.#rules, this.#clusterRules, this.#directory, this.#deps.host.log);
+  }
+
+  /** Returns the admin routes of the names that need `authorize`. */
+  authorizeRoutes(): AdminRoutes {
+    return authorizeRoutes(this.#guardedNames, this.#deps.host.log);
   }
 
   /** Returns the metric of calls by routing rule and destination. */
@@ -670,6 +694,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   #recordChanged(record: ServiceRecord, gone: boolean): void {
     this.#warnOfClash(record);
+    if (!gone) this.#guardedNames.recordChanged(record);
     if (record.node !== this.#deps.identity.self.id) this.#hint(record, gone);
     this.#gossip.recordChanged(record.node);
     this.#routing.directoryChanged();

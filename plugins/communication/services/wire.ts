@@ -19,6 +19,8 @@ import {
   maxBodyBytes,
 } from "../../../core/kit/failure.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
+import type { GatewayTerms } from "../../../core/kit/gateway_call.ts";
+import { recheckLimits } from "../../shared/calls/recheck.ts";
 
 /** The maximum number of metadata keys per call. */
 const maxMetadataKeys = 64;
@@ -32,6 +34,8 @@ const depthKey = ":depth";
  * nested calls, and refuse to send keys with a colon.
  */
 const sessionsKey = "mycnet.sessions";
+/** The key of a gateway's terms, likewise without a colon. */
+const termsKey = "mycnet.authorize";
 
 /**
  * Encodes a value as a body.
@@ -66,7 +70,9 @@ export function encodeMetadata(
   metadata: Readonly<Record<string, string>> | undefined,
   depth: number,
   sessions?: readonly string[],
+  terms?: GatewayTerms,
 ): Uint8Array | undefined {
+  if (terms !== undefined) metadata = { ...metadata, [termsKey]: JSON.stringify(terms) };
   let keys = 0;
   for (const key in metadata) {
     const value = metadata[key];
@@ -108,6 +114,20 @@ interface DecodedMetadata {
   readonly metadata: Record<string, string>;
   readonly depth: number;
   readonly sessions?: readonly string[];
+  readonly terms?: GatewayTerms;
+}
+
+/** @throws if the text is malformed. */
+function decodeTerms(text: string): GatewayTerms {
+  const { isRequired, isStrict, isRecheck, recheckMs } = JSON.parse(text);
+  return {
+    isRequired: isRequired === true,
+    isStrict: isStrict === true,
+    isRecheck: isRecheck === true,
+    recheckMs: typeof recheckMs === "number"
+      ? Math.min(Math.max(recheckMs, recheckLimits.minMs), recheckLimits.maxMs)
+      : undefined,
+  };
 }
 
 /** Decodes the metadata field. Returns undefined if it is malformed. */
@@ -120,15 +140,18 @@ export function decodeMetadata(
     if (typeof map !== "object" || map === null || Array.isArray(map)) return undefined;
     const metadata: Record<string, string> = {};
     let depth = 0;
+    let terms: GatewayTerms | undefined;
     let keys = 0;
     for (const key of Object.keys(map)) {
       const value = (map as Record<string, unknown>)[key];
       if (typeof value !== "string" || key === "__proto__") return undefined;
       if (key === depthKey) depth = Number(value);
+      else if (key === termsKey) terms = decodeTerms(value);
       else if (keys++ < maxMetadataKeys) metadata[key] = value;
       else return undefined;
     }
     if (!Number.isSafeInteger(depth) || depth < 0) return undefined;
+    if (depth === 0 && terms !== undefined) return { metadata, depth, terms };
     // Only a nested call has a chain.
     if (depth === 0 || metadata[sessionsKey] === undefined) return { metadata, depth };
     const { [sessionsKey]: chain, ...others } = metadata;

@@ -34,6 +34,7 @@ export const formatVersions = {
   "session indexes": 2,
   "encrypted data": 1,
   "routing rules": 1,
+  "guarded names": 1,
   "cluster backup": 1,
   "workflow runs": 2,
 } as const;

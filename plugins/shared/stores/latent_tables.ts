@@ -21,6 +21,7 @@ import type { StoreEngine } from "../../../core/contracts/shared_stores.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { orAborted } from "../../../core/kit/timeout.ts";
+import { guardedNamesStore } from "../calls/guarded_names.ts";
 
 const kind = "store";
 /** The lifetime of a tombstone in ms, for ordinary and for bound values. */
@@ -44,6 +45,8 @@ export function lastingEntries(spores: Spores): Pick<TableEntry, "table" | "key"
   return [...spores.table.tier("latent").values()].flatMap(({ spore }) => {
     const [, name, key] = /^([^/]+)\/(.*)$/s.exec(spore.subject) ?? [];
     if (spore.kind !== kind || !name || spore.bound || spore.body.length === 0) return [];
+    // It describes the code that has run, and no restore may lift its requirements.
+    if (name === guardedNamesStore) return [];
     const table = `${kind}/${name.replace(/%25|%2F/g, decodeURIComponent)}`;
     return [{ table, key, value: spore.body }];
   });

@@ -2,6 +2,8 @@
 import { client, queue, sessions, workflows } from "@mycnet/client";
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { cli, FakeIo } from "../../../cli/fakes.ts";
+import { admin } from "../../../core/contracts/admin.ts";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { services } from "../../../core/contracts/services.ts";
 import {
@@ -136,11 +138,45 @@ Deno.test("a rule and its handler get the same generated default, and null is no
   const stamped = defineService("bank", { version: 1, methods: { pay } });
   let seen;
   const authorize = ({ input }) => Boolean(seen = input);
-  const served = it.node.serve(stamped, { pay: (id) => id }, { authorize });
-  assert.equal(await client(it.url("bank"), as("ada")).pay(), seen);
-  await served[Symbol.asyncDispose]();
-  it.node.serve(stamped, { pay: (id) => id }, { authorize: null });
+  const served = it.node.serve(stamped, { pay: (id) => id }, { authorize: null });
   assert.equal(await client(it.url("bank"), as("ada")).pay("x"), "x");
+  await served[Symbol.asyncDispose]();
+  it.node.serve(stamped, { pay: (id) => id }, { authorize });
+  assert.equal(await client(it.url("bank"), as("ada")).pay(), seen);
+});
+
+Deno.test("a gateway forwards nothing in its start-up, nor to a server that has lost its rule", async () => {
+  const started = Promise.withResolvers();
+  const token = "0123456789abcdef0123";
+  await using node = await createNode({
+    config: false,
+    log() {},
+    readyAfter: started.promise,
+    plugins: { "public-gateway": gateway, admin: { bindAddress: "127.0.0.1:0", token } },
+  });
+  const url = authenticate(node);
+  const pay = async () =>
+    await client(url("bank"), { ...as("ada"), attempts: 1 }).pay({ to: "bob" });
+  const command = (...words) =>
+    cli(
+      ["authorize", ...words, "--admin", node.get(admin).address, "--token", token],
+      new FakeIo(),
+    );
+  const served = node.serve(bank, { pay: () => 1 }, { authorize: () => true });
+  await assert.rejects(pay(), { code: "unavailable", message: /is starting/ });
+  started.resolve();
+  assert.equal(await pay(), 1);
+  assert.match((await command("forget", "bank")).err, /still has an `authorize` function/);
+  assert.match((await command("forget", "bnak")).err, /did you mean/);
+
+  await served[Symbol.asyncDispose]();
+  node.serve(bank, { pay: () => 2 });
+  await assert.rejects(pay(), { code: "unavailable", mayHaveRun: false });
+  assert.match((await command()).out, new RegExp(`bank +- +${node.id}`));
+  await command("forget", "bank");
+  assert.equal(await pay(), 2);
+  await node.reconfigure({ plugins: { "public-gateway": { ...gateway, requireAuthorize: true } } });
+  await assert.rejects(pay(), { code: "unavailable" });
 });
 
 Deno.test("the newest worker answers for a job's result, and ends its waits when it stops", async () => {

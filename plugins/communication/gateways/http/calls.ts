@@ -155,6 +155,8 @@ interface HttpCallsDependencies {
   readonly once: KeyedRequests;
   /** If false, lists and errors do not reveal the nodes behind the gateway. */
   readonly namesNodes: boolean;
+  /** Returns true until the program has registered its `authorize` functions. */
+  readonly isStarting?: () => boolean;
   /** See `unpublishedQueues`. */
   readonly isUnpublishedQueue?: ((name: string) => boolean) | undefined;
 }
@@ -168,6 +170,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #idempotencyCache: KeyedRequests;
   readonly #namesNodes: boolean;
   readonly #isUnpublishedQueue: HttpCallsDependencies["isUnpublishedQueue"];
+  readonly #isStarting: HttpCallsDependencies["isStarting"];
   readonly #catalog: Catalog;
   readonly #feeds: Feeds;
   readonly #routes = new Routes();
@@ -176,6 +179,7 @@ export class HttpCalls implements AsyncDisposable {
   constructor(dependencies: HttpCallsDependencies) {
     const { host, services, limits, once, namesNodes } = dependencies;
     this.#isUnpublishedQueue = dependencies.isUnpublishedQueue;
+    this.#isStarting = dependencies.isStarting;
     this.#host = host;
     this.#log = new RateLimitedLogger(host);
     this.#services = services;
@@ -250,6 +254,10 @@ export class HttpCalls implements AsyncDisposable {
     if (name === undefined) return json({ services: this.#list(caller).map(outline) });
     this.#mustSee(caller, name, method);
     if (method !== undefined) {
+      if (this.#isStarting?.()) {
+        const remedy = "Try again in a moment.";
+        throw new CallError("unavailable", "the gateway's application is starting", { remedy });
+      }
       const headers = new CallHeaders(request.headers);
       const options = caller.options(headers.options);
       options.metadata = { ...options.metadata, [requestIdKey]: requestId };

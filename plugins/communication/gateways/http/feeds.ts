@@ -22,6 +22,8 @@ import { isFeedInterrupted } from "../../../../core/kit/session_call.ts";
 import { type FollowedFeed, Follower } from "./follower.ts";
 import type { StreamRequest } from "./response_stream.ts";
 import { StreamItem, type StreamItems } from "./stream_item.ts";
+import { isUndecided } from "../../../shared/calls/recheck.ts";
+import { backoffMs } from "../../../../core/kit/time.ts";
 
 /** A feed pauses while each of its followers has this much unread, in bytes. */
 const pauseBytes = 256 * 1024;
@@ -35,8 +37,12 @@ const pauseBytes = 256 * 1024;
 const detachBytes = 8 * 1024 * 1024;
 /** The shortest pause before a follower that found no owner subscribes again, in ms. */
 const retryMs = 200;
+/** The pauses after other failures, which may last as long as the outage of a database. */
+const failureBackoff = { initial: 2 * retryMs, cap: 15_000, least: 0.5 };
 /** The errors of a subscription that has not reached an owner in time. */
 const transientCodes: readonly unknown[] = ["unavailable", "deadline_exceeded", "overloaded"];
+/** The errors of an owner that could not decide whether to admit a client. */
+const failureCodes: readonly unknown[] = ["internal", "rate_limited", "no_quorum", "lock_held"];
 
 /** What the feeds of one gateway have in common. */
 interface FeedContext {
@@ -104,7 +110,7 @@ class Feed implements FollowedFeed {
       }
       for (const follower of this.#followers) follower.end();
     } catch (error) {
-      await this.#failed(error, isResuming);
+      await this.#failed(error, this.#retryPauseMs(error, first, isResuming));
     }
   }
 
@@ -134,6 +140,7 @@ class Feed implements FollowedFeed {
         timeout: isResuming ? undefined : options.timeout,
         signal: this.#abort.signal,
         shareable: (id) => this.#id = id,
+        recheckable: (check) => first.check = check,
         subscribed: (after) => {
           this.#position = after;
           first.start(after);
@@ -188,16 +195,27 @@ class Feed implements FollowedFeed {
     if (this.#id !== undefined && shared.get(this.#id) === this) shared.delete(this.#id);
   }
 
-  /** A subscription that was admitted once waits for the next owner for as long as that takes. */
-  async #failed(error: unknown, isResuming: boolean): Promise<void> {
+  /**
+   * Returns the pause before a failed resume is tried again, or undefined for any other error. A
+   * subscription that was admitted once waits for the next owner's decision as long as that takes.
+   */
+  #retryPauseMs(error: unknown, first: Follower, isResuming: boolean): number | undefined {
+    if (first.position === undefined) return undefined;
+    const code = isResuming && this.#position === undefined ? codeOf(error) : undefined;
+    const random = this.#context.host.random();
+    // A feed that is not shared resumes within its call, so `authorize` can fail it at any time.
+    if (isUndecided(error) || failureCodes.includes(code)) {
+      first.failedResumes++;
+      return backoffMs(failureBackoff, first.failedResumes - 1, random);
+    }
+    return transientCodes.includes(code) ? retryMs * (1 + random) : undefined;
+  }
+
+  async #failed(error: unknown, pauseMs: number | undefined): Promise<void> {
     const { host } = this.#context;
     this.#withdraw();
-    const foundNoOwner = isResuming && this.#position === undefined &&
-      transientCodes.includes(codeOf(error));
-    if (foundNoOwner) {
-      await host.sleep(retryMs * (1 + host.random()), this.#abort.signal).catch(() => {});
-    }
-    const goesOn = foundNoOwner || isFeedInterrupted(partsOf(error, "details").details);
+    if (pauseMs !== undefined) await host.sleep(pauseMs, this.#abort.signal).catch(() => {});
+    const goesOn = pauseMs !== undefined || isFeedInterrupted(partsOf(error, "details").details);
     for (const follower of this.#followers) {
       this.remove(follower);
       // One that is ahead may have joined after the feed had failed, as by lagging behind.

@@ -3,6 +3,9 @@ import type { Host, Timer } from "../../../../core/kernel/host.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { StreamRequest } from "./response_stream.ts";
 import { StreamItem, type StreamItems } from "./stream_item.ts";
+import { isRefusalCode, Recheck } from "../../../shared/calls/recheck.ts";
+import { codeOf } from "../../../../core/kernel/errors.ts";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 
 /** The source of a follower's events. */
 export interface FollowedFeed {
@@ -25,6 +28,10 @@ export class Follower implements StreamItems {
   position: number | undefined;
   /** The size of its unread events. */
   unreadBytes = 0;
+  /** How often in a row it has failed to subscribe again. */
+  failedResumes = 0;
+  /** Asks the owner's `authorize` again. See `recheckable` of `Services.stream`. */
+  check: ((after: number) => Promise<void> | undefined) | undefined;
   readonly #admission = Promise.withResolvers<void>();
   readonly #host: Host;
   readonly #deadlineMs: number | undefined;
@@ -32,6 +39,7 @@ export class Follower implements StreamItems {
   #end: { readonly error?: unknown } | undefined;
   #reader: PromiseWithResolvers<StreamItem | undefined> | undefined;
   #timeout: Timer | undefined;
+  #recheck: Recheck | undefined;
 
   constructor(host: Host, request: StreamRequest) {
     const { signal, timeout } = request.options;
@@ -50,6 +58,8 @@ export class Follower implements StreamItems {
 
   /** Notes that an owner has admitted it. Only the first one's position goes to the client. */
   start(position: number): void {
+    this.failedResumes = 0;
+    if (!this.hasEnded) this.#restartRechecks();
     if (this.position !== undefined) return;
     this.#enqueue(new StreamItem("position", position, position));
     if (this.#deadlineMs === undefined) return;
@@ -85,6 +95,8 @@ export class Follower implements StreamItems {
   }
 
   next(): Promise<StreamItem | undefined> {
+    const paused = this.#queue.length > 0 && this.#recheck?.paused;
+    if (paused) return paused.then(() => this.next());
     const item = this.#queue.shift();
     if (item !== undefined) {
       this.unreadBytes -= this.#sizeOf(item);
@@ -99,20 +111,35 @@ export class Follower implements StreamItems {
 
   close(): void {
     this.#queue = [];
+    this.#recheck?.[Symbol.dispose]();
     this.end();
+  }
+
+  /** They outlast the feed, since unread events are delivered after its end. */
+  #restartRechecks(): void {
+    const limitMs = this.request.options.authorization?.recheckMs;
+    if (limitMs === undefined) return;
+    this.#recheck?.[Symbol.dispose]();
+    // The checks belong to no request's trace.
+    this.#recheck = inCleanContext(() =>
+      new Recheck(this.#host, limitMs, {
+        check: () => this.check?.(this.position!),
+        isRefusal: (error) => isRefusalCode(codeOf(error)),
+        refuse: (error) => this.#abort(error),
+      })
+    );
   }
 
   #enqueue(item: StreamItem): void {
     const size = this.#sizeOf(item);
     if (this.position === undefined) this.#admission.resolve();
     this.position = item.sequence ?? this.position;
-    if (this.#reader === undefined) {
-      this.#queue.push(item);
-      this.unreadBytes += size;
-    } else {
-      this.#reader.resolve(item);
-      this.#reader = undefined;
-    }
+    const reader = this.#reader;
+    this.#reader = undefined;
+    if (reader !== undefined && !this.#recheck?.paused) return reader.resolve(item);
+    this.#queue.push(item);
+    this.unreadBytes += size;
+    reader?.resolve(this.next());
   }
 
   #sizeOf(item: StreamItem): number {
@@ -122,6 +149,7 @@ export class Follower implements StreamItems {
   /** A client that has lost access gets none of its unread events, and no regular end. */
   #abort(error: unknown): void {
     this.#queue = [];
+    this.#recheck?.[Symbol.dispose]();
     this.end(error);
     this.#end = { error };
   }

@@ -31,9 +31,10 @@ import { CallError } from "../../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
-import { type Config, covers } from "./config.ts";
+import { authorizationOf, type Config, covers } from "./config.ts";
 import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
 import { isFromForeignPage } from "./cross_origin.ts";
+import { clientMetadata } from "../../../../core/kit/gateway_call.ts";
 
 /** The timeout for authentication, in ms. */
 const authenticationMs = 5000;
@@ -70,6 +71,7 @@ export class Access {
   readonly #authenticators: ReadonlySet<Authenticate>;
   readonly #checkHost: (request: Request) => void;
   readonly #rate: RateLimiter;
+  readonly #authorization: MutableOptions["authorization"];
   /** Requests that are being authenticated, by client address. */
   readonly #authenticating: FairShareQuota;
 
@@ -81,6 +83,7 @@ export class Access {
     this.#jwt = config.jwt === undefined ? [] : [jwtClients(host, config.jwt)];
     this.#authenticators = own;
     this.#checkHost = hostCheck(parseHostPort(config.bindAddress).host, config.allowedHosts);
+    this.#authorization = authorizationOf(config);
     this.#rate = new RateLimiter(config.rate);
     this.#authenticating = new FairShareQuota(config.maxCalls);
   }
@@ -236,23 +239,25 @@ export class Access {
     return networkOf(address && isIP(address) !== 0 ? address : peer.remoteAddr.hostname);
   }
 
-  #options(headers: OptionHeaders | undefined, { name, claims }: GatewayClient): MutableOptions {
+  #options(headers: OptionHeaders | undefined, client: GatewayClient): MutableOptions {
     const options = callOptions(headers);
     for (const key of headers === undefined ? [] : reservedOptions) {
       if (options[key] !== undefined) throw refuse(`mycnet-${key}`);
     }
-    const metadata: Record<string, string> = { client: name };
+    const metadata = clientMetadata(client);
     for (const key in options.metadata) {
       if (!this.#config.metadata.includes(key)) throw refuse(`metadata.${key}`);
       metadata[key] = options.metadata[key];
     }
-    for (const key in claims) {
-      const value: unknown = claims[key];
-      if (value === undefined) continue;
-      metadata[`client.${key}`] = typeof value === "string" ? value : JSON.stringify(value);
-    }
     const { affinity, idempotencyKey, version } = options;
     const timeout = options.timeout && Math.min(options.timeout, this.#config.maxTimeout);
-    return { affinity, idempotencyKey, timeout, metadata, version };
+    return {
+      affinity,
+      idempotencyKey,
+      timeout,
+      metadata,
+      version,
+      authorization: this.#authorization,
+    };
   }
 }

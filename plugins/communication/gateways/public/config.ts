@@ -1,9 +1,11 @@
 /** The configuration of the public gateway. */
 import { z } from "zod";
 import { isToken } from "../../../shared/http/token_files.ts";
-import { duration } from "../../../../core/kernel/config.ts";
+import { duration, requiredDuration } from "../../../../core/kernel/config.ts";
 import { bindField, isLoopback, parseHostPort } from "../../../../core/kit/address.ts";
 import { limitsConfig } from "../http/calls.ts";
+import { recheckLimits } from "../../../shared/calls/recheck.ts";
+import type { NamedCallOptions } from "../../../../core/contracts/services.ts";
 
 const names = z.array(
   z.string()
@@ -110,6 +112,13 @@ export const config = z.strictObject({
   anonymous: names.default([]).describe(
     "The public services and methods that can be called without credentials.",
   ),
+  requireAuthorize: z.boolean().default(false).describe(
+    "Send requests only to servers with an `authorize` function, whatever they serve.",
+  ),
+  recheckInterval: z.union([requiredDuration(recheckLimits), z.literal(false)]).prefault("30s")
+    .describe(
+      "The time within which an open stream ends once `authorize` refuses it; false for never.",
+    ),
   tokens: z.record(z.string().min(1).max(64), token).default({})
     .describe("Bearer tokens, by client name."),
   jwt: jwt.optional().describe(
@@ -173,3 +182,11 @@ export const config = z.strictObject({
 
 /** The validated configuration. */
 export type Config = z.output<typeof config>;
+
+/** Returns the option that makes a call subject to a gateway's settings for `authorize`. */
+export function authorizationOf(config: Config): NamedCallOptions["authorization"] {
+  return {
+    isStrict: config.requireAuthorize || undefined,
+    recheckMs: config.recheckInterval || undefined,
+  };
+}

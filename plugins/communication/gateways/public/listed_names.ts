@@ -105,7 +105,8 @@ export class ListedNames implements Disposable {
     const { anonymous, jwt } = this.#config;
     const hasJwtUsers = jwt !== undefined && covers(jwt.services ?? [name], name);
     const hasUsers = hasJwtUsers || hasAuthenticators() || covers(anonymous, name);
-    const isOpen = versions.some((it) => it.session && !it.authorizes);
+    const isOpen = !this.#config.requireAuthorize &&
+      versions.every((it) => it.session && !it.authorizes);
     if (!hasUsers || !isOpen || services.hasMiddleware) return;
     host.log.warn("Every user of the gateway may use every key of a session type or workflow.", {
       name,

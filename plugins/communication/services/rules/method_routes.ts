@@ -94,6 +94,7 @@ export class MethodRoutes {
     };
     const target: RoutingTarget = {
       ...routingTarget(service, leastVersion, method),
+      needsAuthorize: this.#method.routing.needsAuthorize,
       selection: { subject: service, method, group: `${service} ${group.label}` },
       narrow: (able) => preferring(preferred, able.filter((it) => !refusal(it.offer))),
     };

@@ -39,6 +39,7 @@ import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "
 import { Turn } from "../suspect_turns.ts";
 import { callErrorOf } from "../wire.ts";
 import { placementKey } from "../../../shared/shards/placement.ts";
+import type { GuardedNames } from "../authorization/guarded_names.ts";
 
 const callType = messageTypes["service.call"];
 const backoff = { initial: 10, cap: 200, least: 0.5 };
@@ -61,6 +62,7 @@ const ignoreAnswer: ExchangeHandlers = {
 /** The dependencies of session calls. */
 export interface SessionCallDependencies extends CallDependencies {
   readonly sessions: SessionRouter;
+  readonly guardedNames: GuardedNames;
 }
 
 /** The routing and retries that unary calls and subscriptions share. */
@@ -122,6 +124,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const chain = ambient?.sessions ?? noChain;
     const { version } = this.plan.target.session!;
     return { key, client, sequence, acknowledged, chain, idempotencyKey, transaction, version };
+  }
+
+  /** Returns the session fields of one attempt to subscribe. */
+  protected subscribeCall(): SessionCall {
+    const { sessions } = this.deps;
+    const sequence = sessions.begin();
+    const call = this.sessionCall(sequence);
+    sessions.finish(sequence);
+    return call;
   }
 
   /** Starts the call, or queues it behind this node's earlier calls to the key. Never throws. */
@@ -281,6 +292,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (isolationOf(this.#losses?.nodes.length) !== undefined) return false;
     const host = this.#host = sessions.hostOn(link, service);
     const isOlder = (host.offer?.version ?? Infinity) < session!.version;
+    if (this.#wouldGoUnchecked(link, host.offer)) return false;
     if (!host.pipelines || host.refusal !== undefined || isOlder) return false;
     this.#isAhead = true;
     this.#send(link, withPredecessor(this.body()!, previous.sequence));
@@ -291,6 +303,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#isAhead = false;
     const body = this.body();
     if (body === undefined) return;
+    if (this.#wouldGoUnchecked(link, offer)) return this.#awaitAuthorize(link, offer, body);
     const { method, session } = this.plan.target;
     const { version, minVersion, schemas } = session!;
     if (offer === undefined || offer.version >= version || method === controlMethod) {
@@ -310,6 +323,23 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // Later calls may not overtake this one, and the older host may be able to answer them.
     if (!this.#holdsUpLaterCalls) return this.#wait(problem);
     this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
+  }
+
+  /** True if the call needs an `authorize` function that the owner may not have. */
+  #wouldGoUnchecked({ peer }: PeerLink, offer: KnownHost["offer"]): boolean {
+    if (!this.plan.needsAuthorize) return false;
+    if (offer !== undefined) return !offer.authorizes;
+    return !this.deps.routing.upholdsAuthorize(peer, this.#type.name);
+  }
+
+  /** Has the shard moved. Among hosts of one version, those with `authorize` count as newer. */
+  #awaitAuthorize(link: PeerLink, offer: KnownHost["offer"], body: Uint8Array): void {
+    const version = offer?.version ?? Infinity;
+    const offers = this.deps.routing.versions(this.#type.name);
+    if (offers.some((it) => it.authorizes && it.version >= version)) {
+      this.#askToMove(link, decodeSessionCall(body)!.call, version + 1);
+    }
+    this.#wait(`${link.peer.id} hosts it without an \`authorize\` function`);
   }
 
   get isNearDeadline(): boolean {

@@ -97,10 +97,7 @@ export class Subscription extends OutgoingSessionCall {
     }
     // Each attempt has its own flow control window, so the queue is bounded only if it is empty now.
     if (this.#unreadBytes > 0) return undefined;
-    const { sessions } = this.deps;
-    const sequence = sessions.begin();
-    const call = this.sessionCall(sequence);
-    sessions.finish(sequence);
+    const call = this.subscribeCall();
     const after = this.#position;
     return encodeSessionCall(call, after === undefined ? this.args.input : { after });
   }

@@ -31,6 +31,7 @@ import {
 } from "../../../shared/shards/outbox.ts";
 import { SentMessages } from "./outbox_rows.ts";
 import { scheduleOf, timerPolicyFormat, timerRules } from "./timers.ts";
+import { clientOf } from "../../../../core/kit/gateway_call.ts";
 
 /** A handler's changes besides those to the state. */
 export class Effects {
@@ -97,6 +98,10 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown>, 
 
   get metadata(): Readonly<Record<string, string>> {
     return this.#call.metadata;
+  }
+
+  get client(): CallContext["client"] {
+    return clientOf(this.metadata);
   }
 
   get priority(): Priority {

@@ -41,6 +41,8 @@ import { type Primary, Shard, type ShardDependencies } from "./shard.ts";
 import { ShardCopy } from "./shard_copy.ts";
 import { StoredShard } from "./stored_shard.ts";
 
+/** Makes a host with `authorize` newer than one without, by less than any change of version. */
+const authorizeStep = 2 ** -24;
 const reportedHotKeys = 10;
 
 /** The dependencies of a hosted session type. */
@@ -137,7 +139,7 @@ export class HostedType implements AsyncDisposable {
         ifLost,
         keepsEpochs: true,
         get version() {
-          return engine?.version?.() ?? type.deployVersion;
+          return (engine?.version?.() ?? type.deployVersion) + (authorize ? authorizeStep : 0);
         },
       };
       this.#hostLog = () => node.log.host(log, open);

@@ -4,6 +4,7 @@ import { inputError } from "../../../../core/kit/define_service.ts";
 import { parseValue } from "../../../../core/kit/parsing.ts";
 import type { Version } from "../run/task.ts";
 import type { Requests } from "../wire.ts";
+import { currentCall } from "../../../../core/kit/call_context.ts";
 
 /** A hosted version of a workflow. */
 export interface AuthorizingVersion extends Version {
@@ -12,13 +13,16 @@ export interface AuthorizingVersion extends Version {
 
 /**
  * Returns the function of the workflow's session type. A start is checked by the version that it
- * would run, which knows its input. The newest version checks all other requests.
+ * would run, which knows its input. A client chooses that version, so the newest must agree. The
+ * newest alone checks all other requests.
  */
 export function authorizeRuns(versions: ReadonlyMap<number, AuthorizingVersion>): UntypedAuthorize {
   return async (request) => {
     const newest = Math.max(...versions.keys());
+    const latest = versions.get(newest)!;
+    const isStrict = currentCall()?.terms?.isStrict === true;
     const isStart = request.method === "start" || request.method === "execute";
-    if (!isStart) return await versions.get(newest)!.authorize!(request);
+    if (!isStart) return await latest.authorize!(request);
     const start = request.input as Parameters<Requests["start"]>[0];
     const wanted = start.version ?? newest;
     const number = Math.min(newest, ...versions.keys().filter((it) => it >= wanted));
@@ -27,6 +31,11 @@ export function authorizeRuns(versions: ReadonlyMap<number, AuthorizingVersion>)
     // A start of a newer version cannot run here, but must be let through to have its shard moved.
     if (parsed.issues !== undefined && wanted <= newest) throw inputError(parsed.issues);
     const input = parsed.issues === undefined ? parsed.value : start.input;
-    return await authorize!({ ...request, method: "start", input });
+    const verdict = await authorize!({ ...request, method: "start", input });
+    if (verdict !== true || number === newest) return verdict;
+    const asNewest = await parseValue(latest.definition.workflow.input, start.input);
+    // The newest function cannot judge an input of another shape.
+    if (asNewest.issues !== undefined) return !isStrict;
+    return await latest.authorize!({ ...request, method: "start", input: asNewest.value });
   };
 }

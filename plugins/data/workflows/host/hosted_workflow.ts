@@ -36,6 +36,7 @@ import {
 } from "../shard_keys.ts";
 import { DeferredHosting, type Hosting } from "./deferred_hosting.ts";
 import { ShardRuns } from "./shard_runs.ts";
+import { authorizeRegistered } from "../../../shared/calls/guarded_names.ts";
 
 /** How long health reports a failed request, in ms. It is sent again within that time. */
 const reportMs = 25_000;
@@ -88,6 +89,7 @@ export class HostedWorkflow implements WorkflowContext {
     this.hosted = this.shardCount === defaultShards
       ? this.#host(allow)
       : new DeferredHosting(parts.connection, chosenShards, () => this.#host(allow));
+    if (this.#authorizes) parts.host.emit(authorizeRegistered, this.name);
   }
 
   #host(allow: HostWorkflowOptions["allow"]): Hosting {

@@ -1,4 +1,5 @@
 /** All workloads, under the names that `--workloads` takes. */
+export * from "./authorize.ts";
 export * from "./cron.ts";
 export * from "./disk_sessions.ts";
 export * from "./indexes.ts";

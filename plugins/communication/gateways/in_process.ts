@@ -1,0 +1,40 @@
+/** A gateway without a port or authentication, through which a test calls as one client. */
+import type { GatewayClient } from "../../../core/contracts/gateway.ts";
+import type { Services } from "../../../core/contracts/services.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import { clientMetadata } from "../../../core/kit/gateway_call.ts";
+import { callOptions } from "./http/call_options.ts";
+import { type Caller, HttpCalls } from "./http/calls.ts";
+import { gatewayKeys } from "./http/idempotency.ts";
+import { authorizationOf, type Config } from "./public/config.ts";
+
+/**
+ * Returns a `fetch` function that answers as a public gateway would, if it listed every name.
+ * @param current returns the node's services, which a reload may replace.
+ */
+export function inProcessGateway(
+  host: Host,
+  current: () => Services,
+  config: Config,
+  client: GatewayClient,
+): (url: string, init: RequestInit) => Promise<Response> {
+  const once = gatewayKeys(host);
+  const gateways = new WeakMap<Services, HttpCalls>();
+  const open = (services: Services): HttpCalls =>
+    new HttpCalls({ host, services, limits: config, once, namesNodes: false });
+  const caller: Caller = {
+    name: client.name,
+    sees: () => true,
+    publishes: (subject) => !subject.includes("/"),
+    renewed: () => caller,
+    options(headers) {
+      const options = callOptions(headers);
+      const metadata = { ...options.metadata, ...clientMetadata(client) };
+      return { ...options, metadata, authorization: authorizationOf(config) };
+    },
+  };
+  return async (url, init) => {
+    const calls = gateways.getOrInsertComputed(current(), open);
+    return await calls.answer(new Request(url, init), caller, host.id());
+  };
+}

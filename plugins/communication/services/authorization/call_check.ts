@@ -1,0 +1,120 @@
+/**
+ * Applies a server's `authorize` function to the requests of gateways.
+ *
+ * The function is registered together with the handlers, so no request can arrive before it, and it
+ * holds for every gateway, whatever program that runs.
+ */
+import type { UntypedAuthorize } from "../../../../core/contracts/gateway.ts";
+import type { ServiceDefinition } from "../../../../core/contracts/services.ts";
+import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import type { SchemaResult } from "../../../../core/kernel/schema.ts";
+import { inputError } from "../../../../core/kit/define_service.ts";
+import { CallError, type Failure } from "../../../../core/kit/failure.ts";
+import { clientOf } from "../../../../core/kit/gateway_call.ts";
+import { parseValue } from "../../../../core/kit/parsing.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { isRefusalCode } from "../../../shared/calls/recheck.ts";
+import { declaredErrorOf } from "../declared_error.ts";
+import { meantForCaller } from "../handler_errors.ts";
+
+/** Rechecks that hang on a database must leave the node's slots to other calls. */
+const maxRechecks = 4096;
+
+/** The parts of an incoming call that are checked. */
+interface CheckedCall {
+  readonly metadata: Readonly<Record<string, string>>;
+  readonly sessionCall?: { readonly key: string } | undefined;
+}
+
+/** The refusal of a server that needs an `authorize` function. The caller tries another. */
+export const lacksAuthorize: Failure = Object.freeze({
+  code: "unavailable",
+  message: "the server has no `authorize` function, which a gateway's request needs",
+  mayHaveRun: false,
+  remedy: "Finish the deploy, or see `mycnet authorize`.",
+});
+
+/** True for a call that a gateway has sent. A nested call only inherits the client's name. */
+export function isFromGateway(
+  { depth, metadata }: CheckedCall & { readonly depth: number },
+): boolean {
+  return depth === 0 && metadata.client !== undefined;
+}
+
+/** The check of one method. */
+export class CallCheck {
+  readonly #authorize: UntypedAuthorize;
+  readonly #service: ServiceDefinition;
+  readonly #method: string;
+  readonly #log: RateLimitedLogger;
+  #hasWarned = false;
+  #rechecks = 0;
+
+  constructor(authorize: UntypedAuthorize, service: ServiceDefinition, method: string, host: Host) {
+    this.#authorize = authorize;
+    this.#service = service;
+    this.#method = method;
+    this.#log = new RateLimitedLogger(host);
+  }
+
+  /**
+   * Returns the parsed input of a call that may go ahead.
+   * @throws `invalid_argument`; `permission_denied`; the function's own error.
+   */
+  async admit(call: CheckedCall, sent: unknown): Promise<SchemaResult<unknown>> {
+    const parsed = await parseValue(this.#service.methods[this.#method].input, sent);
+    if (parsed.issues !== undefined) throw inputError(parsed.issues);
+    await this.#ask(call, parsed.value);
+    return parsed;
+  }
+
+  /**
+   * Resolves if an open stream may go on.
+   * @param input the parsed input.
+   * @throws a refusal, or `internal` if the function could not decide.
+   */
+  async recheck(call: CheckedCall, input: unknown): Promise<void> {
+    this.#rechecks++;
+    try {
+      if (this.#rechecks > maxRechecks) throw new Error(`${maxRechecks} rechecks are unfinished`);
+      await this.#ask(call, input);
+    } catch (error) {
+      if (this.isRefusal(error)) throw error;
+      const fields = { service: this.#service.name, method: this.#method, ...errorFields(error) };
+      this.#log.say(
+        "error",
+        "A stream is paused, because its `authorize` function failed.",
+        fields,
+      );
+      throw new CallError("internal", "the `authorize` function failed");
+    } finally {
+      this.#rechecks--;
+    }
+  }
+
+  /** Returns true if the client would get an error as a declared error or a permission error. */
+  isRefusal(error: unknown): boolean {
+    const declared = declaredErrorOf(this.#service.name, error);
+    if (declared !== undefined) return Object.hasOwn(this.#service.errors, declared.name);
+    return isRefusalCode(meantForCaller(error, false, false)?.code);
+  }
+
+  async #ask({ metadata, sessionCall }: CheckedCall, input: unknown): Promise<void> {
+    const service = this.#service.name;
+    const method = this.#method;
+    const client = clientOf(metadata)!;
+    const key = sessionCall?.key;
+    const isAllowed = await this.#authorize({ client, key, method, input });
+    if (isAllowed === true) return;
+    if (isAllowed !== false && !this.#hasWarned) {
+      this.#hasWarned = true;
+      const line = "An `authorize` function returned no boolean, so the request was refused.";
+      const remedy = "Return true to allow a request, and false to refuse it.";
+      this.#log.say("warn", line, { service, method, returned: typeof isAllowed, remedy });
+    }
+    const subject = `${service}/${method}${key === undefined ? "" : ` for ${JSON.stringify(key)}`}`;
+    throw new CallError("permission_denied", `${client.name} may not call ${subject}`, {
+      remedy: "Use the credentials of a client that the server's `authorize` function allows.",
+    });
+  }
+}

@@ -1,0 +1,64 @@
+/** Asks a session's owner whether the client of a gateway's subscription is still allowed. */
+import type { CallError } from "../../../../core/kit/failure.ts";
+import type { SessionAddress } from "../../../../core/kit/session_call.ts";
+import { recheckTimeoutMs } from "../../../shared/calls/recheck.ts";
+import type { CallArguments, CallPlan } from "../attempts.ts";
+import { encodeMetadata } from "../wire.ts";
+import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
+import { encodeSessionCall } from "./session_wire.ts";
+
+const terms = { isRequired: true, isRecheck: true };
+
+/**
+ * Returns the function that `Services.stream` gives to `recheckable`. The subscription's plan has
+ * the metadata as middleware has left it, so that no middleware needs to run again.
+ */
+export function subscriptionCheck(
+  deps: SessionCallDependencies,
+  subscription: CallPlan,
+  session: SessionAddress,
+): (after: number) => Promise<void> | undefined {
+  const { service } = subscription.target;
+  const plan: CallPlan = {
+    ...subscription,
+    signal: undefined,
+    timeoutMs: recheckTimeoutMs,
+    needsAuthorize: true,
+    metadata: encodeMetadata(subscription.plainMetadata, 0, undefined, terms),
+  };
+  return (after) => {
+    if (!deps.guardedNames.has(service)) return undefined;
+    const refusal = deps.guardedNames.refusal(service);
+    if (refusal !== undefined) return Promise.reject(refusal);
+    return new SubscriptionCheck(deps, plan, { input: { after }, session }).outcome.promise;
+  };
+}
+
+/** A `subscribe` call that ends after `authorize`. Release 5 opens a real subscription instead. */
+class SubscriptionCheck extends OutgoingSessionCall {
+  readonly outcome: PromiseWithResolvers<void> = Promise.withResolvers();
+
+  constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
+    super(deps, plan, args);
+    this.begin();
+  }
+
+  protected override body(): Uint8Array {
+    return encodeSessionCall(this.subscribeCall(), this.args.input);
+  }
+
+  override item(): void {
+    this.outcome.resolve();
+    this.abandon();
+  }
+
+  protected override answered(): void {
+    this.outcome.resolve();
+  }
+
+  protected override failed(error: CallError): void {
+    // The handler of release 5 has run, and no longer has the events after that position.
+    if (error.code === "state_lost" && error.mayHaveRun) this.outcome.resolve();
+    else this.outcome.reject(error);
+  }
+}
