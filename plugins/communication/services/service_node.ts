@@ -207,6 +207,19 @@ export class ServiceNode implements Services, AsyncDisposable {
       rules,
     });
     this.#byName = new CallsByName({ caller, directory, guardedNames, routing, deadlines });
+    this.#followEvents();
+    this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
+    const { cluster } = self;
+    this.#gossip = new DirectoryGossip({ host, peers, directory, latent, cluster });
+    for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
+    const changed = (service: string) => this.#clusterRulesChanged(service);
+    this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
+  }
+
+  #followEvents(): void {
+    const { host } = this.#deps;
+    const directory = this.#directory;
+    const routing = this.#routing;
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => directory.sporeChanged(held, gone)));
     this.#stop.use(host.on(policyChanged, () => directory.reapplyPolicy()));
     this.#stop.use(host.on(linkUp, ({ peer }) => {
@@ -225,12 +238,6 @@ export class ServiceNode implements Services, AsyncDisposable {
       routing.linksChanged();
       routing.directoryChanged(); // Wake the calls that wait for a server.
     }));
-    this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
-    const { cluster } = self;
-    this.#gossip = new DirectoryGossip({ host, peers, directory, latent, cluster });
-    for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
-    const changed = (service: string) => this.#clusterRulesChanged(service);
-    this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
   }
 
   #newGuardedNames(): GuardedNames {
