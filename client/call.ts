@@ -83,6 +83,8 @@ export class Call {
   isStream = false;
   /** Set for a call that may have an effect. A poll or a reopened stream takes any fresh token. */
   chooseToken: TokenChoice | undefined;
+  /** It is not sent after this time on the wall clock, which goes on while a device sleeps. */
+  sendBefore = Infinity;
   readonly #abort = new AbortController();
   #untilMs: number;
   readonly cancel = () => this.#end("aborted", "aborted by the caller's signal");
@@ -232,6 +234,7 @@ export class Call {
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
     }, this.chooseToken);
+    if (Date.now() >= this.sendBefore) throw new Error("it is too late to repeat the call");
     const overHttp = () =>
       this.#request(url, headers, {
         method: "POST",

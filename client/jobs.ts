@@ -56,7 +56,6 @@ async function repeat<T>(
   checkOptions(method, own);
   const untilMs = performance.now() + durationMs(limit);
   let failure: CallError | undefined;
-  // By the wall clock, which goes on while a device sleeps.
   let forgottenAt = Infinity;
   for (let pauses = 0; performance.now() < untilMs && Date.now() < forgottenAt; pauses++) {
     const sentAt = Date.now();
@@ -64,6 +63,7 @@ async function repeat<T>(
     try {
       const call = new Call(gateways, method, { ...options, timeout, idempotencyKey: "" });
       call.chooseToken = chooseToken;
+      call.sendBefore = forgottenAt;
       const answer = await call.make(input, undefined, own, pauses && backoffMs(pauses)) as T;
       if (isFinal(answer)) return answer;
       // The shortest pause remains, because a stopping worker answers at once.

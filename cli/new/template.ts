@@ -61,10 +61,13 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
 
 /** Formats a JSON file. */
 export function json(value: unknown): string {
-  // Arrays on one line, as `deno fmt` has them.
+  // Arrays on one line if they fit, as `deno fmt` has them.
   const text = JSON.stringify(value, null, 2).replace(
-    /\[\n[^\]]*\n *\]/g,
-    (it) => it.replace(/,\n */g, ", ").replace(/\n */g, ""),
+    /^.*\[\n[^\]]*\n *\],?/gm,
+    (lines) => {
+      const line = lines.replace(/,\n */g, ", ").replace(/\n */g, "");
+      return line.length <= 80 ? line : lines;
+    },
   );
   return `${text}\n`;
 }

@@ -157,3 +157,22 @@ Deno.test("a retry keeps its first token, unless that JWT was refreshed", async 
   }
   await Promise.all(calls.flatMap((call) => cases.map((it) => check(call, it))));
 });
+
+Deno.test("a device that has slept does not repeat an add that its queue has forgotten", async () => {
+  const { now } = Date;
+  using _restore = { [Symbol.dispose]: () => Date.now = now };
+  let requests = 0;
+  const { add } = queue("", {
+    attempts: 1,
+    token() {
+      if (requests > 0) Date.now = () => now() + 15 * 60_000;
+      return north;
+    },
+    fetch() {
+      requests++;
+      return Promise.reject(new TypeError("offline"));
+    },
+  });
+  await assert.rejects(add(1), { code: "deadline_exceeded", mayHaveRun: true });
+  assert.equal(requests, 1);
+});
