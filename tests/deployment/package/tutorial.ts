@@ -36,6 +36,8 @@ const browserProgram = join(import.meta.dirname!, "tutorial_browser.ts");
 const nodeTerminal = "1";
 /** The last line that a node, three nodes or a web server print when they have started. */
 const readyLine = /^(Press Ctrl-C to stop|Listening on)/;
+/** The files that the nodes do not import, and so do not restart for. */
+const notImported = ["index.html", "page.ts", "site.ts", "app_test.ts"];
 /** The process ids in the tutorial's table of nodes. */
 const samplePid = /\b4100\d\b/g;
 
@@ -171,7 +173,7 @@ class Reader implements AsyncDisposable {
 
   /** It is synchronous, so that the node restarts once for the edits of one step. */
   #edit(file: string, { language, text }: Block): void {
-    if (this.#isWatching && !file.endsWith(".html")) {
+    if (this.#isWatching && !notImported.includes(file)) {
       this.#linesBeforeEdit ??= this.#nodes.lines.length;
     }
     const path = join(this.#project, file);
