@@ -34,6 +34,8 @@ export const quickSample: readonly string[] = [
 
 /** The slowest tests, which CI leaves out. Each comment names what CI runs of that component. */
 export const extendedTests: readonly string[] = [
+  // websocket_browser_test.ts and authorize_test.ts
+  "tests/integration/gateway/live_page_test.ts",
   // tutorial_test.ts, bundle_test.ts and tests/conformance/templates_test.ts
   "tests/deployment/package/deno_test.ts",
   "tests/deployment/package/npm_clone_test.ts",
