@@ -132,3 +132,20 @@ streamTest("a subscription outlasts a failing authorize at its next owner", asyn
   await sim.run(16_000);
   for (const seen of streams) assertCaughtUp(seen, before + 16);
 });
+
+streamTest("a subscription that middleware filters is rechecked too", async (it) => {
+  it.node.use(async (call, next) => {
+    const items = await next();
+    if (call.side !== "server" || call.method !== "subscribe") return items;
+    return (async function* () {
+      for await (const item of items) if (item.value % 2 === 0) yield item;
+    })();
+  });
+  it.host(it.node);
+  it.talk();
+  const seen = it.follow(room, "bob", { recheckInterval: "1s" });
+  await it.sim.until(() => seen.values.length === 2);
+  it.verdicts.bob = () => false;
+  await it.sim.run(1000);
+  assert.equal(seen.error, "permission_denied");
+});

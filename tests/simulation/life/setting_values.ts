@@ -19,6 +19,8 @@ export const examples: readonly (readonly [RegExp, ...unknown[]])[] = [
   [/^node\.(capacity\.\w+Bytes|memoryLimit)$/, 2 ** 32],
   [/\.(metadata|tags)$/, { team: "red" }, { team: "blue" }],
   [/\.compressions$/, ["lz4", "zstd"], ["snappy"]],
+  [/\.link\.maxStreams$/, 256, 512],
+  [/\.maxEndlessStreams$/, 1000, 50_000],
   [/\.transports$/, ["tls"]],
   [/\.adaptation$/, { strategy: "bandwidth-based" }],
   [/policy\.allow$/, [{ nodes: ["web", "other"], read: ["sessions"] }]],

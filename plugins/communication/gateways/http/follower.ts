@@ -74,6 +74,8 @@ export class Follower implements StreamItems {
   /** Adds an event. */
   push(item: StreamItem): void {
     this.#stopTimeout();
+    // Middleware that filters events may have dropped the owner's first item, the position.
+    if (this.#recheck === undefined) this.#restartRechecks();
     try {
       this.#enqueue(item);
     } catch (error) {

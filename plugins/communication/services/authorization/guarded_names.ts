@@ -3,7 +3,8 @@
  *
  * Each has a value in a latent store, which is gossiped and kept on disk without a quorum, also by
  * release 5. The server writes it. So does every full node that sees the server's record, because
- * the server may run release 5 or lack the permission.
+ * the server may run release 5 or lack the permission. Other nodes, which may be many, write it
+ * only if a request finds it missing.
  *
  * Only a value with `forgottenAt` that a full node has signed lifts the requirement. Any other
  * keeps it, even a deletion or one that cannot be read. Full nodes overwrite a deletion before it
@@ -168,9 +169,10 @@ export class GuardedNames implements Disposable {
     const offers = this.#deps.directory.serving(name);
     const checking = offers.filter((it) => it.authorizes);
     const isRemembered = spore !== undefined && !liftsRequirement(spore);
+    const isOffered = (): boolean => checking.some((it) => this.#isCurrent(name, it.generation));
+    if (!isRemembered && isOffered()) this.#storeIf(name, isOffered);
     return {
-      isGuarded: isRemembered || this.#deps.isCheckedHere(name) ||
-        checking.some((it) => this.#isCurrent(name, it.generation)),
+      isGuarded: isRemembered || this.#deps.isCheckedHere(name) || isOffered(),
       isUnchecked: offers.length > 0 && checking.length === 0,
     };
   };
