@@ -38,6 +38,7 @@ import { bindNode } from "./simulator/process.ts";
 import { compareCrashes, type SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
 import type { WorkflowScript } from "./simulator/workflows/trial.ts";
 import { catalog } from "./plugins/mod.ts";
+import { loadLazyModules } from "./plugins/shared/node/lazy_module.ts";
 
 export { DatagramSocket, maxDatagramBytes } from "./simulator/datagrams.ts";
 export {
@@ -93,6 +94,7 @@ export type { WorkflowScript, WorkflowSimulation } from "./simulator/workflows/t
 // event loop, so every built-in is imported before any clock starts.
 await Promise.all(Object.values(catalog.builtIns).map((it) => it()));
 await import("./plugins/adapters/defaults.ts");
+await loadLazyModules();
 
 /**
  * Returns the start function of a complete node, for `sim.node(name, start)`. The node's id is the

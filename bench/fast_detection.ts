@@ -7,7 +7,8 @@
  * The load is that of lib/slow_members.ts, and is the same for both settings.
  */
 import { type SwimConfig, swimPresets } from "@mycnet/protocols/swim";
-import { machineConfig, swimConfig } from "../plugins/cluster/membership/swim/config.ts";
+import { swimConfig } from "../plugins/cluster/membership/swim/config.ts";
+import { machineConfig } from "../plugins/cluster/membership/swim/machine_config.ts";
 import { CrashRun, fastDetection } from "./lib/detection.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";

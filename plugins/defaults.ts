@@ -44,6 +44,7 @@ const statePlugins: PluginsConfig = {
  *   keys, as in the simulator and test clusters, open no gossip port unless they configure `swim`.
  * - `"swim": false` switches gossip off and any other value switches it on, together with
  *   `sockets`. A hyphae runs the plugin but does not gossip.
+ * - `"bulk": false` switches `files` off too.
  * - `replication` brings `memory-exchange`, and `vm` brings both.
  */
 export function defaultsFor({ node, plugins = {} }: MycnetConfig): PluginsConfig {
@@ -54,6 +55,7 @@ export function defaultsFor({ node, plugins = {} }: MycnetConfig): PluginsConfig
   const hasRaft = Boolean(plugins.raft ?? (gossips || isSecure));
   return {
     ...defaultPlugins,
+    ...(plugins.bulk === false ? { "files": false } : {}),
     ...(gossips || isSecure ? consensusPlugins : {}),
     ...(gossips ? membershipPlugins : {}),
     ...(hasRaft !== Boolean(plugins["etcd-coordination"]) ? statePlugins : {}),

@@ -16,8 +16,17 @@ import { withReadiness } from "./communication/services/when_ready.ts";
 import { settingsPlugin } from "./cluster/settings/plugin.ts";
 import { warnOfUnfinishedWork } from "./shared/node/unfinished_work.ts";
 
-/** The plugins that always run. They can be configured, but not switched off. */
-const required: BuiltIns = {
+/** The standard plugins that can be switched off. */
+const optional: readonly string[] = [
+  "mycnet.locks",
+  "mycnet.cron",
+  "mycnet.stores",
+  "mycnet.rolling-restart",
+  "bulk",
+];
+
+/** The plugins that every kind of node runs. */
+const standard: BuiltIns = {
   // First, so that they stop last.
   "mycnet.locks": () => import("./data/locks/plugin.ts"),
   "mycnet.cron": () => import("./data/cron/plugin.ts"),
@@ -43,7 +52,7 @@ const required: BuiltIns = {
 
 /** Every built-in plugin, by name. */
 export const builtIns: BuiltIns = {
-  ...required,
+  ...standard,
   "admin": () => import("./operations/admin/plugin.ts"),
   "memory": () => import("./transports/memory.ts"),
   "tcp": () => import("./transports/tcp.ts"),
@@ -101,7 +110,8 @@ export const builtIns: BuiltIns = {
 /** The plugin catalog that the entry points pass to core. */
 export const catalog: PluginCatalog = {
   builtIns,
-  required: Object.keys(required),
+  standard: Object.keys(standard),
+  required: Object.keys(standard).filter((it) => !optional.includes(it)),
   settings: settingsPlugin,
   defaults(config) {
     const balancers = balancersOf(config).filter((name) => Object.hasOwn(builtIns, name));

@@ -37,6 +37,8 @@ export interface PluginCatalog {
   readonly builtIns: BuiltIns;
   /** The names of the plugins that cannot be switched off. */
   readonly required: readonly string[];
+  /** The plugins that every kind of node starts first, including the required ones. */
+  readonly standard: readonly string[];
   /** The plugin that is configured by `mycnet.node` and `mycnet.profiles`. */
   readonly settings: Plugin<unknown>;
   /** The plugins that run unless the configuration switches them off. */

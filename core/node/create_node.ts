@@ -47,7 +47,7 @@ export async function resolveEntries(
   baseDir: string,
   load: (specifier: string) => Promise<unknown> = importModule,
 ): Promise<Entry[]> {
-  const fixed: PluginsConfig = Object.fromEntries(catalog.required.map((id) => [id, {}]));
+  const fixed: PluginsConfig = Object.fromEntries(catalog.standard.map((id) => [id, {}]));
   for (const id of catalog.required) {
     if (config.plugins?.[id] === false) throw requiredPluginError(id, "disabled");
   }
@@ -55,8 +55,8 @@ export async function resolveEntries(
   const { builtIns } = catalog;
   const declared = await resolveDeclaration(declaration, { builtIns, base: baseDir, load });
   for (const { id, plugin } of declared) {
-    // Required plugins without the prefix stay replaceable, as in earlier releases.
-    if (!id.startsWith("mycnet.") || !catalog.required.includes(id)) continue;
+    // Standard plugins without the prefix stay replaceable, as in earlier releases.
+    if (!id.startsWith("mycnet.") || !catalog.standard.includes(id)) continue;
     if (plugin !== (await builtIns[id]!()).default) throw requiredPluginError(id, "replaced");
   }
   const { node = {}, profiles = {} } = config;

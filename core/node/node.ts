@@ -85,6 +85,7 @@ import type { PluginCatalog } from "./catalog.ts";
 import type { MycnetConfig } from "./config/options.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
+import { requireEnabled } from "./methods/context.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
@@ -167,9 +168,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
     send: async (...args) => {
       validateOptions(this.#host, "node.bulk.send", args[3], rules.bulk);
       if (this.#program.running === undefined) await this.#program.reloaded({});
-      return await this.#program.layers.bulk.send(...args);
+      requireEnabled(this.#context, "node.bulk.send", bulk, "bulk");
+      return await this.#program.layers.bulk!.send(...args);
     },
-    handle: (...args) => this.#program.with(bulk, (it) => it.handle(...args)),
+    handle: (...args) => {
+      requireEnabled(this.#context, "node.bulk.handle", bulk, "bulk");
+      return this.#program.with(bulk, (it) => it.handle(...args));
+    },
   };
 
   /** Internal. Use `createNode`. */
@@ -977,7 +982,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /** Internal. `createNode` calls this when boot is complete. */
   start(): void {
     this.#self = this.get(identity).self;
-    this.#stores = this.get(sharedStores);
+    this.#kernel.live(sharedStores).each((it) => void (this.#stores = it));
     this.#lifecycle.started = true;
   }
 

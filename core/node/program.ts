@@ -20,7 +20,7 @@ import { parseDuration } from "../kernel/config.ts";
 import { codeOf, MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import type { Kernel } from "../kernel/kernel.ts";
-import { type Capability, capability, definePlugin, type Plugin } from "../kernel/plugin.ts";
+import { type Capability, capability, definePlugin, maybe, type Plugin } from "../kernel/plugin.ts";
 import { type ReloadGuard, reloadGuards } from "../kernel/reload_guard.ts";
 import { parseAddress } from "../kit/address.ts";
 import { CallError } from "../kit/failure.ts";
@@ -34,7 +34,8 @@ export interface ProgramLayers {
   readonly services: Services;
   readonly messenger: Messenger;
   readonly peers: Peers;
-  readonly bulk: Bulk;
+  /** Undefined if it is switched off. */
+  readonly bulk: Bulk | undefined;
 }
 
 /** Registers something with a capability's provider. Disposing of the result undoes it. */
@@ -168,7 +169,15 @@ export class Program {
 
   constructor(kernel: Pick<Kernel, "live">) {
     this.#kernel = kernel;
-    this.fences = { admit: (fields) => [...kernel.live(locks)][0].admit(fields) };
+    this.fences = {
+      admit(fields) {
+        const [provider] = kernel.live(locks);
+        if (provider !== undefined) return provider.admit(fields);
+        throw new CallError("unavailable", "this node cannot check a fencing token", {
+          remedy: 'Remove "mycnet.locks": false from its plugins.',
+        });
+      },
+    };
   }
 
   /** The plugin that restarts with the layers, and registers everything again. */
@@ -176,7 +185,7 @@ export class Program {
     name: "program",
     summary: "The services and handlers of the embedding program.",
     provides: program,
-    needs: { services, messenger, peers, bulk },
+    needs: { services, messenger, peers, bulk: maybe(bulk) },
     config: z.strictObject({}),
     setup: ({ needs, host, closing, own, contribute }): Program => {
       this.#host = host;
@@ -197,7 +206,7 @@ export class Program {
       if (this.#isDraining) void this.drain(0);
       else {
         needs.messenger.resume();
-        needs.bulk.resume();
+        needs.bulk?.resume();
       }
       this.#reload?.resolve();
       this.#reload = undefined;
@@ -215,7 +224,7 @@ export class Program {
     this.#isDraining = true;
     if (this.#layers === undefined) return;
     const { services, messenger, bulk } = this.#layers;
-    const handled = Promise.allSettled([messenger.pause(limitMs), bulk.pause(limitMs), busy]);
+    const handled = Promise.allSettled([messenger.pause(limitMs), bulk?.pause(limitMs), busy]);
     await Promise.all([services.drain(limitMs, handled, needed), handled]);
   }
 
@@ -313,7 +322,7 @@ export class Program {
   async #detachAll(): Promise<void> {
     // Finish running message handlers first, while they can still send and call local services.
     const results = await Promise.allSettled(
-      [this.#layers?.messenger.pause(), this.#layers?.bulk.pause()],
+      [this.#layers?.messenger.pause(), this.#layers?.bulk?.pause()],
     );
     const latestFirst = [...this.#registrations].reverse();
     // Then drain all services in parallel. They still need their middleware, and may make calls.

@@ -6,8 +6,8 @@
  * all of it. A checksum distinguishes a truncated token from a rejected one.
  */
 import { decode, encode } from "../codec/mod.ts";
+import { crc32 } from "../crc32.ts";
 import { isCount, isText, type NodeType, nodeTypes } from "../identity.ts";
-import { crc32 } from "../swim/wire/envelope.ts";
 
 /** The contents of a join token. */
 export interface JoinToken {

@@ -1,11 +1,11 @@
 /** Outgoing packets with piggybacked broadcasts, and the gossip and push/pull timers. */
+import { crc32 } from "../crc32.ts";
 import { pushPullMs, retransmitLimit } from "./config.ts";
 import type { Context } from "./context.ts";
 import { stateOf } from "./table.ts";
 import {
   compoundOverhead,
   compress,
-  crc32,
   crcOverhead,
   maxCompound,
   seal,

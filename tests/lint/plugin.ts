@@ -352,7 +352,7 @@ export const longFunctions: ReadonlyMap<string, string> = new Map([
     "plugins/cluster/peers/peers.ts",
     "puts the parts of a room together, in the order of their needs",
   ],
-  ["plugins/cluster/membership/swim.ts", "does the same"],
+  ["plugins/cluster/membership/swim/member.ts", "does the same"],
 ]);
 
 type AnyFunction =

@@ -19,11 +19,20 @@ export function requirePlugin<T>(
   method: string,
   capability: Capability<T>,
   plugin: string,
+  remedy = `Enable "${plugin}" and a coordination plugin under plugins.`,
 ): void {
   if (program.running === undefined || kernel.live(capability).size > 0) return;
-  throw new MycnetError("plugin_missing", `${method} needs the ${plugin} plugin`, {
-    remedy: `Enable "${plugin}" and a coordination plugin under plugins.`,
-  });
+  throw new MycnetError("plugin_missing", `${method} needs the ${plugin} plugin`, { remedy });
+}
+
+/** Like {@linkcode requirePlugin}, for a plugin that runs unless it is switched off. */
+export function requireEnabled<T>(
+  context: MethodContext,
+  method: string,
+  capability: Capability<T>,
+  plugin: string,
+): void {
+  requirePlugin(context, method, capability, plugin, `Remove "${plugin}": false from plugins.`);
 }
 
 /** Returns a handle that calls `get` for each use, because a reload replaces the plugin. */

@@ -9,7 +9,7 @@ import {
   type LockOptions,
   locks,
 } from "../../contracts/locks.ts";
-import type { StoreOptions, StoreOwner } from "../../contracts/shared_stores.ts";
+import { sharedStores, type StoreOptions, type StoreOwner } from "../../contracts/shared_stores.ts";
 import { spores } from "../../contracts/spores.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Capability } from "../../kernel/plugin.ts";
@@ -17,7 +17,7 @@ import type { Schema } from "../../kernel/schema.ts";
 import { validateStrictly } from "../../kit/options.ts";
 import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
-import type { MethodContext } from "./context.ts";
+import { type MethodContext, requireEnabled } from "./context.ts";
 import type { HandlerLog } from "../../contracts/services.ts";
 
 /** Implements `node.lock`. */
@@ -27,6 +27,8 @@ export function acquireLock(
   options: LockOptions,
 ): Promise<Lock> {
   validateStrictly("node.lock", options, rules.lock);
+  requireEnabled(context, "node.lock", locks, "mycnet.locks");
+  context.program.relyOn(locks, "locks");
   context.program.relyOn(coordination, "locks");
   context.host.emit(tableUsed, `lock/${name}`);
   const contender = contenderOf(context, context.node.get(coordination));
@@ -41,6 +43,8 @@ export function standForElection(
 ): Candidacy {
   checkArgument(typeof run === "function", "elect", "the callback must be a function");
   void context.node.get(coordination); // Throws if there is none.
+  requireEnabled(context, "node.elect", locks, "mycnet.locks");
+  context.program.relyOn(locks, "elections");
   context.program.relyOn(coordination, "elections");
   context.host.emit(tableUsed, `election/${name}`);
   let candidate: Candidacy | undefined;
@@ -76,6 +80,8 @@ export function scheduleCronJob(
   );
   validateStrictly<CronOptions>("node.cron", options, rules.cron);
   void context.node.get(coordination); // Throws if there is none.
+  requireEnabled(context, "node.cron", cron, "mycnet.cron");
+  context.program.relyOn(cron, "cron jobs");
   context.program.relyOn(coordination, "cron jobs");
   let job: CronJob | undefined;
   const running = context.program.with(
@@ -107,8 +113,10 @@ export function storeOwner(
 }
 
 /** Keeps reloads from stopping the engine of a store's tier. */
-export function relyOnStores({ program }: MethodContext, { tier }: StoreOptions): void {
-  program.relyOn(tier === "latent" ? spores : coordination, "shared stores");
+export function relyOnStores(context: MethodContext, { tier }: StoreOptions): void {
+  requireEnabled(context, "node.store", sharedStores, "mycnet.stores");
+  context.program.relyOn(sharedStores, "shared stores");
+  context.program.relyOn(tier === "latent" ? spores : coordination, "shared stores");
 }
 
 /** Checks the arguments of `node.store`. @throws `invalid_argument`. */

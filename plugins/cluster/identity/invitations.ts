@@ -10,6 +10,7 @@ import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
+import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { json } from "../../shared/http/problem.ts";
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
 import {
@@ -32,22 +33,23 @@ import { joinAcceptors } from "../../../core/contracts/transport.ts";
 import { requiredDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { nodePaths, readTextIfExists } from "../../shared/storage/state_files.ts";
 import { checkChain, tagsProblem } from "../../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../../shared/certificates/credentials.ts";
 import { checkDatabaseFormat } from "../../shared/storage/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
 import { InvitationStore } from "./invitations/store.ts";
-import { JoinServer } from "./invitations/join_server.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
 const maxUses = 10_000;
 /** Maximum other full nodes that a joiner gets as seeds. It finds the rest through any of them. */
 const maxOthers = 4;
+
+const joinServerModule = lazyModule(() => import("./invitations/join_server.ts"));
 
 /** The invitations plugin. */
 const plugin: Plugin<Invitations> = definePlugin({
@@ -66,7 +68,7 @@ const plugin: Plugin<Invitations> = definePlugin({
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
   permissions: () => ({ net: true }),
-  setup({ needs, host, own, contribute }) {
+  async setup({ needs, host, own, contribute }) {
     const { identity, issuer, peers, settings } = needs;
     const format = checkDatabaseFormat(needs.databases, "invitations.db", host.log);
     contribute(healthSources, () => format);
@@ -82,8 +84,10 @@ const plugin: Plugin<Invitations> = definePlugin({
         ["alive", "suspect"].includes(memberState(needs.states, id) ?? ""),
     });
     contribute(adminRoutes, routesOf(made));
-    // Unauthenticated nodes do not need to join.
-    if (identity.credentials === undefined) return made;
+    // Unauthenticated nodes do not need to join, and nobody can reach a client without a listener.
+    const isUnreachable = settings.type === "hyphae" && !settings.bindAddress;
+    if (identity.credentials === undefined || isUnreachable) return made;
+    const { JoinServer } = await joinServerModule();
     const joinServer = own(
       new JoinServer({
         host,

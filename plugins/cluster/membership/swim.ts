@@ -18,91 +18,41 @@
  * stopping node leaves gracefully, within a timeout. A restart of only the plugin, after a
  * configuration change, does not leave and goes unnoticed.
  */
-import { GossipKeyring } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
-import { resolve } from "node:path";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { discovery } from "../../../core/contracts/discovery.ts";
-import { type Identity, identity, selfChanged } from "../../../core/contracts/identity.ts";
-import {
-  gossipKeys,
-  gossipTags,
-  type Membership,
-  membership,
-  servicesTag,
-} from "../../../core/contracts/membership.ts";
-import {
-  drained,
-  nodeControl,
-  privatePaths,
-  runtimeVersion,
-  type Settings,
-  settings,
-} from "../../../core/contracts/node.ts";
-import {
-  addressesChanged,
-  announcedGossip,
-  memberStates,
-  type Peers,
-  peers,
-  peerUp,
-} from "../../../core/contracts/peers.ts";
+import { identity } from "../../../core/contracts/identity.ts";
+import { gossipTags, type Membership, membership } from "../../../core/contracts/membership.ts";
+import { nodeControl, settings } from "../../../core/contracts/node.ts";
+import { peers } from "../../../core/contracts/peers.ts";
 import { store } from "../../../core/contracts/store.ts";
-import {
-  type HealthReport,
-  healthSources,
-  metricsSources,
-} from "../../../core/contracts/telemetry.ts";
-import { type Port, type Sockets, sockets, transport } from "../../../core/contracts/transport.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
-import { slowdownOf } from "../../../core/kernel/starvation.ts";
-import { parseHostPort } from "../../../core/kit/address.ts";
-import { catchUpAfterJoins } from "./swim/catch_up.ts";
-import { machineConfig, swimConfig, type SwimPluginConfig } from "./swim/config.ts";
-import { GossipDriver } from "./swim/driver.ts";
-import { loopStalls } from "../../shared/node/loop_stalls.ts";
-import { BootGate } from "../../shared/node/readiness.ts";
-import { FailoverPort } from "./swim/failover_port.ts";
-import { Gossip, topologyGauges } from "./swim/gossip.ts";
-import {
-  type Candidates,
-  candidatesNow,
-  followSource,
-  isMissingMember,
-  Joiner,
-} from "./swim/joiner.ts";
-import { gcmCipher, KeyReplacement, loadKeys } from "./swim/keys.ts";
-import { MemberlistLayer } from "./swim/memberlist_layer.ts";
-import { MemberHints } from "./swim/members.ts";
-import { GossipMemory } from "./swim/memory.ts";
-import {
-  AdvertisedAddress,
-  defaultGossipAddress,
-  defaultGossipPort,
-  gossipPortOffset,
-} from "./swim/advertised_address.ts";
-import { membershipRoutes } from "./swim/routes.ts";
-import { SerfLayer } from "./swim/serf_layer.ts";
-import { nodeTags, type Tags, TagUpdates } from "./swim/tags.ts";
+import { sockets, transport } from "../../../core/contracts/transport.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
+import { swimConfig, type SwimPluginConfig } from "./swim/config.ts";
+
+const needs = {
+  settings,
+  identity,
+  peers,
+  sockets,
+  store,
+  control: maybe(nodeControl),
+  transports: live(transport),
+  words: live(gossipTags),
+  sources: live(discovery),
+};
+
+/** The scope of this plugin, for its parts. */
+export type SwimScope = Scope<SwimPluginConfig, typeof needs>;
+
+const memberModule = lazyModule(() => import("./swim/member.ts"));
 
 /** The SWIM membership plugin. */
 const plugin: Plugin<Membership> = definePlugin({
   name: "swim",
   summary: "Gossip membership: SWIM with Lifeguard, wire-compatible with memberlist and Serf.",
   provides: membership,
-  needs: {
-    settings,
-    identity,
-    peers,
-    sockets,
-    store,
-    control: maybe(nodeControl),
-    transports: live(transport),
-    words: live(gossipTags),
-    sources: live(discovery),
-  },
+  needs,
   config: swimConfig.meta({
     "x-remote": [
       "bindAddress",
@@ -156,338 +106,11 @@ const plugin: Plugin<Membership> = definePlugin({
     ...(keyringPath === undefined ? {} : { read: [keyringPath], write: [keyringPath] }),
   }),
   async setup(scope) {
-    const { config, host, needs, own, contribute } = scope;
-    if (needs.settings.type === "hyphae") return absentMembership();
-
-    const machine = machineConfig(config);
-    if (config.keyringPath !== undefined) {
-      contribute(privatePaths, resolve(needs.settings.baseDir, config.keyringPath));
-    }
-    const keys = await loadKeys(config, needs.settings, host);
-    const keyring = new GossipKeyring(gcmCipher((length) => host.randomBytes(length)), keys.keys);
-    const port = own(await bind(config, needs.settings, needs.sockets));
-    const advertisedAddress = own(
-      await AdvertisedAddress.find({
-        host,
-        peers: needs.peers,
-        bound: port.address,
-        advertised: () =>
-          config.advertiseAddress ?? needs.settings.advertiseAddress?.replace(/:\d+$/, ":0"),
-      }),
-    );
-    const memory = own(await GossipMemory.load(needs.store, host));
-    const linkedPeers = () =>
-      needs.peers.links().flatMap(({ peer }) => needs.peers.get(peer.id) ?? []);
-    const linkedAddresses = (address: string): readonly string[] =>
-      layer.swim.memberAt(address) !== undefined
-        ? []
-        : linkedPeers().find((it) => it.gossipAddress === address)?.addresses ?? [];
-    const failover = new FailoverPort(host, port, () => needs.peers.addresses, linkedAddresses);
-    const lagEveryMs = Math.max(50, machine.lagMs);
-    const driver = own(new GossipDriver({ host, port: failover, lagEveryMs }));
-    const hints = own(
-      new MemberHints({
-        self: needs.settings.id,
-        cluster: needs.settings.cluster,
-        learn: (hint) => needs.peers.learn(hint),
-        log: host.log,
-      }),
-    );
-    let written = config;
-    const tagChanges = scope.lasting("tags", (): Record<string, string | undefined> => ({}));
-    const tags = (changes: Readonly<Record<string, string | undefined>>): Tags => {
-      const all = { ...written.tags, ...changes };
-      const users = Object.fromEntries(
-        Object.entries(all).filter((it): it is [string, string] => it[1] !== undefined),
-      );
-      return nodeTags({
-        ...needs.settings,
-        linkAddresses: needs.peers.addresses,
-        version: runtimeVersion,
-        generation: needs.identity.self.generation,
-        services: [...needs.words].find(({ name }) => name === servicesTag)?.value(),
-      }, users);
-    };
-    const Layer = config.interop === "memberlist" ? MemberlistLayer : SerfLayer;
-    const gossip = new Gossip({
-      host,
-      self: needs.settings.id,
-      cluster: needs.settings.cluster,
-      driver,
-      memory,
-      hints,
-      port: failover,
-      keyring,
-      keys,
-      probeIntervalMs: machine.probeIntervalMs,
-      tags,
-      tagChanges,
-      surpass: (generation) => surpassRival(needs, generation),
-      layer: (handler) =>
-        new Layer({
-          name: needs.settings.id,
-          address: advertisedAddress.address,
-          config: machine,
-          incarnation: memory.incarnation,
-          tags: tags(tagChanges),
-          keyring,
-          clocks: memory.clocks,
-          random: () => host.random(),
-          slowdown: () => slowdownOf(host),
-          nowMs: host.now(),
-          reconnectIntervalMs: config.reconnectInterval,
-          reconnectTimeoutMs: config.reconnectTimeout,
-          tombstoneMs: config.tombstoneTimeout,
-        }, handler),
-    });
-    const { layer } = gossip;
-    own(gossip.reclaimer);
-    own({ [Symbol.asyncDispose]: () => keys.settled() });
-    own({ [Symbol.dispose]: () => layer.swim.stop() });
-    memory.followClocks(() => layer.protocol.clocks);
-    driver.start(layer);
-    own(catchUpAfterJoins(host, () => driver.enter((nowMs) => layer.swim.catchUp(nowMs))));
-    advertisedAddress.onMoved = (address) => gossip.move(address);
-
-    const ownPort = parseHostPort(port.address).port;
-    const gossipPort = config.bindAddress === undefined ? defaultGossipPort : () => ownPort;
-    const found = new Map<string, Candidates>();
-    const stateOf = (id: string) => layer.member(id)?.state;
-    // A removed node has an obsolete gossip key. A new node with its id is recognised by its link.
-    const stays = (id: string) =>
-      needs.identity.removals.count(id) === 0 || needs.peers.link(id) !== undefined;
-    // With addresses in `join`, gossip may be the only way to other nodes, which a plugin may need.
-    const booting = config.join.length === 0 ? needs.control?.booting : undefined;
-    const boot: BootGate = own(new BootGate(host, booting, () => joiner.start()));
-    const joiner = own(
-      new Joiner({
-        host,
-        layer,
-        address: () => advertisedAddress.address,
-        seeds: () => {
-          if (!config.joinDiscovered) return { told: written.join, guessed: [] };
-          const { told, guessed } = candidatesNow({
-            peers: linkedPeers(),
-            found: found.values(),
-            stateOf,
-            gossipPort,
-          });
-          return { told: [...written.join, ...told], guessed };
-        },
-        known: () =>
-          memory.hasLeft && !config.rejoin
-            ? []
-            : memory.known.filter(([name]) => name !== needs.settings.id && stays(name)),
-        removed: () => memory.known.filter(([name]) => !stays(name)).map(([, at]) => at),
-        intervalMs: config.reconnectInterval,
-        active: () => boot.isOpen && !gossip.leaving,
-        enter: (run) => void driver.enter(run),
-      }),
-    );
-    own({
-      [Symbol.asyncDispose]: async () => {
-        joiner[Symbol.dispose]();
-        // A restart of only the plugin does not leave, since other members will not notice the gap.
-        if (needs.control?.ready !== true && needs.control?.reloading !== true) {
-          const told = needs.control?.leaving === true;
-          const leave = () => told ? gossip.leave() : gossip.depart();
-          await leaveWithin(host, { leave }, config.leaveTimeout);
-        }
-      },
-    });
-    own(host.on(drained, () => {
-      if (config.leaveTimeout > 0) void gossip.depart();
-    }));
-    if (config.joinDiscovered) {
-      // A linked non-member may lead to the other side of a partition.
-      own(host.on(peerUp, ({ id, type }) => {
-        if (isMissingMember(type, stateOf(id))) joiner.strangerLinked();
-      }));
-      own(needs.sources.each((source) => {
-        const following = followSource({
-          host,
-          source,
-          self: needs.settings.id,
-          gossipPort,
-          found: (candidates) => {
-            found.set(source.id, candidates);
-            if (layer.swim.liveCount <= 1) joiner.start();
-          },
-        });
-        return {
-          async [Symbol.asyncDispose]() {
-            await following[Symbol.asyncDispose]();
-            found.delete(source.id);
-          },
-        };
-      }));
-    }
-    const retagging = own(
-      new TagUpdates(host, () => {
-        try {
-          return gossip.refreshTags();
-        } catch (error) {
-          host.log.warn("Failed to update this node's tags.", {
-            reason: textOf(error),
-          });
-          return true;
-        }
-      }),
-    );
-    const retag = () => retagging.changed();
-    for (const topic of [addressesChanged, selfChanged]) own(host.on(topic, retag));
-    own(needs.transports.each(() => {
-      retag();
-      return { [Symbol.dispose]: retag };
-    }));
-    own(needs.words.each((word) => {
-      retag();
-      const hearing = word.onChange(retag);
-      return {
-        [Symbol.dispose]() {
-          hearing[Symbol.dispose]();
-          retag();
-        },
-      };
-    }));
-    if (memory.hasLeft && !config.rejoin && memory.known.length > 0) {
-      host.log.info("This node left the cluster earlier; not rejoining previously known members.", {
-        remedy: "Join a member manually, list one in the join option, or set rejoin to true.",
-      });
-    }
-    joiner.start();
-
-    scope.onReconfigure((next) => {
-      if (!equalsExcept(written, next, ["tags", "join"])) return false;
-      nodeTags({ ...needs.settings, linkAddresses: [], version: runtimeVersion }, next.tags);
-      written = next;
-      retag();
-      joiner.start();
-      return true;
-    });
-    contribute(memberStates, gossip);
-    contribute(loopStalls, driver.stalls);
-    contribute(announcedGossip, advertisedAddress);
-    contribute(gossipKeys, own(new KeyReplacement(host, keyring, () => keys.changed(keyring))));
-    contribute(metricsSources, {
-      category: "topology",
-      gauges: topologyGauges,
-      read: () => gossip.metrics(),
-    });
-    contribute(healthSources, () => report(gossip, joiner));
-    const shown = () => ({
-      node: needs.settings.id,
-      address: advertisedAddress.address,
-      interop: config.interop,
-      encrypted: keyring.keys.length > 0,
-      status: layer.swim.status,
-      incarnation: layer.swim.self.incarnation,
-      healthScore: layer.swim.healthScore,
-      members: layer.swim.size,
-      alive: layer.swim.liveCount,
-      counters: gossip.metrics(),
-    });
-    const dependencies = { host, membership: gossip, own: shown, signal: scope.signal };
-    for (const routes of membershipRoutes(dependencies)) contribute(adminRoutes, routes);
-    host.log.info("Gossip listening.", {
-      address: advertisedAddress.address,
-      interop: config.interop,
-    });
-    return gossip;
+    if (scope.needs.settings.type === "hyphae") return absentMembership();
+    return await (await memberModule()).startMember(scope);
   },
 });
 export default plugin;
-
-/** Binds the configured gossip address, or the one derived from the link address. */
-async function bind(
-  config: SwimPluginConfig,
-  { bindAddress }: Settings,
-  sockets: Sockets,
-): Promise<Port> {
-  const { bindAddress: own } = config;
-  const address = own ?? defaultGossipAddress(bindAddress);
-  try {
-    return await sockets.bind({ bindAddress: address });
-  } catch (error) {
-    if (own !== undefined || codeOf(error) !== "address_in_use") throw error;
-    throw new MycnetError(
-      "address_in_use",
-      `gossip address ${address} (${gossipPortOffset} ports above node.bindAddress) is in ` +
-        "use by another process. Change the port of node.bindAddress (--bind), or set " +
-        "plugins.swim.bindAddress",
-      { cause: error },
-    );
-  }
-}
-
-/** Raises this node's generation above that of a rival that is gone. */
-function surpassRival(needs: { identity: Identity; peers: Peers }, generation: number): boolean {
-  if (!needs.identity.surpass(generation, true)) return false;
-  // A peer refuses links of the new generation for as long as it has one of the old.
-  for (const { peer } of needs.peers.links()) {
-    needs.peers.disconnect(peer.id, "the node has raised its generation").catch(() => {});
-  }
-  return true;
-}
-
-function report(gossip: Gossip, joiner: Joiner): HealthReport {
-  if (gossip.nameLost) {
-    return {
-      status: "unhealthy",
-      reason: "node id conflict: the cluster recognizes another process under this id; stop one " +
-        "of the two, and the other keeps the id",
-    };
-  }
-  const { trouble } = joiner;
-  if (trouble !== undefined) return { status: "degraded", reason: trouble };
-  const { healthScore, liveCount, self: { address } } = gossip.layer.swim;
-  if (gossip.unreached) {
-    return {
-      status: "degraded",
-      reason:
-        `other nodes cannot reach this node's gossip address ${address}: open that port for ` +
-        "UDP and TCP, or set node.advertiseAddress to a host that they can reach",
-    };
-  }
-  // Only answered probes lower the score, so it says nothing once there is nobody to probe.
-  if (healthScore < 2 || liveCount <= 1) return { status: "healthy" };
-  return {
-    status: "degraded",
-    reason:
-      `this process is slow or its network is dropping packets: local health score ${healthScore}`,
-  };
-}
-
-/** Whether two configurations are equal apart from the named fields. */
-function equalsExcept(
-  a: SwimPluginConfig,
-  b: SwimPluginConfig,
-  names: readonly (keyof SwimPluginConfig)[],
-): boolean {
-  const rest = (config: SwimPluginConfig) =>
-    JSON.stringify(
-      Object.entries(config).filter(([key]) => !(names as readonly string[]).includes(key)).sort(),
-    );
-  return rest(a) === rest(b);
-}
-
-/** Leaves, and waits at most `limitMs` for the leave to be gossiped. Never rejects. */
-async function leaveWithin(
-  host: Host,
-  membership: Pick<Membership, "leave">,
-  limitMs: number,
-): Promise<void> {
-  if (limitMs <= 0) return;
-  try {
-    await raceTimeout(host, limitMs, membership.leave(), () => {
-      host.log.warn("Graceful leave timed out; some members will see this node as failed.", {
-        limitMs,
-      });
-    });
-  } catch (error) {
-    host.log.warn("Graceful leave failed.", { reason: textOf(error) });
-  }
-}
 
 const refused = (): MycnetError =>
   new MycnetError(

@@ -3,67 +3,60 @@
  * endpoint. `mycnet call` and the dashboard use it. Application clients use public.ts.
  */
 import { z } from "zod";
-import {
-  admin,
-  type AdminRoutes,
-  adminRoutes,
-  type AdminVisitor,
-} from "../../../core/contracts/admin.ts";
+import { admin, type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
+import { settings } from "../../../core/contracts/node.ts";
 import { services } from "../../../core/contracts/services.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
 import {
   type Capability,
   capability,
   definePlugin,
   live,
   type Plugin,
+  type Scope,
 } from "../../../core/kernel/plugin.ts";
-import { requestIdHeader } from "../../../core/kit/request_id.ts";
-import { callOptions } from "./http/call_options.ts";
-import { type Caller, HttpCalls, limitsConfig } from "./http/calls.ts";
-import { gatewayKeys } from "./http/idempotency.ts";
+import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
+import { limitsConfig } from "./http/limits.ts";
 
 /** The HTTP gateway, as a group of admin routes. */
 export const gateway: Capability<AdminRoutes> = capability("gateway");
 
-function operator(visitor: AdminVisitor): Caller {
-  return {
-    name: visitor.name ?? "the operator",
-    sees: () => true,
-    options: callOptions,
-    renewed() {
-      if (visitor.administers) return this;
-      throw new MycnetError("unauthenticated", "the token was revoked");
-    },
-  };
-}
+const config = z.strictObject(limitsConfig);
+
+// The endpoint outlives the gateway, so that in-flight calls can still be answered.
+const needs = { services, settings, endpoint: live(admin) };
+
+/** The scope of this plugin, for its parts. */
+export type HttpGatewayScope = Scope<z.output<typeof config>, typeof needs>;
+
+const callsModule = lazyModule(() => import("./http/operator_calls.ts"));
 
 /** The plugin. */
 const plugin: Plugin<AdminRoutes> = definePlugin({
   name: "http-gateway",
   summary: "Exposes service calls over HTTP under /services on the admin endpoint.",
   provides: gateway,
-  // The endpoint outlives the gateway, so that in-flight calls can still be answered.
-  needs: { services, endpoint: live(admin) },
-  config: z.strictObject(limitsConfig).meta({
+  needs,
+  config: config.meta({
     "x-remote": ["maxCalls", "maxStreams", "maxBodyBytes", "drainTimeout"],
   }),
-  setup(scope) {
-    const { host, needs: { services }, config: limits } = scope;
-    const once = scope.lasting("once", () => gatewayKeys(host));
-    const calls = scope.own(new HttpCalls({ host, services, limits, once, namesNodes: true }));
+  async setup(scope) {
+    const part = await deferOnClient(
+      scope,
+      scope.needs.settings,
+      callsModule,
+      (it) => it.startCalls(scope),
+    );
     scope.onReconfigure((next) => {
-      calls.limits = next;
+      if (part.current !== undefined) part.current.calls.limits = next;
       return true;
     });
     const routes: AdminRoutes = {
       path: "/services",
       unboundedBodies: true,
       async fetch(request, visitor) {
-        const requestId = host.id();
-        const response = await calls.answer(request, operator(visitor), requestId);
-        response.headers.set(requestIdHeader, requestId);
-        return response;
+        const { answer } = part.current ?? await part.get();
+        return await answer(request, visitor);
       },
     };
     scope.contribute(adminRoutes, routes);

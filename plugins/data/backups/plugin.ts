@@ -6,7 +6,6 @@
 import { resolve } from "node:path";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import {
   type BackupOptions,
   type Backups,
@@ -19,29 +18,26 @@ import { identity } from "../../../core/contracts/identity.ts";
 import { privatePaths, settings } from "../../../core/contracts/node.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { spores } from "../../../core/contracts/spores.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { duration } from "../../../core/kernel/config.ts";
-import { definePlugin, live, type Permissions, type Plugin } from "../../../core/kernel/plugin.ts";
+import {
+  definePlugin,
+  live,
+  maybe,
+  type Permissions,
+  type Plugin,
+  type Scope,
+} from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { BackupWriter } from "../../shared/backup/file.ts";
-import type { S3Options } from "../../shared/backup/s3/client.ts";
 import { keyPaths, s3Config, s3Permissions } from "../../shared/backup/s3/config.ts";
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
 import { restoreComparisons } from "../../shared/backup/partial_restores.ts";
 import { sessionShards } from "../../shared/backup/shard_requests.ts";
+import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
-import type { Destination } from "./destination.ts";
-import { folderDestination } from "./folder.ts";
 import { OpenedStores } from "./opened_stores.ts";
-import { restoreBackup, unpause } from "./restore.ts";
-import { backupRoutes } from "./routes.ts";
-import { ScheduledBackups } from "./schedule.ts";
-import { takeBackup } from "./take.ts";
-import { applicationSources } from "../../shared/views/application_status.ts";
-import { backupsSource } from "./last_backup.ts";
 
 const takeRules: OptionRules<BackupOptions> = {
   signal: option.signal,
@@ -87,39 +83,34 @@ function permissions({ folder, s3 }: Config): Permissions {
   return isS3Url(folder) ? s3Permissions(s3) : { read: [folder], write: [folder] };
 }
 
-async function openDestination(
-  folder: string,
-  cluster: string,
-  options: Omit<S3Options, "env">,
-): Promise<Destination> {
-  if (!isS3Url(folder)) return folderDestination(resolve(options.baseDir, folder), cluster);
-  const { bucketDestination } = await import("./bucket.ts");
-  return await bucketDestination(parseS3Url(folder), cluster, {
-    ...options,
-    env: readEnvIfGranted,
-  });
-}
+const needs = {
+  settings,
+  identity,
+  spores,
+  cron: maybe(cron),
+  engine: coordination,
+  logs: live(replicationLog),
+  shards: live(sessionShards),
+  audits: live(auditLogs),
+  receivers: live(outboxReceivers),
+  comparisons: live(restoreComparisons),
+};
+
+/** The scope of this plugin, for its parts. */
+export type BackupsScope = Scope<Config, typeof needs>;
+
+const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Takes and restores backups of the cluster's data. */
 const plugin: Plugin<Backups> = definePlugin({
   name: "mycnet.backups",
   summary: "Backs up sessions, stores, cron jobs and routing rules, and restores them.",
   provides: backups,
-  needs: {
-    settings,
-    identity,
-    spores,
-    cron,
-    engine: coordination,
-    logs: live(replicationLog),
-    shards: live(sessionShards),
-    audits: live(auditLogs),
-    receivers: live(outboxReceivers),
-    comparisons: live(restoreComparisons),
-  },
+  needs,
   config: config.meta({ "x-remote": [] }),
   permissions,
-  async setup({ config, needs, host, signal, own, contribute }): Promise<Backups> {
+  async setup(scope): Promise<Backups> {
+    const { config, needs, host, signal, own, contribute } = scope;
     const running = { count: 0 };
     contribute(reloadGuards, {
       holds: () => running.count > 0 ? "a running backup or restore" : undefined,
@@ -137,26 +128,27 @@ const plugin: Plugin<Backups> = definePlugin({
     for (const path of keyPaths(s3)) contribute(privatePaths, resolve(baseDir, path));
     // Workers often share the full nodes' configuration file.
     if (folder !== undefined && needs.settings.type === "sclerotia") {
-      const { cluster } = needs.identity.self;
-      const destination = await openDestination(folder, cluster, { host, config: s3, baseDir });
-      const schedule = { ...config, destination };
-      const scheduled = own(new ScheduledBackups(dependencies, needs.cron, schedule));
-      if (!isS3Url(folder)) contribute(privatePaths, resolve(baseDir, folder));
-      contribute(healthSources, () => scheduled.health());
-      for (const metric of scheduled.metrics) contribute(metricFamilies, metric);
+      await (await serverModule()).startSchedule(scope, dependencies, folder);
     }
-    contribute(adminRoutes, backupRoutes(dependencies));
-    contribute(applicationSources, backupsSource(needs.engine));
+    const server = await deferOnClient(
+      scope,
+      needs.settings,
+      serverModule,
+      (it) => it.startServer(scope, dependencies),
+    );
+    async function* take(options: BackupOptions): AsyncGenerator<Uint8Array> {
+      yield* (await server.get()).take(options);
+    }
     return {
       take(options = {}) {
         validateStrictly("take", options, takeRules);
-        return takeBackup(dependencies, new BackupWriter(host), options);
+        return take(options);
       },
       async restore(open, options = {}) {
         validateStrictly("restore", options, restoreRules);
-        return await restoreBackup(dependencies, open, options);
+        return await (await server.get()).restore(open, options);
       },
-      unpause: () => unpause(dependencies, {}),
+      unpause: async () => await (await server.get()).unpause(),
     };
   },
 });

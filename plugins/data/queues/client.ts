@@ -29,7 +29,8 @@ import { Adder } from "./adder.ts";
 import { changeJobs, destroyQueue } from "./bulk.ts";
 import type { Connection } from "./connection.ts";
 import { Results } from "./results.ts";
-import { type Job, stateOf } from "./state/jobs.ts";
+import type { Job } from "./state/jobs.ts";
+import { stateOf } from "./state/place.ts";
 import { type JobEnd, jobLabel, jobStates, noSuchJob } from "./wire.ts";
 
 const pageJobs = 500;

@@ -1,4 +1,4 @@
-/** The replication logs of a node: those that it hosts, and those whose primaries it looks up. */
+/** The replication logs that a node hosts, and operators' commands on any log. */
 import { encode } from "@mycnet/protocols/codec";
 import { isAssembled } from "@mycnet/protocols/frame";
 import {
@@ -15,7 +15,6 @@ import {
   type LogDefinition,
   logLimits,
   type LogStatus,
-  type ReplicationLog,
   type ShardState,
 } from "../../../core/contracts/replication_log.ts";
 import type { Store } from "../../../core/contracts/store.ts";
@@ -30,26 +29,21 @@ import { copyOf } from "../../../core/kit/slab.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
-import { batchType, Channel } from "./channel.ts";
+import { batchType, type Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { dropLog } from "./drop.ts";
 import { type EntryBudgets, entryBudgets } from "./entry_budget.ts";
 import { Flusher } from "./flusher.ts";
+import type { FollowedLogs } from "./followed_logs.ts";
 import { HostMonitor } from "./host_monitor.ts";
 import { LogHost, type LogHostDependencies } from "./hosted_log.ts";
 import { JointStop } from "./joint_stop.ts";
 import { SharedJournal } from "./journal/shared_journal.ts";
 import { acceptLoss, listLogs, type OperationDependencies } from "./operations.ts";
-import { Reachability } from "./reachability.ts";
-import { RecordWriter } from "./record_writer.ts";
-import { LogRecords } from "./records.ts";
 import type { LogStorage } from "./replicator.ts";
 import { unplaced } from "./status.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
 import { TransferWatch } from "./transfer_watch.ts";
-
-/** The logs whose records one node follows. */
-const maxFollowed = 1024;
 
 const definitionRules: OptionRules<LogDefinition> = {
   name: {
@@ -71,6 +65,7 @@ export interface LogsDependencies {
   readonly host: Host;
   readonly control?: { readonly leaving: boolean } | undefined;
   readonly config: LogConfig;
+  readonly followed: FollowedLogs;
   readonly identity: Identity;
   readonly policy: Policy;
   readonly peers: Peers;
@@ -82,8 +77,8 @@ export interface LogsDependencies {
   readonly memoryLimitBytes: number | undefined;
 }
 
-/** The `replication-log` plugin's capability. It has no periodic work until it is used. */
-export class Logs implements ReplicationLog, AsyncDisposable {
+/** Hosts logs. It has no periodic work until it is used. */
+export class Logs implements AsyncDisposable {
   static {
     bindMethods(this);
   }
@@ -94,15 +89,12 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   readonly #dependencies: LogsDependencies;
   readonly #stopped = new AbortController();
   readonly #owned = new DisposableStack();
-  readonly #records = new Map<string, LogRecords>();
   readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
-  readonly #writer: RecordWriter;
   readonly #channel: Channel;
   readonly #flusher: Flusher;
   readonly #budgets: EntryBudgets;
   readonly #storage: LogStorage | undefined;
   readonly #monitor: HostMonitor;
-  readonly #reachability: Reachability;
   readonly #sweeper: Sweeper;
   #hostedShards = 0;
   #isClosing = false;
@@ -117,8 +109,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   constructor(dependencies: LogsDependencies) {
     this.#dependencies = dependencies;
     const { host, policy, peers, config, store } = dependencies;
-    this.#writer = new RecordWriter(host, dependencies.coordination, this.#stopped.signal);
-    const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
+    const channel = this.#channel = dependencies.followed.channel;
     const flusher = this.#flusher = new Flusher(host, () => {
       this.#storage?.shared.commit();
       channel.flush();
@@ -147,7 +138,6 @@ export class Logs implements ReplicationLog, AsyncDisposable {
       answer,
     });
     this.#monitor = this.#owned.use(monitor);
-    this.#reachability = this.#owned.use(new Reachability(host, channel, this.hosted));
     this.#sweeper = this.#owned.use(
       new Sweeper({
         ...dependencies,
@@ -160,11 +150,6 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     this.#owned.use(host.on(settingsChanged, () => changed())); // To register a new datacenter.
     this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
     this.#owned.use(host.on(peerUp, ({ id }) => resend(id)));
-  }
-
-  /** The logs that this node calls without hosting them, and of which it reaches no host. */
-  get unreachable(): LogRecords[] {
-    return this.#reachability.unreachable;
   }
 
   /** True if the cluster has no other full node or host, as in development. */
@@ -196,7 +181,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     policy.demand(self, "serve", name);
     if (durability === "disk" && !config.persistent) {
       host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
-      const notReady = () => unplaced(this.routes(name));
+      const notReady = () => unplaced(this.#dependencies.followed.routes(name));
       return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
     }
     const storage = durability === "disk" ? this.#storage : undefined;
@@ -219,28 +204,6 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     return this.#start({ definition: complete, open, storage });
   }
 
-  hosts(name: string): boolean {
-    return this.hosted.has(name);
-  }
-
-  routes(name: string): LogRecords {
-    return this.#records.get(name) ?? this.#follow(name);
-  }
-
-  #follow(name: string): LogRecords {
-    if (this.#records.size >= maxFollowed) {
-      throw new MycnetError("overloaded", `this node already follows ${maxFollowed} logs`);
-    }
-    const { host, coordination } = this.#dependencies;
-    const records = new LogRecords(host, coordination, name, this.#writer);
-    this.#records.set(name, records);
-    withoutCallContext(() => {
-      records.watch(this.#stopped.signal);
-      this.#reachability.follow(records);
-    });
-    return records;
-  }
-
   status(): Promise<readonly LogStatus[]> {
     return listLogs(this.#operationDependencies);
   }
@@ -253,12 +216,13 @@ export class Logs implements ReplicationLog, AsyncDisposable {
     return dropLog(this.#operationDependencies, name);
   }
 
-  onDropped(erase: EraseStates): Disposable {
+  onDropped(erase: EraseStates): AsyncDisposable {
     this.#sweeper.erasers.add(erase);
     return {
-      [Symbol.dispose]: () => {
+      [Symbol.asyncDispose]: () => {
         this.#sweeper.erasers.delete(erase);
         this.#sweeper.restart(); // No sweep may miss the states of a plugin that is reloading.
+        return Promise.resolve();
       },
     };
   }
@@ -295,7 +259,7 @@ export class Logs implements ReplicationLog, AsyncDisposable {
   #start(parts: Pick<LogHostDependencies, "definition" | "open" | "storage">): HostedLog {
     const { host, config, identity } = this.#dependencies;
     const { name } = parts.definition;
-    const records = this.routes(name);
+    const records = this.#dependencies.followed.routes(name);
     let log: LogHost;
     let isDisposed = false;
     const start = (chooseGeneration: (stored: number) => number): void => {
@@ -345,10 +309,6 @@ export class Logs implements ReplicationLog, AsyncDisposable {
         return log[Symbol.asyncDispose]();
       },
     };
-  }
-
-  get isPersistent(): boolean {
-    return this.#dependencies.config.persistent;
   }
 
   get #operationDependencies(): OperationDependencies {

@@ -4,54 +4,92 @@
  * replicator.ts is the data path of a log, and placer.ts decides which nodes hold each shard.
  * `@mycnet/protocols/replication` has the rules that make both safe.
  */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
-import { holders } from "../../../core/contracts/holders.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
-import { nodeControl, settings, stayHooks } from "../../../core/contracts/node.ts";
+import { nodeControl, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
-import { type ReplicationLog, replicationLog } from "../../../core/contracts/replication_log.ts";
+import {
+  type HostedLog,
+  type ReplicationLog,
+  replicationLog,
+} from "../../../core/contracts/replication_log.ts";
 import { store } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
-import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
-import { config } from "./config.ts";
-import { Logs } from "./logs.ts";
-import { logFamilies, logHealth, logHoldings, logRoutes } from "./reports.ts";
+import { config, type LogConfig } from "./config.ts";
+import { FollowedLogs } from "./followed_logs.ts";
+
+/** The unreachable logs that health names. */
+const maxReasons = 8;
+
+const needs = {
+  identity,
+  policy,
+  peers,
+  coordination,
+  store: maybe(store),
+  settings: maybe(settings),
+  control: maybe(nodeControl),
+  work: live(runningWork),
+};
+
+/** The scope of this plugin, for its parts. */
+export type LogScope = Scope<LogConfig, typeof needs>;
+
+const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Provides sharded primary-backup logs. */
 const plugin: Plugin<ReplicationLog> = definePlugin({
   name: "replication-log",
   summary: "Replicates sharded logs to backups, which take over if a primary fails.",
   provides: replicationLog,
-  needs: {
-    identity,
-    policy,
-    peers,
-    coordination,
-    store: maybe(store),
-    settings: maybe(settings),
-    control: maybe(nodeControl),
-    work: live(runningWork),
-  },
+  needs,
   config,
-  setup(scope): ReplicationLog {
+  async setup(scope): Promise<ReplicationLog> {
     const { host, needs, own, contribute } = scope;
+    const { identity, policy } = needs;
     const config = liveConfig(scope);
-    const memoryLimitBytes = needs.settings?.memoryLimitBytes;
-    const logs = own(new Logs({ ...needs, host, config, memoryLimitBytes }));
-    contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
-    contribute(holders, {
-      holdings: (absence) => logHoldings(logs, absence),
-      handOver: logs.handOver,
+    const isHosted = (name: string): boolean => logs.current?.hosted.has(name) ?? false;
+    const followed = own(new FollowedLogs({ ...needs, host, isHosted }));
+    const logs = await deferOnClient(
+      scope,
+      identity.self,
+      serverModule,
+      (it) => it.startServer(scope, config, followed),
+    );
+    contribute(metricFamilies, followed.metric);
+    contribute(healthSources, () => {
+      const reason = followed.problems.slice(0, maxReasons).join("; ");
+      return reason === "" ? { status: "healthy" } : { status: "degraded", reason };
     });
-    contribute(reloadGuards, { holds: () => logs.hosted.size > 0 ? "shards" : undefined });
-    contribute(healthSources, () => logHealth(logs, config));
-    contribute(adminRoutes, logRoutes(logs));
-    for (const family of logFamilies(logs)) contribute(metricFamilies, family);
-    return logs;
+    return {
+      host(definition, open) {
+        if (logs.current !== undefined) return logs.current.host(definition, open);
+        policy.demand(identity.self, "serve", definition.name);
+        let hosted: HostedLog | undefined;
+        return {
+          ...logs.register((it) => hosted = it.host(definition, open)),
+          primary: (shard) => hosted?.primary(shard),
+          hostingProblem: () => hosted?.hostingProblem?.(),
+        };
+      },
+      get isPersistent() {
+        return config.persistent;
+      },
+      hosts: isHosted,
+      routes: (name) => followed.routes(name),
+      status: async () => await (await logs.get()).status(),
+      acceptLoss: async (name, shard) => await (await logs.get()).acceptLoss(name, shard),
+      drop: async (name) => await (await logs.get()).drop(name),
+      onDropped(erase) {
+        const registration = logs.register((it) => it.onDropped(erase));
+        return { [Symbol.dispose]: () => void registration[Symbol.asyncDispose]() };
+      },
+    };
   },
 });
 export default plugin;

@@ -13,14 +13,14 @@ const maxDials = 3;
 export class Reachability implements Disposable {
   readonly #host: Host;
   readonly #channel: Channel;
-  readonly #hosted: ReadonlyMap<string, unknown>;
+  readonly #isHosted: (name: string) => boolean;
   readonly #misses = new Map<LogRecords, number>();
   #timer: Disposable | undefined;
 
-  constructor(host: Host, channel: Channel, hosted: ReadonlyMap<string, unknown>) {
+  constructor(host: Host, channel: Channel, isHosted: (name: string) => boolean) {
     this.#host = host;
     this.#channel = channel;
-    this.#hosted = hosted;
+    this.#isHosted = isHosted;
   }
 
   /** The logs of which no host can be reached. */
@@ -40,7 +40,7 @@ export class Reachability implements Disposable {
   }
 
   #isCutOff({ name, hosts }: LogRecords): boolean {
-    return !this.#hosted.has(name) && hosts.length > 0 &&
+    return !this.#isHosted(name) && hosts.length > 0 &&
       !hosts.some(({ node }) => this.#channel.isLinked(node));
   }
 

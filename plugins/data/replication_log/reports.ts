@@ -27,10 +27,6 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
   const singleCopy = copies > 1 && !logs.isOnlyNode ? singleCopyProblem(logs) : [];
   reasons.push(...singleCopy);
-  for (const { name, hosts } of logs.unreachable) {
-    const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
-    reasons.push(`"${name}" has all shards out of service: none of its hosts answers (${nodes})`);
-  }
   for (const name of logs.unhosted) {
     reasons.push(
       `"${name}" has shards out of service, because this node no longer hosts it; ` +
@@ -188,15 +184,11 @@ export function logFamilies(logs: Logs): MetricFamily[] {
     name: string,
     help: string,
     value: (log: LogHost) => number,
-    notHosted: () => { labels: { log: string }; value: number }[] = () => [],
   ): MetricFamily => ({
     name: `mycnet_shards_${name}`,
     help,
     type: "gauge",
-    read: () =>
-      [...logs.hosted].map(([log, it]) => ({ labels: { log }, value: value(it) })).concat(
-        notHosted(),
-      ),
+    read: () => [...logs.hosted].map(([log, it]) => ({ labels: { log }, value: value(it) })),
   });
   const led = (log: LogHost) => log.placers.filter((it) => it.shard.leader !== undefined);
   return [
@@ -210,7 +202,6 @@ export function logFamilies(logs: Logs): MetricFamily[] {
       "unavailable",
       "Shards that do not answer, as far as this node can tell.",
       (log) => log.placers.filter((it) => isUnavailable(log, it)).length,
-      () => logs.unreachable.map((it) => ({ labels: { log: it.name }, value: it.shards ?? 0 })),
     ),
     gauge(
       "short_of_copies",

@@ -1,45 +1,20 @@
-/** The ways to a type's data: from a program, from another node and over the admin endpoint. */
+/** The ways to a type's data: from another node and over the admin endpoint. */
 import { z } from "zod";
 import { isAssembled } from "@mycnet/protocols/frame";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { MessageHandler } from "../../../core/contracts/peers.ts";
-import type {
-  SessionCollection,
-  SessionDefinition,
-  SessionListOptions,
-  SessionQueryOptions,
-} from "../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
-import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
 import type { OpenShards } from "../../shared/backup/shard_requests.ts";
 import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
-import type { ClientDependencies, OpenClient } from "./data/client.ts";
-import { entryOf, listSessions, queryOf, totalOf } from "./data/listing.ts";
-import { answer } from "./data/server.ts";
-import { inVersion } from "./data/state_conversion.ts";
+import { totalOf } from "./data/listing.ts";
+import { answer, type ServerDependencies } from "./data/server.ts";
 import { deleteOne, detailsOf, pageOf, retryTimers } from "./data/views.ts";
 
 /** How long the admin endpoint waits for a shard, in ms. Its clients wait for 30 s. */
 const adminTimeoutMs = 15_000;
 
-const keyPart = {
-  expected: "a string of valid Unicode",
-  accepts: (it: unknown) => typeof it === "string" && it.isWellFormed(),
-};
-const queryRules: OptionRules<SessionQueryOptions> = {
-  timeout: option.duration,
-  signal: option.signal,
-};
-const listRules: OptionRules<SessionListOptions> = {
-  ...queryRules,
-  prefix: keyPart,
-  after: keyPart,
-  states: option.boolean,
-};
-
 /** Returns the handler of `sessions.data` requests. */
-export function dataHandler(dependencies: ClientDependencies): MessageHandler {
+export function dataHandler(dependencies: ServerDependencies): MessageHandler {
   return {
     request(exchange, _fields, body) {
       answer(dependencies, exchange.link.peer, isAssembled(body) ? body : new Uint8Array(body))
@@ -50,33 +25,6 @@ export function dataHandler(dependencies: ClientDependencies): MessageHandler {
         .catch((error) => exchange.fail(encodeFailure(failureOf(error, "the request failed"))));
       return { item() {}, end() {}, writable() {}, closed() {} };
     },
-  };
-}
-
-/** See `Node.sessions`. */
-export function collectionOf(open: OpenClient, definition: SessionDefinition): SessionCollection {
-  const shardsFor = ({ timeout, signal }: SessionQueryOptions) =>
-    open(definition.name, {
-      signal,
-      timeoutMs: timeout === undefined ? undefined : parseDuration(timeout),
-    });
-  const total = (method: string, of: "sessions" | "bytes") => async (options = {}) => {
-    validateStrictly(method, options, queryRules);
-    return await totalOf(await shardsFor(options), of);
-  };
-  async function* list(options: SessionListOptions = {}) {
-    validateStrictly("list", options, listRules);
-    const shards = await shardsFor(options);
-    const { stateVersion = 1 } = definition.session;
-    for await (const batch of listSessions(shards, { ...queryOf(options), stateVersion })) {
-      const sessions = await inVersion(shards, stateVersion, batch);
-      for (const session of sessions) yield entryOf(definition, session);
-    }
-  }
-  return {
-    list: list as SessionCollection["list"],
-    count: total("count", "sessions"),
-    bytes: total("bytes", "bytes"),
   };
 }
 

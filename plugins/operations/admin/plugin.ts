@@ -20,7 +20,7 @@ import {
   type Settings,
   settings,
 } from "../../../core/contracts/node.ts";
-import { memberState, memberStates, peers } from "../../../core/contracts/peers.ts";
+import { memberStates, peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { healthSources } from "../../../core/contracts/telemetry.ts";
 import { views } from "../../../core/contracts/views.ts";
@@ -29,7 +29,6 @@ import { createLogger, type Host } from "../../../core/kernel/host.ts";
 import {
   definePlugin,
   live,
-  type LiveList,
   type Needs,
   type Plugin,
   type Scope,
@@ -42,13 +41,11 @@ import {
   isWildcard,
   parseHostPort,
 } from "../../../core/kit/address.ts";
+import { deferOnClient, deferredParts, startAll } from "../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { loopStalls } from "../../shared/node/loop_stalls.ts";
-import { hasStateKey, isSecretsOnly } from "../../shared/storage/sealing.ts";
 import { ignoreFolder } from "../../shared/storage/state_files.ts";
 import { Access, ownToken } from "./access.ts";
-import { AdminApp } from "./app.ts";
-import { clusterRoutes } from "./cluster.ts";
-import { eventsRoute } from "./events.ts";
 import {
   adminNotePath,
   adminTokenPath,
@@ -59,10 +56,7 @@ import {
   readToken,
   tokenFiles,
 } from "../../shared/http/token_files.ts";
-import { pageRoutes } from "./pages.ts";
-import { routes } from "./routes.ts";
-import { AdminServer, hostCheck } from "../../shared/http/server.ts";
-import type { EndpointView } from "./summaries.ts";
+import { AdminServer } from "../../shared/http/server.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 
 const config = z.strictObject({
@@ -183,12 +177,6 @@ async function keepTokens(
   scope.own({ [Symbol.asyncDispose]: async () => await firstRead?.then(() => polling) });
 }
 
-/** Returns the current first element of a live list. */
-function first<T>(list: LiveList<T>): T | undefined {
-  for (const value of list) return value;
-  return undefined;
-}
-
 /**
  * Formats a bound address for local clients. A wildcard cannot be dialled, so it becomes loopback.
  */
@@ -197,8 +185,24 @@ function reachable({ host, port }: HostPort): string {
   return formatHostPort(isWildcard(host) ? loopback : host, port);
 }
 
-/** How long a join request waits for gossip membership to learn of the cluster, in ms. */
-const introductionMs = 2000;
+const needs = {
+  settings,
+  control: nodeControl,
+  peers: live(peers),
+  services: live(services),
+  delivery: live(delivery),
+  views: live(views),
+  routes: live(adminRoutes),
+  parts: live(deferredParts),
+  states: live(memberStates),
+  stalls: live(loopStalls),
+  application: live(applicationSources),
+};
+
+/** The scope of this plugin, for its parts. */
+export type AdminPluginScope = Scope<z.output<typeof config>, typeof needs>;
+
+const endpointModule = lazyModule(() => import("./endpoint.ts"));
 
 /** The `admin` plugin, which serves the node's HTTP admin endpoint. */
 export const adminPlugin: Plugin<Admin> = definePlugin({
@@ -206,18 +210,7 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
   summary:
     "Admin HTTP endpoint on loopback: health, peers, topology, and the routes of other plugins.",
   provides: admin,
-  needs: {
-    settings,
-    control: nodeControl,
-    peers: live(peers),
-    services: live(services),
-    delivery: live(delivery),
-    views: live(views),
-    routes: live(adminRoutes),
-    states: live(memberStates),
-    stalls: live(loopStalls),
-    application: live(applicationSources),
-  },
+  needs,
   config: config.meta({
     "x-remote": ["bindAddress", "rate", "bodyTimeout", "drainTimeout", "listen"],
   }),
@@ -234,56 +227,16 @@ export const adminPlugin: Plugin<Admin> = definePlugin({
     const bind = { host: named === "" ? "0.0.0.0" : named, port };
     const access = new Access(host, needs.settings.id, config.rate);
     await keepTokens(scope, needs.settings, access);
-    const view: EndpointView = {
-      settings: needs.settings,
-      control: needs.control,
-      wallTime: () => host.wallTime(),
-      resources: () => host.resources?.(needs.settings.stateDir),
-      encrypted: hasStateKey,
-      secretsOnly: isSecretsOnly,
-      peers: () => first(needs.peers),
-      services: () => first(needs.services),
-      delivery: () => first(needs.delivery),
-      views: () => first(needs.views),
-      addresses: () => first(needs.peers)?.addresses ?? [],
-      stalls: () => first(needs.stalls)?.summary(host.now()),
-      introduced: async (id) => {
-        const untilMs = host.now() + introductionMs;
-        const awaited = () =>
-          needs.states.size > 0 && memberState(needs.states, id) === undefined &&
-          first(needs.peers)?.get(id)?.gossipAddress !== undefined;
-        while (awaited() && host.now() < untilMs) await host.sleep(20, scope.signal);
-      },
+    const app = await deferOnClient(
+      scope,
+      needs.settings,
+      endpointModule,
+      (it) => it.startApp(scope, access, bind),
+    );
+    const fetch = async (request: Request): Promise<Response> => {
+      if (needs.parts.size > 0) await startAll(needs.parts);
+      return await (app.current ?? await app.get()).fetch(request);
     };
-    const createRoutes = () => {
-      const table = [
-        ...clusterRoutes({
-          host,
-          access,
-          signal: scope.signal,
-          views: view.views,
-          applicationSources: needs.application,
-        }),
-        ...routes(view, host.log),
-        eventsRoute({
-          host,
-          access,
-          stateOf: (id) => memberState(needs.states, id),
-          signal: scope.signal,
-        }),
-      ];
-      return [...table, ...pageRoutes(view, access, table, needs.routes)];
-    };
-    const app = new AdminApp({
-      control: needs.control,
-      createRoutes,
-      checkHost: hostCheck(config.listen ? bind.host : "localhost", config.allowedHosts),
-      access,
-      host,
-      bodyTimeoutMs: config.bodyTimeout,
-    });
-    scope.own(needs.routes.each((group, plugin) => app.add(group, plugin)));
-    const fetch = (request: Request) => app.fetch(request);
     if (!config.listen) return { address: undefined, fetch };
 
     const served = scope.own(new AdminServer(host, bind, fetch, config.drainTimeout));

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import memberlist from "../testdata/memberlist.json" with { type: "json" };
 import serf from "../testdata/serf.json" with { type: "json" };
+import { crc32 } from "../../crc32.ts";
 import { encodeUtf8 } from "../../utf8.ts";
 import { hex, messagesOf, toyCipher, unhex } from "../testing.ts";
 import {
   checkCrc,
   compress,
-  crc32,
   crcOverhead,
   decompress,
   GossipKeyring,

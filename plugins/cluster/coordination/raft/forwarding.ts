@@ -16,8 +16,9 @@ import type { CallOptions, Client } from "../../../../core/contracts/services.ts
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { CallError, isServiceError, serviceError } from "../../../../core/kit/failure.ts";
+import type { coordinationHandlers } from "./handlers.ts";
 import type { Member } from "./member.ts";
-import { type coordinationHandlers, coordinationService } from "./service.ts";
+import { coordinationService } from "./service.ts";
 
 const firstHop = "consensus.message/coordination/forward";
 const secondHop = "consensus.message/coordination/forwarded";

@@ -11,8 +11,8 @@ import { kernelNode } from "../../../../simulator/node.ts";
 import { simulate } from "../../../../simulator/simulate.ts";
 import type { Simulation } from "../../../../simulator/simulation.ts";
 import { RaftDisk } from "./disk.ts";
+import { coordinationHandlers, type ServiceSetup } from "./handlers.ts";
 import { Member } from "./member.ts";
-import { coordinationHandlers, type ServiceSetup } from "./service.ts";
 
 /** A member that leads a group of itself. @param readMs how long its stored state takes to read. */
 async function alone(sim: Simulation, readMs = 0): Promise<Member> {

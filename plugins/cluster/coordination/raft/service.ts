@@ -5,54 +5,22 @@
  * from its own history, so watches need not load the leader. A watcher names the revision that it
  * has, and gets either all later changes or the error `forgotten`.
  */
-import { joinBytes } from "@mycnet/protocols/bytes";
 import {
   type CommandOutcome,
-  type CommandRefusal,
   coordinationLimits,
   type CoordinationOrigin,
-  entrySize,
-  isLockTable,
   nameFault,
   RangeIndex,
-  recoveryMark,
   restoreFloor,
   type TableChange,
-  type TableEntry,
-  type TableQuery,
   type TableRange,
-  type Transaction,
-  transactionSize,
-  unpackTransaction,
 } from "@mycnet/protocols/coordination";
-import { isNodeId, type Principal } from "@mycnet/protocols/identity";
-import { defaultRaftConfig, type RaftMember } from "@mycnet/protocols/raft";
+import { isNodeId } from "@mycnet/protocols/identity";
+import type { RaftMember } from "@mycnet/protocols/raft";
 import { z } from "zod";
 import type { TableView } from "../../../../core/contracts/coordination.ts";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import { removedMemoriesKey } from "../../../../core/contracts/memory.ts";
-import { shardsTable } from "../../../../core/contracts/replication_log.ts";
-import type { Handlers, ServiceDefinition } from "../../../../core/contracts/services.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
-import { CallError, serviceError } from "../../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { defineService } from "../../../../core/kit/define_service.ts";
-import { backupsTable, raiseFormat } from "../../../shared/backup/records.ts";
-import { formatRecord, notFinalized } from "../../../shared/node/cluster_format.ts";
-import { formatOf, isOutdatedWrite } from "./format.ts";
-import { type Member, NotLeading } from "./member.ts";
-
-/** How often the watcher of a quiet table is sent the current revision, in ms. */
-const bookmarkMs = 10_000;
-
-/** A piece of a table ends with the entry that makes it larger than this, in bytes. */
-const pieceBytes = 256 * 1024;
-
-/**
- * A change of more keys, as when a session ends, may not fit a message. Watchers then read the
- * table again.
- */
-const maxChanged = 1024;
 
 /** The highest floor of revisions. It leaves room for them to stay safe integers. */
 const maxFloor = restoreFloor(Infinity);
@@ -62,9 +30,6 @@ const isName = (it: unknown) => nameFault(it, "name") === undefined;
 const name = z.string().min(1).max(coordinationLimits.nameLength);
 const [minTtlMs, maxTtlMs] = coordinationLimits.ttlMs;
 
-/** The most bytes of commits in one message. It exceeds the largest transaction. */
-const batchBytes = 4 << 20;
-
 /** The most keys that one call reads. */
 export const maxReads = 1024;
 
@@ -73,9 +38,6 @@ export const maxFollowed = 4096;
 
 /** The most key and prefix ranges that one stream filters by. */
 export const maxRanges = 1024;
-
-/** A stream reports its revision after skipping this many changes outside its ranges. */
-const maxSkipped = 256;
 
 const range = z.object({ key: z.string().optional(), prefix: z.string().optional() });
 const query = range.extend({
@@ -116,11 +78,14 @@ function pairs<A, B>(most: number, isValid: (a: unknown, b: unknown) => boolean)
 }
 
 /** The outcome of a commit. In the common case that its conditions held, only the revision. */
-type ShortOutcome = CommandOutcome | number;
-const short = (it: CommandOutcome): ShortOutcome => it.held ? it.revision : it;
-
+export type ShortOutcome = CommandOutcome | number;
 /** A {@linkcode TableEntry} without the table and key, which the caller knows. */
-type ShortEntry = readonly [valueBytes: number, created: number, revision: number, session: number];
+export type ShortEntry = readonly [
+  valueBytes: number,
+  created: number,
+  revision: number,
+  session: number,
+];
 
 /** The status of a Raft group, as one member sees it. */
 export interface GroupStatus extends CoordinationOrigin {
@@ -229,251 +194,6 @@ export const offeredService = defineService(coordinationService.name, {
   },
 });
 
-/** The dependencies of {@linkcode coordinationHandlers}. */
-export interface ServiceSetup {
-  /** Returns this node's member, or undefined while it restarts. */
-  readonly member: () => Member | undefined;
-  /** Authorizes writes to the records of memory regions and shards. */
-  readonly policy: Policy;
-  /** Lets a node join, if it is needed. */
-  readonly admit: (member: number, node: string) => boolean;
-}
-
-type MethodsOf<D> = D extends ServiceDefinition<infer M> ? M : never;
-
-/** The handlers of {@linkcode offeredService}. */
-export function coordinationHandlers(
-  { member: running, policy, admit }: ServiceSetup,
-): Handlers<ServiceDefinition<MethodsOf<typeof offeredService>>> {
-  /** Bytes of uncommitted writes, by writer. */
-  const undecided = new FairShareQuota(defaultRaftConfig.maxUncommittedBytes);
-  /**
-   * Bytes of listings in flight, by reader. A listing retains its entries even if they are
-   * overwritten.
-   */
-  const listed = new FairShareQuota(2 * coordinationLimits.stateBytes);
-  /** Runs `work` on the member, and turns {@linkcode NotLeading} into a redirect. */
-  const leading = async <T>(work: (member: Member) => T | Promise<T>): Promise<T> => {
-    try {
-      return await work(present());
-    } catch (error) {
-      if (!(error instanceof NotLeading)) throw error;
-      throw serviceError(
-        coordinationService,
-        "not_leading",
-        { leader: error.leader },
-        error.message,
-      );
-    }
-  };
-  const present = (): Member => {
-    const member = running();
-    if (member === undefined) throw new CallError("unavailable", "this Raft member is starting");
-    return member;
-  };
-  return {
-    open: ({ ttlMs }, { caller }) =>
-      leading(async (member) => {
-        const [{ revision, refused }] = await member.propose([{
-          kind: "open",
-          owner: caller.id,
-          ttlMs,
-        }]);
-        if (refused === undefined) return revision;
-        throw new CallError("overloaded", "the Raft group has reached its session limit");
-      }),
-    renew: ({ session }, { caller }) => leading((member) => member.renew(session, caller.id)),
-    close: ({ session }, { caller }) => leading((member) => close(member, caller, session)),
-    commit: (input, { caller }) =>
-      leading((member) => commit(member, undecided, policy, caller, input)),
-    raise: ({ floor }, { caller }) => leading((member) => raise(member, caller, floor)),
-    read: (keys) => leading((member) => read(member, keys)),
-    async *list({ table, query = {}, prefixes }, { caller }) {
-      const { revision, entries } = await leading(async (member) => {
-        await member.fresh();
-        return viewOf(member, table, query, prefixes);
-      });
-      const bytes = entries.reduce((sum, it) => sum + entrySize(it), 0);
-      if (!listed.take(caller.id, bytes)) {
-        throw new CallError("overloaded", `"${caller.id}" has too much unread response data`);
-      }
-      try {
-        if (prefixes !== undefined) yield { revision, entries: [], isPinned: true };
-        for (const piece of pieces(entries)) yield { revision, entries: piece };
-      } finally {
-        listed.give(caller.id, bytes);
-      }
-    },
-    changes: ({ tables, after, ranges = [] }, { signal }) =>
-      changes(present(), new Set(tables), indexRanges(ranges), after, signal),
-    status: () => statusOf(present()),
-    join: ({ member, node }, { caller }) =>
-      leading((present) => {
-        if (caller.type !== "sclerotia" || caller.id !== node) {
-          throw new CallError(
-            "permission_denied",
-            "only a full node may join the Raft group, and only on its own behalf",
-          );
-        }
-        if (present.raft.role !== "leader") throw new NotLeading(present.leader);
-        return admit(member, node);
-      }),
-  };
-}
-
-async function close(member: Member, caller: Principal, session: number): Promise<null> {
-  if (await member.owns(caller.id, session)) {
-    await member.propose([{ kind: "close", sessions: [session] }]);
-  }
-  return null;
-}
-
-async function raise(member: Member, caller: Principal, floor: number): Promise<null> {
-  if (caller.type !== "sclerotia") {
-    throw new CallError("permission_denied", "only a full node may raise the revision");
-  }
-  await member.fresh();
-  // A member of release 4 would stop at this command.
-  if (formatOf(member.state) < raiseFormat) {
-    throw new CallError("not_finalized", notFinalized(raiseFormat, "Raising revisions").message);
-  }
-  await member.propose([{ kind: "raise", floor }]);
-  return null;
-}
-
-function viewOf(
-  { state }: Member,
-  table: string,
-  query: TableQuery,
-  prefixes: readonly string[] | undefined,
-): TableView {
-  const entries = prefixes === undefined
-    ? state.query(table, query)
-    : [...state.tables].filter((name) => prefixes.some((it) => name.startsWith(it)))
-      .flatMap((it) => state.list(it));
-  return { revision: state.revision, entries };
-}
-
-async function commit(
-  member: Member,
-  undecided: FairShareQuota,
-  policy: Policy,
-  caller: Principal,
-  { session, answered, commits }: {
-    session: number;
-    answered: number;
-    commits: [number, unknown][];
-  },
-): Promise<ShortOutcome[]> {
-  const owner = caller.id;
-  const commands = commits.map(([sequence, packed], i) => {
-    const transaction = unpackTransaction(packed);
-    if (transaction === undefined) {
-      throw new CallError(
-        "invalid_argument",
-        `commits.${i}: the transaction is malformed or exceeds the limits`,
-      );
-    }
-    return { kind: "commit" as const, session, sequence, answered, transaction };
-  });
-  const bytes = commands.reduce((sum, it) => sum + transactionSize(it.transaction), 0);
-  if (bytes > batchBytes) {
-    throw new CallError(
-      "invalid_argument",
-      `commits: ${bytes} bytes exceed the limit of ${batchBytes}`,
-    );
-  }
-  // A new leader may have yet to learn of the session.
-  if (member.state.session(session)?.owner === owner || await member.owns(owner, session)) {
-    // A lagging member might refuse as `early` a write that the leader has committed.
-    if (member.state.hasFormerHolders) await member.fresh();
-    if (!undecided.take(owner, bytes)) {
-      throw new CallError("overloaded", `"${owner}" has too many uncommitted writes`);
-    }
-    try {
-      const refusals = commands.map((it) => refusal(member, policy, caller, it.transaction));
-      const allowed = commands.filter((_, i) => refusals[i] === undefined);
-      const outcomes = allowed.length === 0 ? [] : await member.propose(allowed, bytes);
-      const { revision } = member.state;
-      let next = 0;
-      return refusals.map((refused) =>
-        refused ? { revision, held: false, refused } : short(outcomes[next++])
-      );
-    } finally {
-      undecided.give(owner, bytes);
-    }
-  }
-  const { revision } = member.state;
-  return commands.map(() => ({ revision, held: false, refused: "no_session" }));
-}
-
-/** Returns the reason to refuse a transaction, if any. The rest of its batch is unaffected. */
-function refusal(
-  { state }: Member,
-  policy: Policy,
-  writer: Principal,
-  transaction: Transaction,
-): CommandRefusal | undefined {
-  const { then, else: other = [] } = transaction;
-  for (const { table, key, value } of other.length === 0 ? then : [...then, ...other]) {
-    if (table === recoveryMark.table) return "reserved";
-    const isOfOperators = table === formatRecord.table || table === backupsTable;
-    if (isOfOperators && writer.type !== "sclerotia") return "reserved";
-    const isOfSpores = table === "spores" || table.startsWith("election/spores.");
-    if (isOfSpores && writer.type !== "sclerotia") return "reserved";
-    if (table === "memory") {
-      const name = key === removedMemoriesKey && then[0]?.table === table ? then[0].key : key;
-      const reason = policy.refusal(writer, "hold", name);
-      if (reason !== undefined) {
-        policy.refused(writer, "hold", name, reason);
-        return "reserved";
-      }
-    }
-    if (table === shardsTable) {
-      if (isOutdatedWrite(state, transaction)) return "reserved";
-      const [name] = key.split("/");
-      const reason = policy.refusal(writer, "serve", name);
-      if (reason !== undefined) {
-        policy.refused(writer, "serve", name, reason);
-        return "reserved";
-      }
-    }
-    // Spore writers tell two histories apart themselves, and nodes need spores to find the new one.
-    if (state.hasFormerHolders && value !== undefined && isLockTable(table) && !isOfSpores) {
-      return "early";
-    }
-  }
-  return undefined;
-}
-
-async function read(member: Member, keys: readonly [table: string, key: string][]) {
-  await member.fresh();
-  const { state } = member;
-  const found: (ShortEntry | null)[] = [];
-  const values: Uint8Array[] = [];
-  let bytes = 0;
-  for (const [table, key] of keys) {
-    const it = state.get(table, key);
-    found.push(it === undefined ? null : [it.value.length, it.created, it.revision, it.session]);
-    if (it !== undefined) values.push(it.value);
-    if ((bytes += it?.value.length ?? 0) >= pieceBytes) break;
-  }
-  return { revision: state.revision, found, values: joinBytes(values) };
-}
-
-/** Splits entries into lists that each fit a message. The last may be empty. */
-function* pieces(entries: readonly TableEntry[]): Generator<TableEntry[], void, undefined> {
-  let [piece, bytes]: [TableEntry[], number] = [[], 0];
-  for (const entry of entries) {
-    piece.push(entry);
-    bytes += 1000 + entry.value.length;
-    if (bytes < pieceBytes) continue;
-    yield piece;
-    [piece, bytes] = [[], 0];
-  }
-  yield piece;
-}
-
 /** A range that names its table. */
 export interface NamedRange extends TableRange {
   readonly table: string;
@@ -487,76 +207,4 @@ export function indexRanges(ranges: readonly NamedRange[]): Map<string, RangeInd
     indexes.get(it.table)!.add(it, null);
   }
   return indexes;
-}
-
-async function* changes(
-  member: Member,
-  tables: ReadonlySet<string>,
-  ranges: ReadonlyMap<string, RangeIndex<null>>,
-  after: number,
-  signal: AbortSignal,
-): AsyncGenerator<TableChange, void, undefined> {
-  using watcher = member.watch(tables, signal);
-  let [at, told, skipped] = [after, after, 0];
-  /** The revision at which the stream has caught up. Infinity once that has been reported. */
-  let present = member.state.revision;
-  for (let isQuiet = false; !signal.aborted;) {
-    if (member.isClosed) throw new CallError("unavailable", "this Raft member is stopping");
-    if (member.isCutOff) {
-      throw new CallError("unavailable", "this Raft member has no contact with a leader");
-    }
-    if (member.isStuck) {
-      throw new CallError("unavailable", "this Raft member is waiting for its disk");
-    }
-    const missed = member.history.after(at, tables);
-    if (missed === undefined) throw serviceError(coordinationService, "forgotten", {});
-    for (const { revision, entries: all } of missed.changes) {
-      const entries = all.filter(({ table, key }) => ranges.get(table)?.covers({ key }) ?? true);
-      if (entries.length > maxChanged) throw serviceError(coordinationService, "forgotten", {});
-      if (entries.length === 0 && (present < Infinity || ++skipped < maxSkipped)) continue;
-      [told, skipped] = [revision, 0];
-      yield { revision, entries };
-    }
-    const hasMoved = missed.revision > at;
-    at = missed.revision;
-    if (at >= present || !hasMoved && (present < Infinity || isQuiet && at > told)) {
-      [present, isQuiet] = [Infinity, false];
-      yield { revision: told = at, entries: [] };
-      continue; // The wait must start in the same turn as the last check.
-    }
-    if (hasMoved) continue; // More changes may have arrived while the consumer was reading.
-    const waited = await watcher.changed(bookmarkMs);
-    isQuiet = waited.isQuiet;
-    at = Math.max(at, waited.unchanged); // Other tables may have filled all the history meanwhile.
-  }
-}
-
-function statusOf({ leader, raft, state }: Member): GroupStatus {
-  const caughtUp = new Set(raft.progress().filter((it) => it.isCaughtUp).map(({ id }) => id));
-  return {
-    ...state.origin,
-    leader,
-    term: raft.term,
-    // After a restart, only a leader can tell which changes of members have committed.
-    members: (leader === undefined ? raft.membership.members : reportedMembers(raft)).map((it) => ({
-      ...it,
-      isCaughtUp: caughtUp.has(it.id),
-    })),
-  };
-}
-
-/**
- * Returns the members to report. Until a change has committed, a quorum of the old voters is needed
- * too. So unless the group shrinks, the old voters are reported, and the new ones as learners.
- */
-function reportedMembers(
-  { membership, committedMembership }: Member["raft"],
-): readonly RaftMember[] {
-  const { members } = membership;
-  const old = (committedMembership.previous ?? committedMembership.members).filter((it) =>
-    it.votes
-  );
-  if (old.length === 0 || old.length > members.filter((it) => it.votes).length) return members;
-  const others = members.filter(({ id }) => !old.some((it) => it.id === id));
-  return [...old, ...others.map((it) => ({ ...it, votes: false }))];
 }

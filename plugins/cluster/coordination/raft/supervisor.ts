@@ -40,12 +40,13 @@ import { RaftDisk } from "./disk.ts";
 import type { MembershipView, RaftParticipant } from "./formation.ts";
 import { checkBackupFormat, firstRecords, keepFormat, noRecords } from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
+import { coordinationHandlers } from "./handlers.ts";
 import { Handover, rolesOf } from "./handover.ts";
 import { loadState, Member } from "./member.ts";
 import { OtherGroups } from "./other_groups.ts";
 import { Placement, type PlacementSetup } from "./placement.ts";
 import { isDamage, noQuorumRemedy, Repair } from "./repair.ts";
-import { coordinationHandlers, coordinationService, offeredService } from "./service.ts";
+import { coordinationService, offeredService } from "./service.ts";
 import { StepDown } from "./step_down.ts";
 
 /** The name of the messages between Raft members. */

@@ -35,7 +35,6 @@ import {
 import { claimOf } from "@mycnet/protocols/claims";
 import { textOf } from "@mycnet/protocols/text";
 import type { SigningAuthority } from "../certificates.ts";
-import { readAuthority, usualIntermediateDays } from "../authority.ts";
 import { fingerprint, tagsProblem, validUntil } from "../../../shared/certificates/chain.ts";
 import { type EnrolmentRecord, enrolmentTag } from "../enrolment/slots.ts";
 import { readIntermediate } from "../intermediate.ts";
@@ -150,6 +149,7 @@ export class NodeIssuer implements Issuer, EnrolmentRecord, Disposable {
         },
       );
     }
+    const { readAuthority, usualIntermediateDays } = await import("../authority.ts");
     const authority = await readAuthority(root);
     const validityMs = usualIntermediateDays * 86_400_000;
     const until = validUntil(new X509Certificate(authority.certificate));

@@ -2,10 +2,10 @@
  * The configuration of the `swim` plugin: addresses, keys, seeds, and protocol settings that
  * override a preset.
  */
-import { type SwimConfig, swimPresets } from "@mycnet/protocols/swim";
+import type { SwimConfig } from "@mycnet/protocols/swim";
 import { z } from "zod";
 import { duration, requiredDuration } from "../../../../core/kernel/config.ts";
-import { parseKey } from "./keys.ts";
+import { parseKey } from "./key_text.ts";
 
 const address = z.string().max(300)
   .regex(/^(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]*):\d{1,5}$/, "must be host:port");
@@ -13,7 +13,7 @@ const count = (least: number, most: number) => z.int().min(least).max(most);
 const span = () => requiredDuration({ maxMs: 86_400_000 });
 
 /** The settings of {@linkcode SwimConfig} as a user writes them. Durations have no `Ms` suffix. */
-const tuning = {
+export const tuning = {
   probeInterval: requiredDuration({ minMs: 10, maxMs: 600_000 })
     .describe("Time between probes (the SWIM protocol period)."),
   probeTimeout: requiredDuration({ minMs: 5, maxMs: 600_000 })
@@ -164,14 +164,3 @@ export const swimConfig = z.strictObject({
 
 /** The parsed configuration. Durations are in ms. */
 export type SwimPluginConfig = z.output<typeof swimConfig>;
-
-/** The SWIM machine's configuration: the preset with the user's overrides. */
-export function machineConfig(config: SwimPluginConfig): SwimConfig {
-  const preset = swimPresets[config.preset];
-  const set = Object.keys(tuning)
-    .map((key) =>
-      [`${key}Ms` in preset ? `${key}Ms` : key, config[key as keyof typeof tuning]] as const
-    )
-    .filter(([, value]) => value !== undefined);
-  return { ...preset, ...Object.fromEntries(set) };
-}

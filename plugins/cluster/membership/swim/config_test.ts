@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { swimPresets } from "@mycnet/protocols/swim";
-import { machineConfig, swimConfig } from "./config.ts";
+import { swimConfig } from "./config.ts";
+import { machineConfig } from "./machine_config.ts";
 
 const parse = (value: unknown) => machineConfig(swimConfig.parse(value));
 

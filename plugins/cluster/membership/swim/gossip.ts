@@ -30,7 +30,8 @@ import { bindMethods } from "../../../../core/kit/bind_methods.ts";
 import { clusterEvents, RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import type { GossipDriver } from "./driver.ts";
 import type { FailoverPort } from "./failover_port.ts";
-import { type KeySource, parseKey } from "./keys.ts";
+import { parseKey } from "./key_text.ts";
+import type { KeySource } from "./keys.ts";
 import { endpointOf, type Layer, type LayerHandler, type LayerMember } from "./layer.ts";
 import {
   followCoalesced,

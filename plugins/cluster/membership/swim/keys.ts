@@ -26,21 +26,7 @@ import {
 import { createCipheriv, createDecipheriv, timingSafeEqual } from "node:crypto";
 import { ghash } from "@noble/ciphers/_polyval.js";
 import { parseSettings } from "../../../shared/encoding/settings_json.ts";
-
-/** Decodes a base64 key. Returns undefined unless it is 16, 24 or 32 bytes. */
-export function parseKey(text: string): Uint8Array | undefined {
-  try {
-    const key = Uint8Array.fromBase64(text);
-    return [16, 24, 32].includes(key.length) ? key : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-/** Encodes a key as base64. */
-export function formatKey(key: Uint8Array): string {
-  return Uint8Array.from(key).toBase64();
-}
+import { formatKey, parseKey } from "./key_text.ts";
 
 /** The key settings of the plugin's configuration. */
 interface KeyConfig {

@@ -5,7 +5,8 @@ import { codeOf } from "../../../../core/kernel/errors.ts";
 import { FakeHost } from "../../../../core/kernel/fakes.ts";
 import { createHost } from "../../../../core/kernel/real_host.ts";
 import { testSettings } from "../../../../tests/harness/settings.ts";
-import { formatKey, gcmCipher, KeyReplacement, loadKeys, parseKey } from "./keys.ts";
+import { formatKey, parseKey } from "./key_text.ts";
+import { gcmCipher, KeyReplacement, loadKeys } from "./keys.ts";
 
 const lines: string[] = [];
 const host = createHost({ log: (_level, message) => void lines.push(message) });

@@ -21,7 +21,7 @@ import {
 } from "@mycnet/protocols/swim";
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { formatKey } from "./keys.ts";
+import { formatKey } from "./key_text.ts";
 import {
   datacenterOf,
   endpointOf,

@@ -20,12 +20,10 @@
  * A disconnect cancels the call, unless it has an idempotency key with which the client may fetch
  * the result later. A stopping gateway waits for in-flight calls (in_flight.ts).
  */
-import { z } from "zod";
 import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
 import {
   chunksOf,
   limitBody,
-  maxBodyBytes,
   mediaType,
   parseBody,
   readJson,
@@ -44,7 +42,6 @@ import type {
   ServiceListing,
   Services,
 } from "../../../../core/contracts/services.ts";
-import { duration } from "../../../../core/kernel/config.ts";
 import { errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
@@ -68,29 +65,12 @@ import { Catalog, type PublishedMethod } from "./catalog.ts";
 import { checkTransport } from "./transport_check.ts";
 import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
-import { defaultMaxStreams } from "./stream_quota.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
-import { type InFlightCall, InFlightCalls, type InFlightLimits, maxDrainMs } from "./in_flight.ts";
+import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
 import { enterKey, replayedResponse, scopedKey } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
 import type { KeyedRequest, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { errorReason } from "../../../../core/kit/error_reason.ts";
-
-/** The fields of a gateway's configuration that bound its calls. */
-export const limitsConfig = {
-  maxCalls: z.int().min(1).max(100_000).default(2048).describe(
-    "Maximum concurrent calls; further ones fail as overloaded. One client may use at most " +
-      "half, and may have that many response streams too.",
-  ),
-  maxStreams: z.int().min(1).max(1_000_000).optional().describe(
-    "Maximum open response streams; further ones fail as overloaded. Default: " +
-      `${defaultMaxStreams}, or maxCalls if that is higher.`,
-  ),
-  maxBodyBytes: z.int().min(1).max(16 * maxBodyBytes).default(maxBodyBytes)
-    .describe("Maximum size of a call's input and of each uploaded item, in bytes."),
-  drainTimeout: duration("5s", { maxMs: maxDrainMs })
-    .describe("How long to wait for in-flight calls when the gateway stops."),
-};
 
 type Limits = InFlightLimits & { readonly maxBodyBytes: number };
 

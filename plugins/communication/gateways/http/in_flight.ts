@@ -18,11 +18,10 @@ import { type Host, raceTimeout, type Timer } from "../../../../core/kernel/host
 import { CallError } from "../../../../core/kit/failure.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { type Deadline, Deadlines } from "../../../../core/kit/time.ts";
+import { maxDrainMs } from "./limits.ts";
 import { type StreamLimits, StreamQuota } from "./stream_quota.ts";
 import { Sweep } from "./sweep.ts";
 
-/** The longest time for which a stopping gateway waits for sockets and calls together, in ms. */
-export const maxDrainMs = 25_000;
 /** How long an endless stream may be idle while the gateway stops, in ms. */
 const quietMs = 100;
 /** How often endless streams are checked while the gateway stops, in ms. */

@@ -3,9 +3,9 @@ import { z } from "zod";
 import { isToken } from "../../../shared/http/token_files.ts";
 import { duration, requiredDuration } from "../../../../core/kernel/config.ts";
 import { bindField, isLoopback, parseHostPort } from "../../../../core/kit/address.ts";
-import { limitsConfig } from "../http/calls.ts";
 import { recheckLimits } from "../../../shared/calls/recheck.ts";
 import type { NamedCallOptions } from "../../../../core/contracts/services.ts";
+import { limitsConfig } from "../http/limits.ts";
 
 const names = z.array(
   z.string()

@@ -2,7 +2,8 @@
 import type { Host } from "../../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { requestFields } from "../../../../core/kit/request_id.ts";
-import { type Job, stateOf } from "../state/jobs.ts";
+import type { Job } from "../state/jobs.ts";
+import { stateOf } from "../state/place.ts";
 import type { Queue } from "../state/queue.ts";
 
 /** An outage can fail a whole backlog. Lines beyond this rate have the level `debug`. */

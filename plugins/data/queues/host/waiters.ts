@@ -1,7 +1,8 @@
 /** The requests that wait for jobs of one queue to finish. */
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
-import { isFinished, stateOf } from "../state/jobs.ts";
+import { isFinished } from "../state/jobs.ts";
 import { failureReasonOf } from "../state/outcome.ts";
+import { stateOf } from "../state/place.ts";
 import type { Queue } from "../state/queue.ts";
 import { type JobEnd, longPollMs, messageBytes } from "../wire.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";

@@ -3,8 +3,9 @@ import type { AddedJob } from "../../../../core/contracts/queues.ts";
 import { shortLived } from "../../../../core/kit/short_lived.ts";
 import type { NewJob } from "../../../shared/shards/jobs.ts";
 import type { JobStop, Watch } from "../../../shared/shards/watched_jobs.ts";
-import { type FinishedState, isFinished, type Job, positionOf, stateOf } from "./jobs.ts";
+import { type FinishedState, isFinished, type Job, positionOf } from "./jobs.ts";
 import { isConflict, isRetry, rememberOrigin } from "./origins.ts";
+import { stateOf } from "./place.ts";
 import type { Queue } from "./queue.ts";
 
 type Identity = Pick<NewJob, "id" | "replace" | "watch" | "origin">;

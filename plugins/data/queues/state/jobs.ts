@@ -25,6 +25,7 @@ import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../../core/contracts/queues.ts";
 import type { Bundling } from "../../../shared/shards/engine.ts";
 import type { QueueSettings } from "../../../shared/shards/jobs.ts";
+import { stateOf } from "./place.ts";
 import type { RateWindow } from "./rate.ts";
 import type { JobStop, Watcher } from "../../../shared/shards/watched_jobs.ts";
 import { RowLayout } from "../../../shared/shards/row_layout.ts";
@@ -229,11 +230,6 @@ export const standInPrefix = "@overtaken:";
 /** Returns the number with which the key of an index row ends. */
 export function positionOf(place: string): number {
   return parseInt(place.slice(-positionLength), 36);
-}
-
-/** Returns the state that an index row stands for. */
-export function stateOf({ place }: Pick<Job, "place">): JobState {
-  return place.slice(0, place.indexOf("/")) as JobState;
 }
 
 /** True if a job has ended. */

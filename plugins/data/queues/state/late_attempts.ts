@@ -13,8 +13,8 @@ import {
   type LostAttempt,
   positionOf,
   standInPrefix,
-  stateOf,
 } from "./jobs.ts";
+import { stateOf } from "./place.ts";
 import type { Queue } from "./queue.ts";
 
 /**

@@ -19,12 +19,12 @@ import {
   latestMs,
   type Meta,
   newMeta,
-  stateOf,
   unreadPrefix,
 } from "./jobs.ts";
 import { JobIds } from "./job_ids.ts";
 import { Keys, readyIndexes } from "./keys.ts";
 import { isUncertain } from "./outcome.ts";
+import { stateOf } from "./place.ts";
 import { afterRefund, limitedUntil } from "./rate.ts";
 import { RunningJobs } from "./running_jobs.ts";
 import { deleteOldestJob, expireNextRow, promoteDelayedJob } from "./timed_work.ts";

@@ -12,9 +12,10 @@ import {
 import { Table } from "../../../shared/shards/table.ts";
 import { addJob } from "./adding.ts";
 import { endAttempt } from "./ending.ts";
+import { stateOf } from "./place.ts";
 import { startJob } from "./starting.ts";
 import { ModelQueue } from "./fakes.ts";
-import { jobLayout, queueBundling, stateOf } from "./jobs.ts";
+import { jobLayout, queueBundling } from "./jobs.ts";
 import { Queue } from "./queue.ts";
 
 const anySettings = fc.record({

@@ -22,9 +22,9 @@ import {
   newMeta,
   positionOf,
   queueBundling,
-  stateOf,
 } from "./jobs.ts";
 import { Keys, type Lane } from "./keys.ts";
+import { stateOf } from "./place.ts";
 
 const indexes = ["waiting", "delayed", "running", ...finishedStates, "keyed"];
 const inputLost = "its input was lost with a damaged disk";

@@ -33,13 +33,8 @@ import type {
   IndexResult,
 } from "../indexes/requests.ts";
 import { indexesFormat } from "../indexes/spec.ts";
-import {
-  answer,
-  type DataRequest,
-  type DataResponse,
-  notHosted,
-  type ServerDependencies,
-} from "./server.ts";
+import { notHosted } from "./not_hosted.ts";
+import type { DataRequest, DataResponse } from "./server.ts";
 import { needsNewerCode } from "./state_conversion.ts";
 
 /** The first release whose hosts answer these requests. */
@@ -62,7 +57,10 @@ const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed
 const lastConverters = new WeakMap<LogRoutes, string>();
 
 /** The dependencies of {@linkcode shardOpener}. */
-export interface ClientDependencies extends ServerDependencies {
+export interface ClientDependencies {
+  readonly log: ReplicationLog;
+  /** Answers a request for a shard that this node hosts. */
+  readonly answerLocally: (body: Uint8Array) => Promise<Uint8Array>;
   readonly host: Host;
   readonly identity: Identity;
   readonly messenger: Messenger;
@@ -306,7 +304,7 @@ class ShardClient implements TypeShards, IndexHosts {
     try {
       return await orAborted(
         owner === self.id
-          ? answer(this.#dependencies, self, body)
+          ? this.#dependencies.answerLocally(body)
           : messenger.request(owner, "sessions.data", body, options),
         options.signal,
       );

@@ -16,6 +16,7 @@ import type { SessionHost } from "../host/session_host.ts";
 import type { IndexRequests, IndexWrites } from "../indexes/requests.ts";
 import { indexReads, indexWrites } from "../indexes/server.ts";
 import { shardMigration } from "../schema/shard_migration.ts";
+import { notHosted } from "./not_hosted.ts";
 import { shardBackup } from "./shard_backup.ts";
 import type { ShardHandlers } from "./shard_handlers.ts";
 import { shardReads } from "./shard_reads.ts";
@@ -29,9 +30,6 @@ export interface ServerDependencies {
   readonly policy: Policy;
   readonly audits: LiveList<AuditSink>;
 }
-
-/** The message of a node whose program does not host a type, or not yet. */
-export const notHosted = "that node does not host the type";
 
 const handlers: ShardHandlers<keyof ShardRequests> = {
   ...shardReads,

@@ -9,7 +9,7 @@ import { raceTimeout } from "../../../../core/kernel/host.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
-import { convertHere } from "../data/state_conversion.ts";
+import { convertHere } from "../data/local_conversion.ts";
 import { type LiveRow, recordRows, type RowRange } from "../host/row_order.ts";
 import { Semaphore } from "../host/semaphore.ts";
 import { stepBytes, stepRows } from "./backfill.ts";

@@ -16,10 +16,6 @@ import { defined, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { json } from "../../../shared/http/problem.ts";
-import { type AdminRoutes, adminRoutes } from "../../../../core/contracts/admin.ts";
-import { identity, type Policy, policy } from "../../../../core/contracts/identity.ts";
-import { type Messenger, messenger } from "../../../../core/contracts/messenger.ts";
 import {
   drained,
   type DrainOptions,
@@ -28,7 +24,15 @@ import {
   type NodeControl,
   nodeControl,
   type NodeReport,
+  rollingRestarts,
 } from "../../../../core/contracts/node.ts";
+import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
+import { json } from "../../../shared/http/problem.ts";
+import { type AdminRoutes, adminRoutes } from "../../../../core/contracts/admin.ts";
+import { identity, type Policy, policy } from "../../../../core/contracts/identity.ts";
+import { type Messenger, messenger } from "../../../../core/contracts/messenger.ts";
+import { deferOnClient } from "../../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { isReady } from "../../../shared/node/readiness.ts";
 import { type IncomingExchange, type Peers, peers } from "../../../../core/contracts/peers.ts";
 import { type Services, services } from "../../../../core/contracts/services.ts";
@@ -36,7 +40,6 @@ import { healthSources, metricsSources } from "../../../../core/contracts/teleme
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { anySignal } from "../../../../core/kit/timeout.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
@@ -51,8 +54,6 @@ import {
 import { coordination } from "../../../../core/contracts/coordination.ts";
 import { holders } from "../../../../core/contracts/holders.ts";
 import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
-import { ownChannel } from "./rolling_restart.ts";
-import { rollingRestartRoutes } from "./rolling_restart_routes.ts";
 import { route, routeGroup } from "../../../shared/http/router.ts";
 import { decodeAs } from "../../../shared/encoding/decoding.ts";
 
@@ -104,6 +105,8 @@ const reportSchema = z.lazy(() =>
   })
 );
 
+const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
+
 /** The plugin. It is always present. */
 const plugin: Plugin<Maintenance> = definePlugin({
   name: "upkeep",
@@ -117,10 +120,12 @@ const plugin: Plugin<Maintenance> = definePlugin({
     messenger,
     services,
     holders: live(holders),
+    restarts: live(rollingRestarts),
     engines: live(coordination),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup({ needs, host, own, contribute, signal, closing, lasting }): Maintenance {
+  async setup(scope): Promise<Maintenance> {
+    const { needs, host, own, contribute, signal, closing, lasting } = scope;
     const departures = lasting("departures", () => ({}));
     const { self } = needs.identity;
     const stopped = anySignal(signal, closing);
@@ -138,8 +143,10 @@ const plugin: Plugin<Maintenance> = definePlugin({
     });
     contribute(adminRoutes, routesOf(node, needs.identity.self.id));
     const current = () => ({ maintenance: node, services: needs.services.list() });
-    const channel = ownChannel(needs.identity.self.id, current);
-    contribute(adminRoutes, rollingRestartRoutes(channel, host, signal));
+    await deferOnClient(scope, self, restartRoutesModule, (it) => {
+      const routes = it.rollingRestartRoutes(self.id, current, host, signal);
+      needs.restarts.each(() => contribute(adminRoutes, routes));
+    });
     contribute(
       healthSources,
       () =>

@@ -7,7 +7,9 @@ import {
 } from "../../../../core/contracts/node.ts";
 import { services } from "../../../../core/contracts/services.ts";
 import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { ownChannel, RollingRestart } from "./rolling_restart.ts";
+import { lazyModule } from "../../../shared/node/lazy_module.ts";
+
+const restartModule = lazyModule(() => import("./rolling_restart.ts"));
 
 /** It has no dependency, so a restart in progress outlives a reload. */
 const plugin: Plugin<RollingRestarts> = definePlugin({
@@ -22,6 +24,7 @@ const plugin: Plugin<RollingRestarts> = definePlugin({
         maintenance: node.get(maintenance),
         services: node.get(services).list(),
       });
+      const { ownChannel, RollingRestart } = await restartModule();
       const restart = new RollingRestart(ownChannel(node.id, current), host, options);
       await restart.prepare();
       return await restart.run();

@@ -10,7 +10,7 @@ import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { RollingRestartProgress } from "../../../../core/contracts/node.ts";
 import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
-import { type RestartChannel, RollingRestart } from "./rolling_restart.ts";
+import { ownChannel, RollingRestart } from "./rolling_restart.ts";
 import { route, routeGroup } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/network/rolling-restart";
@@ -41,10 +41,12 @@ interface Status {
 
 /** The routes. @param stopped aborts when the plugin stops, which cancels the restart. */
 export function rollingRestartRoutes(
-  channel: RestartChannel,
+  node: string,
+  current: Parameters<typeof ownChannel>[1],
   host: Host,
   stopped: AbortSignal,
 ): AdminRoutes {
+  const channel = ownChannel(node, current);
   let status: Status = { state: "idle" };
   let cancel = new AbortController();
 

@@ -2,43 +2,20 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { networkHealth, type NodeView, stats } from "../summaries.ts";
-import { adminRoutes } from "../../../../core/contracts/admin.ts";
-import { coordination, type TableEntry } from "../../../../core/contracts/coordination.ts";
-import { discovery } from "../../../../core/contracts/discovery.ts";
-import { identity, nodeRemoval, policy } from "../../../../core/contracts/identity.ts";
-import { messenger } from "../../../../core/contracts/messenger.ts";
-import { maintenance, nodeControl, settings } from "../../../../core/contracts/node.ts";
-import { type LinkInfo, type PeerInfo, peers } from "../../../../core/contracts/peers.ts";
-import { balancer, services } from "../../../../core/contracts/services.ts";
+import type { TableEntry } from "../../../../core/contracts/coordination.ts";
+import type { LinkInfo, PeerInfo } from "../../../../core/contracts/peers.ts";
 import type { NodeAction } from "../../../../core/contracts/views.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
-import { live, type Providers } from "../../../../core/kernel/plugin.ts";
+import type { Providers } from "../../../../core/kernel/plugin.ts";
 import { hasStateKey, isSecretsOnly } from "../../../shared/storage/sealing.ts";
 import { withTimeout } from "../../../../core/kit/timeout.ts";
-import { type OwnEvent, type Recorder, recorders } from "../../../../core/node/recorder.ts";
+import type { OwnEvent, Recorder } from "../../../../core/node/recorder.ts";
+import type { needs } from "./needs.ts";
 import type { Counters, Sampler } from "./sampler.ts";
 import { servesViews } from "./survey.ts";
 import { type Digest, latestThatFit, maxEvents, maxListed, maxTables } from "./wire.ts";
 import { tryDecodeAs } from "../../../shared/encoding/decoding.ts";
-
-/** The plugin's required capabilities. */
-export const needs = {
-  settings,
-  control: nodeControl,
-  identity,
-  policy,
-  peers,
-  messenger,
-  services,
-  maintenance,
-  removal: nodeRemoval,
-  recorders: live(recorders),
-  routes: live(adminRoutes),
-  balancers: live(balancer),
-  discoveries: live(discovery),
-  engines: live(coordination),
-};
 
 /** The dependencies of the local views and actions. */
 export interface ViewsDependencies extends Providers<typeof needs> {

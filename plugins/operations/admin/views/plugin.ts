@@ -10,43 +10,22 @@
  * Only full nodes may run actions on other nodes. A hyphae may run on an untrusted machine, so it
  * can do neither, and it serves no views to other nodes.
  */
-import { RateLimiter } from "@mycnet/protocols/balancing";
 import { messageTypes } from "@mycnet/protocols/frame";
-import type { Principal } from "@mycnet/protocols/identity";
-import { privateViews } from "@mycnet/protocols/policy";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { isKnownOnlyIndirectly } from "../summaries.ts";
+import { definePlugin, type Plugin, type Scope } from "../../../../core/kernel/plugin.ts";
+import { deferOnClient, startAll } from "../../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { tableUsed } from "../../../../core/contracts/coordination.ts";
-import { dialUnanswered, type IncomingExchange, linkUp } from "../../../../core/contracts/peers.ts";
-import { type LogLine, type Views, views } from "../../../../core/contracts/views.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
+import { dialUnanswered, linkUp } from "../../../../core/contracts/peers.ts";
+import { type Views, views } from "../../../../core/contracts/views.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
-import { act, counters, digest, needs, type ViewsDependencies, viewsOf } from "./local_node.ts";
-import type { NodeFacts } from "./cluster_view.ts";
-import { historyLength, levels } from "../../../../core/node/recorder.ts";
-import { type Sample, Sampler, stepMs } from "./sampler.ts";
-import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
-import {
-  digestSchema,
-  latestThatFit,
-  linesSchema,
-  maxAnswerBytes,
-  maxListed,
-  maxTables,
-  type Question,
-  questionSchema,
-} from "./wire.ts";
-import { currentRelease } from "../../../shared/node/release.ts";
+import { needs } from "./needs.ts";
+import { maxListed, maxTables } from "./wire.ts";
 
-const name = "node.views";
-/** How long another node has to answer, in ms. */
-const timeouts = { digest: digestMs, lines: 2000, view: 12_000, action: 30_000 };
-/** The most nodes that a notice among log lines names. */
-const maxNamedNodes = 20;
+/** The scope of this plugin, for its parts. */
+export type ViewsScope = Scope<unknown, typeof needs>;
+
+const viewsModule = lazyModule(() => import("./node_views.ts"));
 
 /** The plugin. It is always present. */
 const plugin: Plugin<Views> = definePlugin({
@@ -55,25 +34,34 @@ const plugin: Plugin<Views> = definePlugin({
   provides: views,
   needs,
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup({ needs, host, signal, own, lasting }): Views {
-    const [recorder] = needs.recorders;
+  async setup(scope): Promise<Views> {
+    const { needs, host, own, lasting } = scope;
     const missed = new Set<string>();
     const tables = lasting("tables", () => new Set<string>());
     own(host.on(dialUnanswered, (id) => keepLatest(missed, id, maxListed)));
     own(host.on(linkUp, ({ peer }) => void missed.delete(peer.id)));
     own(host.on(tableUsed, (table) => keepLatest(tables, table.slice(0, 209), maxTables)));
-    const sampler = needs.settings.type === "hyphae"
-      ? undefined
-      : new Sampler(host, () => counters(needs), lasting("samples", (): Sample[] => []));
-    if (sampler !== undefined) own(host.every(stepMs, () => sampler.sample()));
-    const node = new NodeViews({ ...needs, host, signal, recorder, missed, tables, sampler });
-    own(needs.peers.handle(messageTypes[name], {
+    const part = await deferOnClient(
+      scope,
+      needs.settings,
+      viewsModule,
+      (it) => it.startViews(scope, { missed, tables }),
+    );
+    own(needs.peers.handle(messageTypes["node.views"], {
       request(exchange, _fields, body) {
-        void node.serve(exchange, body);
+        if (part.current !== undefined) void part.current.serve(exchange, body);
+        else {
+          // The link reuses the body's buffer.
+          const copy = new Uint8Array(body);
+          part.get().then(
+            (it) => it.serve(exchange, copy),
+            (error) => exchange.fail(encodeFailure(failureOf(error, "the request failed"))),
+          );
+        }
         return { item() {}, end() {}, writable() {}, closed() {} };
       },
     }));
-    return node;
+    return part.current ?? forwardTo(() => startAll(needs.parts).then(() => part.get()));
   },
 });
 export default plugin;
@@ -83,250 +71,19 @@ function keepLatest(set: Set<string>, value: string, most: number): void {
   if (set.add(value).size > most) set.delete(set.values().next().value!);
 }
 
-function encode(value: unknown): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(value ?? null));
-}
-
-function nestsWithin(value: unknown, depth: number): boolean {
-  if (typeof value !== "object" || value === null) return true;
-  return depth > 0 && Object.values(value).every((it) => nestsWithin(it, depth - 1));
-}
-
-/**
- * JSON parses at any depth, but copying, comparing or printing a deep value overflows the stack.
- */
-const shallow = z.unknown().refine(
-  (it) => nestsWithin(it, 256),
-  "nested more than 256 levels deep",
-);
-
-function decode<T>(bytes: Uint8Array, schema: z.ZodType<T>, what: string): T {
-  if (bytes.length > maxAnswerBytes) {
-    throw new MycnetError("too_large", `${what} exceeds ${maxAnswerBytes} bytes`);
-  }
-  try {
-    return schema.parse(shallow.parse(JSON.parse(new TextDecoder().decode(bytes))));
-  } catch (cause) {
-    const [issue] = cause instanceof z.ZodError ? cause.issues : [];
-    const field = issue?.path.length ? `${issue.path.join(".")}: ` : "";
-    const why = issue === undefined ? "invalid JSON" : field + issue.message;
-    throw new MycnetError("invalid_argument", `${what} is malformed: ${why}`, { cause });
-  }
-}
-
-/** Rethrows a request's error without the name of its message type, which no operator knows. */
-function withoutMessageName(error: unknown): never {
-  const internal = `"${name}" to node`;
-  if (error instanceof Error && error.message.includes(internal)) {
-    error.message = error.message.replace(internal, "the request to node");
-  }
-  throw error;
-}
-
-function isOfRequest({ fields }: Pick<LogLine, "fields">, request: string | undefined): boolean {
-  return request === undefined || fields.requestId === request;
-}
-
-class NodeViews implements Views {
-  readonly #deps: ViewsDependencies;
-  readonly #survey: Survey;
-  readonly #rate = new RateLimiter({ perSecond: 200, burst: 400 });
-
-  constructor(deps: ViewsDependencies) {
-    const { host, peers, settings } = this.#deps = deps;
-    let hasRoom = true;
-    this.#survey = new Survey({
-      host,
-      cluster: settings.cluster,
-      members: () => {
-        hasRoom = peers.links().length < settings.maxConnections / 2;
-        return this.#members();
-      },
-      canAsk: (id) => settings.type !== "hyphae" && (hasRoom || peers.link(id) !== undefined),
-      digest: (id, after) => this.#ask(id, { ask: "digest", after }, digestSchema),
-    });
-  }
-
-  cluster: Views["cluster"] = () => this.#survey.cluster();
-
-  watch: Views["watch"] = (signal) => this.#survey.watch(anySignal(signal, this.#deps.signal));
-
-  events: Views["events"] = ({ follow, ...rest } = {}) =>
-    this.#survey.events({ ...rest, follow: follow && anySignal(follow, this.#deps.signal) });
-
-  read: Views["read"] = (node, view) => this.#ask(node, { ask: "view", view }, z.unknown());
-
-  act: Views["act"] = async (node, action, by) => {
-    if (action.do === "remove") return await act(this.#deps, node, action, by);
-    const ask = () => this.#ask(node, { ask: "action", action, by }, z.unknown());
-    try {
-      await ask();
-    } catch (error) {
-      if (action.do !== "config" || codeOf(error) !== "link_lost") throw error;
-      // A change that restarts the links loses its response. Repeating it restarts nothing.
-      const { host, signal } = this.#deps;
-      const untilMs = host.now() + timeouts.view;
-      do await host.sleep(roundMs, signal); while (
-        !await this.read(node, "views").catch(() => false) && host.now() < untilMs
-      );
-      await ask();
-    }
+function forwardTo(started: () => Promise<Views>): Views {
+  return {
+    cluster: async () => await (await started()).cluster(),
+    read: async (node, view) => await (await started()).read(node, view),
+    act: async (node, action, by) => await (await started()).act(node, action, by),
+    async *watch(signal) {
+      yield* (await started()).watch(signal);
+    },
+    async *events(options) {
+      yield* (await started()).events(options);
+    },
+    async *logs(options) {
+      yield* (await started()).logs(options);
+    },
   };
-
-  logs: Views["logs"] = (options) => this.#logs(options);
-
-  async *#logs(
-    { node, level = "debug", request, tail = 0, follow }: Parameters<Views["logs"]>[0] = {},
-  ): AsyncIterable<LogLine> {
-    const { host, signal } = this.#deps;
-    const ends = anySignal(follow, signal);
-    const places = new Map<string, string>();
-    const refusing = new Set<string>();
-    for (let isFirst = true; !ends.aborted; isFirst = false) {
-      const known = this.#members().filter((it) =>
-        (isFirst || !it.isIndirect) && !refusing.has(it.id)
-      );
-      for (const id of places.keys()) if (!known.some((it) => it.id === id)) places.delete(id);
-      const ids = node
-        ? [node]
-        : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
-      // Release 4 does not filter by request, so its last `tail` lines may be those of others.
-      const most = isFirst && request === undefined ? tail : historyLength;
-      const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
-        const question = { ask: "lines", after: places.get(node), most, level, request } as const;
-        const { items, last, dropped } = await this.#ask(node, question, linesSchema);
-        places.set(node, last);
-        const at = items[0]?.at ?? host.wallTime();
-        const gap = {
-          at,
-          level: "warn",
-          message: "Log lines were dropped",
-          fields: { dropped },
-        } as const;
-        const wanted = items.filter((it) => isOfRequest(it, request));
-        return [...dropped > 0 ? [gap] : [], ...wanted].map((it) => ({ node, ...it }));
-      }));
-      // Only the first poll fails. Later the node may be restarting, and following should continue.
-      if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;
-      const lines = answers.flatMap((it, i): LogLine[] => {
-        if (it.status === "fulfilled") return it.value;
-        const notice = (message: string): LogLine[] => {
-          const fields = { reason: textOf(it.reason) };
-          return [{ node: ids[i], at: host.wallTime(), level: "warn", message, fields }];
-        };
-        if (codeOf(it.reason) !== "permission_denied") {
-          // The line that a search is for may be on that node.
-          return isFirst && request !== undefined ? notice("Could not read this node's log") : [];
-        }
-        if (node) throw it.reason;
-        refusing.add(ids[i]);
-        return notice("Not permitted to read this node's log");
-      }).sort((a, b) => a.at - b.at);
-      if (isFirst && request !== undefined && !node) lines.push(...this.#unaskedNotice(ids));
-      yield* isFirst ? lines.slice(Math.max(0, lines.length - tail)) : lines;
-      if (follow === undefined) return;
-      await host.sleep(roundMs, ends).catch(() => {});
-    }
-  }
-
-  /** Returns a line that names the members that a search has left out, if there are any. */
-  #unaskedNotice(asked: readonly string[]): LogLine[] {
-    const { host, settings } = this.#deps;
-    const unasked = this.#members().filter((it) => it.type !== "hyphae" && !asked.includes(it.id));
-    if (unasked.length === 0) return [];
-    const names = unasked.slice(0, maxNamedNodes).map((it) => `${it.id} (${it.state})`);
-    if (unasked.length > maxNamedNodes) names.push(`and ${unasked.length - maxNamedNodes} more`);
-    const message = "Could not ask these nodes for their logs";
-    const fields = { nodes: names.join(", ") };
-    return [{ node: settings.id, at: host.wallTime(), level: "warn", message, fields }];
-  }
-
-  /** Handles a request from another node. Never rejects. */
-  async serve(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
-    const { peer } = exchange.link;
-    try {
-      if (peer.type === "hyphae") this.#refuse(peer, "may not read the views of other nodes");
-      if (this.#deps.settings.type === "hyphae") {
-        throw new MycnetError("not_found", "a hyphae has no views; query one of its peers instead");
-      }
-      if (this.#rate.take(peer.id, this.#deps.host.now()) > 0) {
-        throw new MycnetError(
-          "rate_limited",
-          `"${peer.id}" exceeded the rate limit for view requests`,
-        );
-      }
-      const question = decode(body, questionSchema, "the view request");
-      if (question.ask === "action") {
-        if (peer.type !== "sclerotia") this.#refuse(peer, "may not run actions on other nodes");
-        question.by += ` at ${peer.id}`;
-      }
-      const view = question.ask === "lines" ? "logs" : question.ask === "view" ? question.view : "";
-      if (privateViews.includes(view)) this.#deps.policy.demand(peer, "read", view);
-      exchange.respond(encode(await this.#answer(question)));
-    } catch (error) {
-      exchange.fail(encodeFailure(failureOf(error, "the view request failed")));
-    }
-  }
-
-  #refuse(from: Principal, what: string): never {
-    const reason = `"${from.id}" is a ${from.type}, which ${what}`;
-    const remedy = "Send the request from a full node (sclerotia).";
-    this.#deps.policy.refused(from, "send", name, reason, remedy);
-    throw new MycnetError("permission_denied", reason, { remedy });
-  }
-
-  #members(): NodeFacts[] {
-    const { identity: { self }, peers } = this.#deps;
-    const others = peers.list().map((it) => ({ ...it, isIndirect: isKnownOnlyIndirectly(it) }));
-    return [
-      { ...self, release: currentRelease, state: "alive", addresses: peers.addresses },
-      ...others,
-    ];
-  }
-
-  async #ask<T>(node: string, question: Question, schema: z.ZodType<T>): Promise<T> {
-    const { settings, messenger, peers, signal } = this.#deps;
-    if (node !== settings.id && peers.get(node) === undefined) {
-      const hint = didYouMean(node, [settings.id, ...peers.ids()]);
-      throw new MycnetError("unknown_peer", `unknown node ${JSON.stringify(node)}${hint}`);
-    }
-    const bytes = encode(question);
-    const answer = node === settings.id
-      ? encode(await this.#answer(decode(bytes, questionSchema, "the view request")))
-      : await messenger.request(node, name, bytes, { timeout: timeouts[question.ask], signal })
-        .catch(withoutMessageName);
-    return decode(answer, schema, `the response from "${node}"`);
-  }
-
-  #answer(question: Question): unknown {
-    const deps = this.#deps;
-    switch (question.ask) {
-      case "digest":
-        return digest(deps, question.after);
-      case "action":
-        return act(deps, deps.settings.id, question.action, question.by);
-      case "lines": {
-        const all = deps.recorder.lines.after(question.after);
-        const lowest = levels.indexOf(question.level);
-        const items = all.items.filter((it) =>
-          levels.indexOf(it.level) >= lowest && isOfRequest(it, question.request)
-        );
-        const asked = items.slice(Math.max(0, items.length - question.most));
-        const sent = latestThatFit(asked);
-        return { ...all, items: sent, dropped: all.dropped + asked.length - sent.length };
-      }
-      case "view": {
-        const all = viewsOf(deps, () => this.cluster().then(() => this.#survey.tables()));
-        const read = all.get(question.view);
-        if (read !== undefined) return read();
-        throw new MycnetError(
-          "not_found",
-          `"${deps.settings.id}" has no view "${question.view}"`,
-          {
-            remedy: `Available views: ${[...all.keys()].sort().join(", ")}.`,
-          },
-        );
-      }
-    }
-  }
 }

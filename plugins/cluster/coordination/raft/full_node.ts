@@ -1,0 +1,99 @@
+/** A full node's part of the `raft` plugin: it can be a member of the group. */
+import type { Store } from "../../../../core/contracts/store.ts";
+import { adminRoutes } from "../../../../core/contracts/admin.ts";
+import { holders } from "../../../../core/contracts/holders.ts";
+import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
+import { shardsTable } from "../../../../core/contracts/replication_log.ts";
+import { sweepExpiredKeys } from "../expiry_sweeper.ts";
+import { KeptLease } from "../../../shared/coordination/kept_lease.ts";
+import type { RaftScope } from "../raft.ts";
+import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
+import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
+import {
+  clusterPaths,
+  publicMode,
+  readTextIfExists,
+  writeFileAtomic,
+} from "../../../shared/storage/state_files.ts";
+import { GroupClient } from "./client.ts";
+import { checkRaftFormats } from "./disk_formats.ts";
+import { electionWon } from "./election_observer.ts";
+import { raftParticipants } from "./formation.ts";
+import { QuorumMonitor } from "./quorum_monitor.ts";
+import { wasMember } from "./repair.ts";
+import { stateRoutes } from "./state_routes.ts";
+import { RaftSupervisor } from "./supervisor.ts";
+import { voteHolder } from "./vote_holder.ts";
+
+interface FullNodeParts {
+  /** Follows reloads. */
+  readonly config: RaftScope["config"];
+  readonly client: GroupClient;
+  readonly store: Store;
+  readonly hears: (node: string) => boolean;
+}
+
+/** Starts the supervisor of this node's member, and the reports on it. */
+export async function startFullNode(
+  scope: RaftScope,
+  { config, client, store, hears }: FullNodeParts,
+): Promise<void> {
+  const { needs, host, own, contribute } = scope;
+  const { identity, messenger, peers, services, settings } = needs;
+  const node = identity.self.id;
+  let elections = 0;
+  own(host.on(electionWon, () => void elections++));
+  contribute(metricsSources, {
+    category: "failover",
+    read: () => ({ leader_elections: elections }),
+  });
+  const cipher = RecordCipher.of(host);
+  await checkRaftFormats(store, cipher);
+  const mark = identity.dir === undefined ? undefined : clusterPaths(settings.stateDir).founder;
+  const isMarked = mark !== undefined && await readTextIfExists(mark) === identity.self.id;
+  const supervisor = own(
+    new RaftSupervisor({
+      host,
+      identity,
+      policy: needs.policy,
+      peers,
+      messenger,
+      services,
+      store,
+      client,
+      hears,
+      get bootstraps() {
+        return (config.bootstrap ?? config.found) || isMarked;
+      },
+      isRestart: await wasMember(store).catch(() => false), // The member reports disk errors.
+      onJoined: async () => {
+        if (isMarked) await writeFileAtomic(mark, "", publicMode, host.id());
+      },
+      get voters() {
+        return config.voters;
+      },
+      get replaceAfterMs() {
+        return config.replaceAfter;
+      },
+    }),
+  );
+  contribute(adminRoutes, stateRoutes(supervisor, cipher));
+  contribute(reloadGuards, {
+    holds: () => supervisor.tables.some(isApplicationTable) ? "the application's data" : undefined,
+  });
+  contribute(raftParticipants, supervisor);
+  const missing = () => supervisor.voters.filter((it) => !hears(it));
+  const quorum = own(new QuorumMonitor(host, missing));
+  const quorumProblem = () => quorum.health().reason;
+  contribute(holders, voteHolder({ node, supervisor, peers, quorumProblem }));
+  own(new KeptLease(host, client, (isHeld) => quorum.changed(isHeld)));
+  own(sweepExpiredKeys({ host, engine: client, owner: node }));
+  contribute(healthSources, () => supervisor.health());
+  contribute(healthSources, () => quorum.health());
+  contribute(healthSources, () => supervisor.voterHealth());
+}
+
+/** True for the tables of stores, locks, elections, cron jobs, shards and regions. */
+function isApplicationTable(table: string): boolean {
+  return table === shardsTable || !/(^|\/)mycnet\.|^(election\/)?spores\b/.test(table);
+}

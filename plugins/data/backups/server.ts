@@ -1,0 +1,70 @@
+/** The part of the `mycnet.backups` plugin that takes and restores backups. */
+import { resolve } from "node:path";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
+import type { Backups } from "../../../core/contracts/backups.ts";
+import { privatePaths } from "../../../core/contracts/node.ts";
+import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
+import { BackupWriter } from "../../shared/backup/file.ts";
+import type { S3Options } from "../../shared/backup/s3/client.ts";
+import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
+import type { Destination } from "./destination.ts";
+import { folderDestination } from "./folder.ts";
+import type { BackupsScope } from "./plugin.ts";
+import { restoreBackup, unpause } from "./restore.ts";
+import { backupRoutes } from "./routes.ts";
+import type { BackupDependencies } from "./run.ts";
+import { ScheduledBackups } from "./schedule.ts";
+import { takeBackup } from "./take.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { backupsSource } from "./last_backup.ts";
+
+/** Starts the part. */
+export function startServer(
+  { host, needs, contribute }: BackupsScope,
+  dependencies: BackupDependencies,
+): Backups {
+  contribute(adminRoutes, backupRoutes(dependencies));
+  contribute(applicationSources, backupsSource(needs.engine));
+  return {
+    take: (options = {}) => takeBackup(dependencies, new BackupWriter(host), options),
+    restore: (open, options = {}) => restoreBackup(dependencies, open, options),
+    unpause: () => unpause(dependencies, {}),
+  };
+}
+
+/** Takes backups into a folder or bucket on the configured schedule. */
+export async function startSchedule(
+  { config, host, needs, own, contribute }: BackupsScope,
+  dependencies: BackupDependencies,
+  folder: string,
+): Promise<void> {
+  if (needs.cron === undefined) {
+    throw new MycnetError("plugin_missing", "scheduled backups need the mycnet.cron plugin", {
+      remedy: 'Remove "mycnet.cron": false from plugins.',
+    });
+  }
+  const { s3 } = config;
+  const { baseDir } = needs.settings;
+  const { cluster } = needs.identity.self;
+  const destination = await openDestination(folder, cluster, { host, config: s3, baseDir });
+  const schedule = { ...config, destination };
+  const scheduled = own(new ScheduledBackups(dependencies, needs.cron, schedule));
+  if (!isS3Url(folder)) contribute(privatePaths, resolve(baseDir, folder));
+  contribute(healthSources, () => scheduled.health());
+  for (const metric of scheduled.metrics) contribute(metricFamilies, metric);
+}
+
+async function openDestination(
+  folder: string,
+  cluster: string,
+  options: Omit<S3Options, "env">,
+): Promise<Destination> {
+  if (!isS3Url(folder)) return folderDestination(resolve(options.baseDir, folder), cluster);
+  const { bucketDestination } = await import("./bucket.ts");
+  return await bucketDestination(parseS3Url(folder), cluster, {
+    ...options,
+    env: readEnvIfGranted,
+  });
+}

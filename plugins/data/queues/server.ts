@@ -1,0 +1,81 @@
+/** The part of the `mycnet.queues` plugin that stores and runs jobs, and serves operators. */
+import { adminRoutes } from "../../../core/contracts/admin.ts";
+import type { Queues } from "../../../core/contracts/queues.ts";
+import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
+import { defaultTimeoutMs } from "../../../core/kit/time.ts";
+import { queuesEnabled } from "../../shared/shards/internal_types.ts";
+import { followKey } from "../../shared/coordination/follow_key.ts";
+import { runningWork } from "../../shared/shards/running_work.ts";
+import { Connection } from "./connection.ts";
+import { HeldCalls } from "../../shared/shards/held_calls.ts";
+import { QueueHost } from "./host/queue_host.ts";
+import { JobStarts } from "./job_starts.ts";
+import type { QueuesScope } from "./plugin.ts";
+import { PublishedQueues } from "./published_queues.ts";
+import { queueRoutes } from "./routes.ts";
+import { Worker } from "./worker.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { queuesSource } from "./application.ts";
+
+/** What the rest of the plugin uses of this part. */
+export interface QueueServer extends Pick<Queues, "work"> {
+  /** Answers the held requests, and waits for the running jobs. */
+  drain(limitMs: number): Promise<void>;
+}
+
+/** Starts the part. */
+export function startServer(
+  { host, needs, own, contribute }: QueuesScope,
+  connection: Connection,
+  published: PublishedQueues,
+  draining: AbortSignal,
+): QueueServer {
+  const { id: node, type } = needs.identity.self;
+  const held = own(new HeldCalls(host));
+  const hosting = new QueueHost({ ...needs, host, held });
+  const starts = new JobStarts(host);
+  const isShortOfMemory = (): boolean => [...needs.shortages].some((it) => it());
+  const workers = new Set<Worker>();
+  if (type === "sclerotia") {
+    let hosted: AsyncDisposable | undefined;
+    const start = () => hosted ??= needs.engineHosts.each((it) => hosting.host(it));
+    needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
+  }
+  contribute(runningWork, () => hosting.attempts.hasAny());
+  contribute(applicationSources, queuesSource(connection));
+  contribute(
+    adminRoutes,
+    queueRoutes(connection, (entry) => {
+      for (const audit of needs.audits) audit.note({ ...entry, node, type });
+    }),
+  );
+  for (const family of hosting.metrics()) contribute(metricFamilies, family);
+  contribute(healthSources, () => {
+    const reason = hosting.problem ?? workers.values().find((it) => it.problem)?.problem;
+    return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
+  });
+  return {
+    async drain(limitMs) {
+      held.drain();
+      await Promise.all(workers.values().map((it) => it.drain(limitMs)));
+      workers.clear();
+    },
+    work(definition, handler, options = {}) {
+      const { generation } = needs.identity.self;
+      const { suspects } = needs;
+      const dependencies = { connection, suspects, starts, generation, isShortOfMemory };
+      const worker = new Worker(dependencies, definition, handler, options);
+      if (draining.aborted) void worker.drain(0);
+      else workers.add(worker);
+      const stop = async (): Promise<void> => {
+        await worker.drain(needs.services.drainTimeoutMs ?? defaultTimeoutMs);
+        workers.delete(worker);
+      };
+      return published.add(definition, options.authorize, {
+        notReady: () =>
+          worker.problem ?? (worker.isKnown ? undefined : "its queue has not answered yet"),
+        [Symbol.asyncDispose]: stop,
+      });
+    },
+  };
+}

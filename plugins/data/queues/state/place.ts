@@ -1,0 +1,7 @@
+/** A job's place in the index of its queue. */
+import type { JobState } from "../../../../core/contracts/queues.ts";
+
+/** Returns the state that an index row stands for. */
+export function stateOf({ place }: { readonly place: string }): JobState {
+  return place.slice(0, place.indexOf("/")) as JobState;
+}

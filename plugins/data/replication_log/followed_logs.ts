@@ -1,0 +1,86 @@
+/** The logs whose primaries a node looks up, whether it hosts them or not. */
+import type { Coordination } from "../../../core/contracts/coordination.ts";
+import type { Peers } from "../../../core/contracts/peers.ts";
+import type { MetricFamily } from "../../../core/contracts/telemetry.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import { Channel } from "./channel.ts";
+import { Reachability } from "./reachability.ts";
+import { RecordWriter } from "./record_writer.ts";
+import { LogRecords } from "./records.ts";
+
+/** The logs whose records one node follows. */
+const maxFollowed = 1024;
+/** The hosts that a health report names. */
+const maxNamed = 32;
+
+/** The dependencies of {@linkcode FollowedLogs}. */
+export interface FollowedLogsDependencies {
+  readonly host: Host;
+  readonly peers: Peers;
+  readonly coordination: Coordination;
+  readonly isHosted: (name: string) => boolean;
+}
+
+/** Follows the records of logs. It has no periodic work until it is used. */
+export class FollowedLogs implements Disposable {
+  readonly channel: Channel;
+  readonly #dependencies: FollowedLogsDependencies;
+  readonly #stopped = new AbortController();
+  readonly #records = new Map<string, LogRecords>();
+  readonly #writer: RecordWriter;
+  readonly #reachability: Reachability;
+
+  constructor(dependencies: FollowedLogsDependencies) {
+    const { host, peers, coordination, isHosted } = dependencies;
+    this.#dependencies = dependencies;
+    this.#writer = new RecordWriter(host, coordination, this.#stopped.signal);
+    this.channel = new Channel(host, peers, this.#stopped.signal);
+    this.#reachability = new Reachability(host, this.channel, isHosted);
+  }
+
+  /** Describes the logs that this node only calls, and of which it reaches no host. */
+  get problems(): string[] {
+    return this.#reachability.unreachable.map(({ name, hosts }) => {
+      const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
+      return `"${name}" has all shards out of service: none of its hosts answers (${nodes})`;
+    });
+  }
+
+  /** Counts the shards of those logs. The hosted logs add their samples to this family. */
+  readonly metric: MetricFamily = {
+    name: "mycnet_shards_unavailable",
+    help: "Shards that do not answer, as far as this node can tell.",
+    type: "gauge",
+    read: () =>
+      this.#reachability.unreachable.map((it) => ({
+        labels: { log: it.name },
+        value: it.shards ?? 0,
+      })),
+  };
+
+  /** See `ReplicationLog.routes`. */
+  routes(name: string): LogRecords {
+    return this.#records.get(name) ?? this.#follow(name);
+  }
+
+  #follow(name: string): LogRecords {
+    if (this.#records.size >= maxFollowed) {
+      throw new MycnetError("overloaded", `this node already follows ${maxFollowed} logs`);
+    }
+    const { host, coordination } = this.#dependencies;
+    const records = new LogRecords(host, coordination, name, this.#writer);
+    this.#records.set(name, records);
+    withoutCallContext(() => {
+      records.watch(this.#stopped.signal);
+      this.#reachability.follow(records);
+    });
+    return records;
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopped.abort(new MycnetError("closed", "this node is stopping or reloading"));
+    this.#reachability[Symbol.dispose]();
+  }
+}

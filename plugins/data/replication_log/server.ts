@@ -1,0 +1,28 @@
+/** The part of the `replication-log` plugin that hosts logs and serves operators. */
+import { adminRoutes } from "../../../core/contracts/admin.ts";
+import { holders } from "../../../core/contracts/holders.ts";
+import { stayHooks } from "../../../core/contracts/node.ts";
+import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import type { LogConfig } from "./config.ts";
+import type { FollowedLogs } from "./followed_logs.ts";
+import { Logs } from "./logs.ts";
+import type { LogScope } from "./plugin.ts";
+import { logFamilies, logHealth, logHoldings, logRoutes } from "./reports.ts";
+
+/** Starts the part. */
+export function startServer(scope: LogScope, config: LogConfig, followed: FollowedLogs): Logs {
+  const { host, needs, own, contribute } = scope;
+  const memoryLimitBytes = needs.settings?.memoryLimitBytes;
+  const logs = own(new Logs({ ...needs, host, config, followed, memoryLimitBytes }));
+  contribute(stayHooks, (workMs, moved) => logs.jointStop.stay(workMs, moved));
+  contribute(holders, {
+    holdings: (absence) => logHoldings(logs, absence),
+    handOver: logs.handOver,
+  });
+  contribute(reloadGuards, { holds: () => logs.hosted.size > 0 ? "shards" : undefined });
+  contribute(healthSources, () => logHealth(logs, config));
+  contribute(adminRoutes, logRoutes(logs));
+  for (const family of logFamilies(logs)) contribute(metricFamilies, family);
+  return logs;
+}

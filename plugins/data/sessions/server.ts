@@ -1,0 +1,80 @@
+/** The part of the `sessions` plugin that hosts types and serves operators. */
+import { messageTypes } from "@mycnet/protocols/frame";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
+import { holders } from "../../../core/contracts/holders.ts";
+import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
+import { transactions } from "../../../core/contracts/transactions.ts";
+import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { nativeMemory } from "../../shared/node/memory_shortage.ts";
+import { isReady } from "../../shared/node/readiness.ts";
+import { isRunning } from "../../shared/backup/shard_requests.ts";
+import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import type { OpenClient } from "./data/client.ts";
+import { lossRoutes } from "./data/losses.ts";
+import { answer } from "./data/server.ts";
+import { dataHandler, dataRoutes } from "./data_access.ts";
+import { dropRoutes } from "./drop.ts";
+import { SessionHost } from "./host/session_host.ts";
+import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
+import { indexRoutes } from "./indexes/routes.ts";
+import type { SessionsScope } from "./plugin.ts";
+import { migrationRoutes } from "./schema/routes.ts";
+
+/** What the rest of the plugin uses of this part. */
+export interface SessionServer {
+  readonly hosting: SessionHost;
+  /** Answers this node's own request for data. */
+  answer(body: Uint8Array): Promise<Uint8Array>;
+}
+
+/** Starts the part. */
+export function startServer(scope: SessionsScope, open: OpenClient): SessionServer {
+  const { needs, host, signal, own, contribute } = scope;
+  const { services, log, databases, identity } = needs;
+  const self = () => {
+    const { cluster, type, id } = identity.self;
+    return { cluster, type, id };
+  };
+  const hosting: SessionHost = own(
+    new SessionHost({
+      host,
+      services,
+      log,
+      databases,
+      self,
+      suspects: needs.suspects,
+      memoryLimitBytes: needs.settings?.memoryLimitBytes,
+      receivers: needs.receivers,
+      transactions: needs.transactions,
+      signal,
+      isRunning: (run) => isRunning([...needs.engines][0], run),
+      engines: needs.engines,
+      isReady: () => needs.control === undefined || isReady(needs.control),
+      openShards: open,
+      openIndexHosts: open,
+    }),
+  );
+  const access = { ...needs, host, signal, hosting };
+  own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(access)));
+  contribute(adminRoutes, dataRoutes(open, () => host.id()));
+  contribute(adminRoutes, indexRoutes({ host, log, open }));
+  contribute(adminRoutes, migrationRoutes(host, log, open));
+  contribute(adminRoutes, lossRoutes(open));
+  contribute(adminRoutes, dropRoutes(access));
+  if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));
+  const statistics = () => hosting.statistics();
+  contribute(nativeMemory, () => hosting.memoryBytes);
+  contribute(reloadGuards, {
+    holds: () => hosting.isHosting ? "hosted sessions" : undefined,
+    uses: [outboxReceivers, transactions],
+  });
+  contribute(holders, {
+    holdings: (absence) => absence === "short" ? hosting.pendingChecks : [],
+  });
+  contribute(healthSources, () => hosting.health());
+  contribute(adminRoutes, sessionRoutes(statistics, () => hosting.diskBytes));
+  contribute(metricFamilies, diskMetric(() => hosting.diskBytes));
+  contribute(metricFamilies, conversionMetric(() => hosting.shardsToConvert));
+  for (const family of sessionMetrics(statistics)) contribute(metricFamilies, family);
+  return { hosting, answer: (body) => answer(access, identity.self, body) };
+}

@@ -1,0 +1,76 @@
+/** The part of the `mycnet.workflows` plugin that hosts workflows and serves operators. */
+import { adminRoutes } from "../../../core/contracts/admin.ts";
+import type { Coordination } from "../../../core/contracts/coordination.ts";
+import { holders } from "../../../core/contracts/holders.ts";
+import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
+import type { Workflows } from "../../../core/contracts/workflows.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { ChurnSet } from "../../shared/collections/churn_set.ts";
+import {
+  decodePeriods,
+  restoreComparisons,
+  undonePeriods,
+} from "../../shared/backup/partial_restores.ts";
+import { followKey } from "../../shared/coordination/follow_key.ts";
+import { HeldCalls } from "../../shared/shards/held_calls.ts";
+import { runningWork } from "../../shared/shards/running_work.ts";
+import { Tracing } from "../../shared/calls/tracing.ts";
+import type { WorkflowsScope } from "./plugin.ts";
+import { Connection } from "./connection.ts";
+import { runCacheBytes } from "./host/run_cache_size.ts";
+import { WorkflowHost } from "./host/workflow_host.ts";
+import { workflowRoutes } from "./routes.ts";
+import { CommitComparison } from "./run_comparison.ts";
+import type { NodeParts } from "./run/task.ts";
+import { applicationSources } from "../../shared/views/application_status.ts";
+import { workflowsSource } from "./application.ts";
+
+/** Starts the part. */
+export function startServer(
+  { host, needs, own, contribute }: WorkflowsScope,
+  connection: Connection,
+  tracing: Tracing,
+): Pick<Workflows, "host"> {
+  const { id: node, type } = needs.identity.self;
+  const parts: NodeParts = {
+    host,
+    connection,
+    node,
+    tracing,
+    log: new RateLimitedLogger(host),
+    transactions: needs.transactions,
+    queues: needs.queues,
+    watchedJobs: needs.watchedJobs,
+    suspects: needs.suspects,
+    runCacheBytes: () => runCacheBytes(hosting.shardCount, needs.settings?.memoryLimitBytes),
+    undonePeriods: [],
+    commitTokens: new Set(),
+    attempts: new ChurnSet(),
+    isDraining: false,
+  };
+  const hosting = new WorkflowHost({ ...needs, parts, held: own(new HeldCalls(host)) });
+  contribute(holders, {
+    holdings: (absence) => absence === "short" ? hosting.pending() : [],
+    handOver: ({ operation, workMs }) => operation === "leave" ? undefined : hosting.drain(workMs),
+  });
+  contribute(runningWork, () => hosting.hasRunningSteps);
+  contribute(applicationSources, workflowsSource(connection, needs));
+  contribute(
+    adminRoutes,
+    workflowRoutes(connection, needs.services, (entry) => {
+      for (const audit of needs.audits) audit.note({ ...entry, node, type });
+    }),
+  );
+  contribute(healthSources, () => hosting.health());
+  for (const family of hosting.metrics()) contribute(metricFamilies, family);
+  contribute(restoreComparisons, () => new CommitComparison());
+  let following: AsyncDisposable | undefined;
+  const followRestores = (engine: Coordination): Disposable =>
+    followKey(host, engine, undonePeriods, (it) => parts.undonePeriods = decodePeriods(it));
+  return {
+    host(definition, body, options = {}) {
+      following ??= needs.engines.each(followRestores);
+      return hosting.host(definition, body as never, options);
+    },
+  };
+}
