@@ -34,7 +34,7 @@ import "./plugin.ts";
 
 export * from "./core/node/public.ts";
 export * from "./service.ts";
-export * from "./compat/runtime_exports.ts";
+export * from "./plugins/compat/runtime_exports.ts";
 
 /**
  * Creates and starts a node.

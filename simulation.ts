@@ -151,4 +151,4 @@ export function simulateWorkflow<T>(
 
 export type { Datagrams } from "./core/contracts/transport.ts";
 export type { Store } from "./core/contracts/store.ts";
-export type * from "./compat/simulation_exports.ts";
+export type * from "./simulator/compat/simulation_exports.ts";

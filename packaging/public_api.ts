@@ -72,13 +72,13 @@ async function readModule(specifier: string, path: string): Promise<PublicModule
 }
 
 /**
- * Returns the names that an entry point takes from `compat/`. Their tags cannot be used instead:
+ * Returns the names that an entry point takes from a `compat` folder. Their tags cannot be used instead:
  * `deno doc` drops the `@deprecated` tag of a re-export.
  */
 async function deprecatedExports(path: string): Promise<Set<string>> {
   const source = await Deno.readTextFile(join(root, path));
   const names = new Set<string>();
-  for (const [, file] of source.matchAll(/^export (?:type )?\* from "\.\/(compat\/.+)";$/gm)) {
+  for (const [, file] of source.matchAll(/^export (?:type )?\* from "\.\/(\w+\/compat\/.+)";$/gm)) {
     for (const { name } of (await documentation(file)).symbols) names.add(name);
   }
   return names;

@@ -1,6 +1,6 @@
 /** Counts the round trips of QUIC dials, by timing them through a proxy with a long delay. */
 import { parseHostPort } from "../../core/kit/address.ts";
-import { pair, startQuic } from "../../plugins/transports/quic/fakes.ts";
+import { pair, startQuic } from "../../tests/doubles/quic.ts";
 import { testAuthority } from "../../tests/harness/test_ca.ts";
 import { delay } from "./delay.ts";
 import type { Report } from "./report.ts";

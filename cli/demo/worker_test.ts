@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { waitFor } from "../../tests/harness/wait.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
-import { TestNodes } from "../../core/node/node_fakes.ts";
+import { TestNodes } from "../../tests/doubles/node.ts";
 import type { LoadReport, Report } from "./children.ts";
 import { callQuotes, LatencyWindow, serveQuotes } from "./worker.ts";
 

@@ -1,11 +1,11 @@
 /** The files of a new plugin package. */
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
-import balancer from "../../templates/balancer.ts" with { type: "text" };
-import discovery from "../../templates/discovery.ts" with { type: "text" };
-import memoryExchange from "../../templates/memory_exchange.ts" with { type: "text" };
-import sporeExchange from "../../templates/spore_exchange.ts" with { type: "text" };
-import transport from "../../templates/transport.ts" with { type: "text" };
+import balancer from "./templates/balancer.ts" with { type: "text" };
+import discovery from "./templates/discovery.ts" with { type: "text" };
+import memoryExchange from "./templates/memory_exchange.ts" with { type: "text" };
+import sporeExchange from "./templates/spore_exchange.ts" with { type: "text" };
+import transport from "./templates/transport.ts" with { type: "text" };
 import { linkKeys, zodVersion } from "./link.ts";
 import { denoVersion, type Dependency, json } from "./template.ts";
 

@@ -8,7 +8,7 @@ import { createHost } from "../kernel/real_host.ts";
 import type { NodeOptions } from "./config/options.ts";
 import { createNodeWith, resolveEntries } from "./create_node.ts";
 import { initCluster } from "../../plugins/cluster/identity/authority.ts";
-import { TestNodes } from "./node_fakes.ts";
+import { TestNodes } from "../../tests/doubles/node.ts";
 
 async function inFolder(test: (folder: string) => Promise<void>): Promise<void> {
   const folder = await Deno.realPath(await Deno.makeTempDir());

@@ -5,7 +5,7 @@ import { restartPlugins } from "../../tests/harness/reload.ts";
 import { services } from "../contracts/services.ts";
 import { capability, definePlugin } from "../kernel/plugin.ts";
 import type { Node } from "./node.ts";
-import { linked, TestNodes } from "./node_fakes.ts";
+import { linked, TestNodes } from "../../tests/doubles/node.ts";
 import { defineService } from "../../service.ts";
 
 const names = defineService("names", {

@@ -5,7 +5,7 @@ import { clusterTest } from "../../tests/harness/leaks.ts";
 import { databases } from "../contracts/store.ts";
 import { capability, definePlugin } from "../kernel/plugin.ts";
 import type { Node } from "./node.ts";
-import { linked, TestNodes } from "./node_fakes.ts";
+import { linked, TestNodes } from "../../tests/doubles/node.ts";
 import { defineService } from "../../service.ts";
 
 const bank = defineService("bank", {

@@ -16,7 +16,6 @@ COPY client/ client/
 COPY core/ core/
 COPY plugins/ plugins/
 COPY cli/ cli/
-COPY compat/ compat/
 COPY simulator/ simulator/
 ENV DENO_DIR=/deno-dir
 RUN deno cache --frozen mod.ts plugins/mod.ts

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { balancerConformance, candidates } from "../../conformance/balancer.ts";
+import { balancerConformance, candidates } from "../conformance/balancer.ts";
 import type { Balancer, Candidate, Selection } from "../../core/contracts/services.ts";
 import {
   healthSources,

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { type AddressInfo, createServer } from "node:net";
-import { RecordingEnd } from "../../conformance/connection_ends.ts";
+import { RecordingEnd } from "../conformance/connection_ends.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";

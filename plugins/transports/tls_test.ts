@@ -5,7 +5,7 @@ import type { Credentials } from "../../core/contracts/identity.ts";
 import type { Connection, Transport } from "../../core/contracts/transport.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { maxHandshakes } from "./tls/listener.ts";
-import { RecordingEnd } from "../../conformance/connection_ends.ts";
+import { RecordingEnd } from "../conformance/connection_ends.ts";
 import { transportConformance } from "../../testing.ts";
 import { bareIdentity, type TestAuthority, testAuthority } from "../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";

@@ -8,7 +8,7 @@
  */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { addressesOf, discoveryConformance } from "../../conformance/discovery.ts";
+import { addressesOf, discoveryConformance } from "../../plugins/conformance/discovery.ts";
 import type { DiscoveredNode, Discovery } from "../../core/contracts/discovery.ts";
 import type { HealthSource } from "../../core/contracts/telemetry.ts";
 import { type Host, sleepOn } from "../../core/kernel/host.ts";

@@ -1,9 +1,9 @@
 // Makes one accept of the WebSocket transport fail, and dials it. Run it with a low `ulimit -n`.
 import assert from "node:assert/strict";
 import { setTimeout as delay } from "node:timers/promises";
-import { anyPort } from "../../conformance/sandbox.ts";
-import { declareRules } from "../../conformance/suite.ts";
-import transport from "../../templates/transport.ts";
+import { anyPort } from "../../plugins/conformance/sandbox.ts";
+import { declareRules } from "../../plugins/conformance/suite.ts";
+import transport from "../../cli/new/templates/transport.ts";
 
 declareRules([transport.provides], transport, { test: (_name, run) => void run() }, {
   async "accepts again"(sandbox) {

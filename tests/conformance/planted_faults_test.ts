@@ -1,7 +1,7 @@
 // Each suite catches faults that are planted in its template, and names the broken rule.
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
-import balancer from "../../templates/balancer.ts";
+import balancer from "../../cli/new/templates/balancer.ts";
 import * as suites from "../../testing.ts";
 import { rootPath } from "../harness/processes.ts";
 
@@ -45,7 +45,7 @@ async function edited(kind: string, before: string, after: string) {
 }
 
 async function wrapped(overridesOf) {
-  const { default: plugin } = await import("../../templates/transport.ts");
+  const { default: plugin } = await import("../../cli/new/templates/transport.ts");
   const wrap = (it) => {
     const names = ["open", "write", "destroy"];
     return Object.assign(

@@ -1,10 +1,10 @@
 // The templates survive failures of their environment, which the suites cannot cause.
 import assert from "node:assert/strict";
-import { anyPort } from "../../conformance/sandbox.ts";
-import { declareRules } from "../../conformance/suite.ts";
-import discovery from "../../templates/discovery.ts";
-import sporeExchange from "../../templates/spore_exchange.ts";
-import transport from "../../templates/transport.ts";
+import { anyPort } from "../../plugins/conformance/sandbox.ts";
+import { declareRules } from "../../plugins/conformance/suite.ts";
+import discovery from "../../cli/new/templates/discovery.ts";
+import sporeExchange from "../../cli/new/templates/spore_exchange.ts";
+import transport from "../../cli/new/templates/transport.ts";
 import { clusterTest as test } from "../harness/leaks.ts";
 
 const inFolder = {

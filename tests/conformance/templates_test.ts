@@ -1,9 +1,9 @@
 // The templates of `mycnet new --plugin` pass their suites.
-import balancer from "../../templates/balancer.ts";
-import discovery from "../../templates/discovery.ts";
-import memoryExchange from "../../templates/memory_exchange.ts";
-import sporeExchange from "../../templates/spore_exchange.ts";
-import transport from "../../templates/transport.ts";
+import balancer from "../../cli/new/templates/balancer.ts";
+import discovery from "../../cli/new/templates/discovery.ts";
+import memoryExchange from "../../cli/new/templates/memory_exchange.ts";
+import sporeExchange from "../../cli/new/templates/spore_exchange.ts";
+import transport from "../../cli/new/templates/transport.ts";
 import * as suites from "../../testing.ts";
 import { clusterTest as test } from "../harness/leaks.ts";
 

@@ -15,7 +15,7 @@ interface Layer {
 
 /** A plugin's folder is in a group, or is a kind of its own. */
 const pluginFolder =
-  /^plugins\/(?!adapters\/)((?:(?:cluster|communication|data|operations)\/)?[^/]+)\//;
+  /^plugins\/(?!(?:adapters|compat|conformance)\/)((?:(?:cluster|communication|data|operations)\/)?[^/]+)\//;
 
 /** From the bottom up. A file belongs to the first layer that matches. */
 const layers: readonly Layer[] = [
@@ -28,13 +28,13 @@ const layers: readonly Layer[] = [
   { name: "core/node", holds: /^core\/node\//, packages: ["*"] },
   { name: "plugins/shared", holds: /^plugins\/shared\//, packages: ["*"] },
   { name: "plugins", holds: pluginFolder, packages: ["*"] },
-  { name: "the plugin table", holds: /^plugins\//, packages: ["*"] },
+  { name: "the plugin table", holds: /^plugins\/(?!(?:compat|conformance)\/)/, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
-  { name: "conformance", holds: /^conformance\//, packages: ["*"] },
-  { name: "cli", holds: /^cli\//, packages: ["*"] },
-  { name: "compat", holds: /^compat\//, packages: ["*"] },
+  { name: "conformance", holds: /^plugins\/conformance\//, packages: ["*"] },
+  { name: "cli", holds: /^cli\/(?!new\/templates\/)/, packages: ["*"] },
+  { name: "compat", holds: /^plugins\/compat\//, packages: ["*"] },
   { name: "entry points", holds: /^(?:bin\/|packaging\/)?[^/]+\.tsx?$/, packages: ["*"] },
-  { name: "templates", holds: /^templates\//, packages: ["*"] },
+  { name: "templates", holds: /^cli\/new\/templates\//, packages: ["*"] },
 ];
 
 /** The Node object and its factory. A plugin uses capabilities instead. */
@@ -81,6 +81,8 @@ export function resolveMember(members: readonly Member[], specifier: string): st
 }
 
 const layerOf = (path: string) => layers.findIndex((it) => it.holds.test(path));
+
+const isAbove = (path: string, layer: number) => path.startsWith("tests/") || layerOf(path) > layer;
 
 /** Checks every import against the layers. */
 export function checkLayers(
@@ -139,6 +141,9 @@ export function checkLayers(
       if (file.path.startsWith("protocols/") && !target.startsWith("protocols/")) {
         say(`imports "${target}" out of protocols/, which is published alone: turn it round`);
         continue;
+      }
+      if (file.path.endsWith("fakes.ts") && layer >= 0 && isAbove(target, layer)) {
+        say(`is a test double that imports "${target}" from above: move it to tests/doubles`);
       }
       if (test) continue;
       if (layer === -1) {

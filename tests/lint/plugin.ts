@@ -201,7 +201,7 @@ const thrownValues: Deno.lint.Rule = {
     const path = pathOf(context.filename);
     if (
       isTest(path) ||
-      !/^(cli|compat|conformance|core|plugins|protocols|simulator)\/|^[^/]+$/.test(path)
+      !/^(?!cli\/new\/templates\/)(cli|core|plugins|protocols|simulator)\/|^[^/]+$/.test(path)
     ) {
       return {};
     }
@@ -256,7 +256,7 @@ const viaReader: readonly (readonly [RegExp, string])[] = [
 const oneReader: Deno.lint.Rule = {
   create(context) {
     const path = pathOf(context.filename);
-    const isRuntime = /^(cli|compat|core|plugins|simulator)\/.*\.ts$|^[^/]+$/.test(path);
+    const isRuntime = /^(?!cli\/new\/templates\/|plugins\/conformance\/)(cli|core|plugins|simulator)\/.*\.ts$|^[^/]+$/.test(path);
     if (isTest(path) || !isRuntime || directReaders.has(path)) return {};
     const check = (node: Deno.lint.Node, name: string) => {
       const instead = viaReader.find(([pattern]) => pattern.test(name))?.[1];

@@ -3,7 +3,7 @@ import { fakeHost } from "../../../core/kernel/fakes.ts";
 import { runCron } from "../../data/cron/job.ts";
 import type { CronContext, CronOptions } from "../../../core/contracts/cron.ts";
 import { cronPaused, cronRecords, cronRestoring } from "../../shared/coordination/cron_records.ts";
-import { FakeGroup, ttlMs } from "../../shared/coordination/fakes.ts";
+import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";
 import { awaitRun, claimMs, startRun } from "./manual_runs.ts";
 
 const minuteMs = 60_000;

@@ -1,7 +1,7 @@
 /** What nodes that gossip remember over a restart, in the simulator. */
 import assert from "node:assert/strict";
 import { simulate } from "../../../simulation.ts";
-import { agree, form, gossiping, key, states } from "./fakes.ts";
+import { agree, form, gossiping, key, states } from "../../../tests/doubles/membership.ts";
 
 Deno.test("a cluster that lost power finds together again at the addresses of old, without seeds", async () => {
   await simulate({ seed: 5 }, async (sim) => {

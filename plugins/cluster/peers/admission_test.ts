@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Applicant } from "../../../core/contracts/identity.ts";
-import { FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 import { connectionPair } from "../../shared/network/fakes.ts";
 import { activeAuthenticators } from "./connections.ts";
 

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 
 type Step =
   | { readonly kind: "dial"; readonly from: "a" | "b" }

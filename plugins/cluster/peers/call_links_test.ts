@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { noFields } from "@mycnet/protocols/frame";
 import type { PeerLink } from "../../../core/contracts/peers.ts";
 import type { Transport } from "../../../core/contracts/transport.ts";
-import { FakeNet, FakeNode, type FakeNodeOptions } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode, type FakeNodeOptions } from "../../../tests/doubles/network.ts";
 import { spreadCall } from "../../shared/network/spreading_link.ts";
 
 const type = 0x03ff;

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 
 /** Withdraws the trust of a node in all whom it is linked to now. */
 function distrustAll(net: FakeNet, node: string): void {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 
 /** A net in which `name` leads to these places, and nodes that listen at some of them. */
 function behindName(places: readonly string[], nodes: Readonly<Record<string, string>>) {

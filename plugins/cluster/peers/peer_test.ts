@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { noFields } from "@mycnet/protocols/frame";
 import type { PeerLink } from "../../../core/contracts/peers.ts";
-import { FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 
 const type = 0x03ff;
 

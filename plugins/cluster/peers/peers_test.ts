@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { linkUp, peerHealth } from "../../../core/contracts/peers.ts";
 import type { Link } from "./links/link.ts";
-import { configOf, FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { configOf, FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 
 const type = 0x03ff;
 const empty = new Uint8Array(0);

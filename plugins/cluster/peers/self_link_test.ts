@@ -8,7 +8,7 @@ import type {
 import { defineService } from "../../../service.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { createTestCluster } from "../../../testing.ts";
-import { FakeNet, FakeNode } from "../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
 
 const type = 0x7001;
 const bytes = (text: string) => new TextEncoder().encode(text);

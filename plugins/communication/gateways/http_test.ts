@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { ask, post, token } from "../../operations/admin/fakes.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import httpGateway from "./http.ts";
-import { GatewayFixture, refused } from "./http/fakes.ts";
+import { GatewayFixture, refused } from "../../../tests/doubles/http_gateway.ts";
 
 Deno.test("services are listed without their schemas and described with them", async () => {
   await using fixture = new GatewayFixture();

@@ -2,7 +2,7 @@
 // keeps everybody on it waiting, as it does in a process.
 import assert from "node:assert/strict";
 import type { CallOptions } from "../../../core/contracts/services.ts";
-import { cluster, FakeNetwork } from "./fakes.ts";
+import { cluster, FakeNetwork } from "../../../tests/doubles/services.ts";
 import { type CallError, defineService } from "../../../service.ts";
 import { z } from "zod";
 

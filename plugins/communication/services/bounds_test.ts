@@ -8,7 +8,7 @@ import { decodeFailure } from "../../../core/kit/failure.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
 import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import { cluster, FakeNetwork, server } from "./fakes.ts";
+import { cluster, FakeNetwork, server } from "../../../tests/doubles/services.ts";
 import { MiddlewareChain } from "./middleware.ts";
 import { type CallError, defineService } from "../../../service.ts";
 import { ServiceServer } from "./server.ts";

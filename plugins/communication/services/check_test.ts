@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { ServeOptions } from "../../../core/contracts/services.ts";
-import { cluster, type FakeNode, never, work } from "./fakes.ts";
+import { cluster, type FakeNode, never, work } from "../../../tests/doubles/services.ts";
 
 type Check = NonNullable<ServeOptions["check"]>;
 

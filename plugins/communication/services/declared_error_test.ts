@@ -6,7 +6,7 @@ import {
   type ErrorSchemas,
   serviceError,
 } from "../../../service.ts";
-import { FakeNetwork } from "./fakes.ts";
+import { FakeNetwork } from "../../../tests/doubles/services.ts";
 
 const methods = { take: { input: z.void(), output: z.void() } };
 const errors = { soldOut: z.object({ left: z.int() }) };

@@ -16,7 +16,7 @@ import {
   serve,
   signed,
   view,
-} from "./fakes.ts";
+} from "../../../tests/doubles/services.ts";
 import type { AnySchema } from "../../../core/contracts/services.ts";
 import { defineService } from "../../../service.ts";
 

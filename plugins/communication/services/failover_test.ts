@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { ClientOptions } from "../../../core/contracts/services.ts";
-import { cluster, failureOf, server, work } from "./fakes.ts";
+import { cluster, failureOf, server, work } from "../../../tests/doubles/services.ts";
 import { CallError } from "../../../service.ts";
 
 const first = { id: "first", select: () => 0 };

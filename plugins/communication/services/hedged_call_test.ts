@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { cluster, server, work } from "./fakes.ts";
+import { cluster, server, work } from "../../../tests/doubles/services.ts";
 
 /** A caller that prefers the first of two servers, which take as long as `ms` says. */
 function pair(ms: [number, number]) {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { FakeNetwork } from "./fakes.ts";
+import { FakeNetwork } from "../../../tests/doubles/services.ts";
 import { CallError, defineService, serviceError } from "../../../service.ts";
 
 const bank = defineService("bank", {

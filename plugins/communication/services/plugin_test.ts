@@ -13,7 +13,7 @@ import { capability, definePlugin, live, providePlugin } from "../../../core/ker
 import latentPlugin from "../../spores/latent.ts";
 import sporesPlugin from "../../spores/plugin.ts";
 import policyPlugin from "../../cluster/identity/policy.ts";
-import { cluster, FakeNetwork, server } from "./fakes.ts";
+import { cluster, FakeNetwork, server } from "../../../tests/doubles/services.ts";
 import { defineService } from "../../../service.ts";
 import servicesPlugin from "./plugin.ts";
 

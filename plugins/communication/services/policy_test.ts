@@ -1,6 +1,6 @@
 // Who may serve: what a node offers counts where the policy of whoever would call lets it serve.
 import assert from "node:assert/strict";
-import { FakeNetwork, serve, service, signed, view } from "./fakes.ts";
+import { FakeNetwork, serve, service, signed, view } from "../../../tests/doubles/services.ts";
 
 /** A full node that serves, one that calls, and a client that serves, in a row. */
 function network(trust = signed) {

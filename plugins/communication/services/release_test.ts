@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Readable } from "node:stream";
 import { z } from "zod";
-import { FakeNetwork, type FakeNode } from "./fakes.ts";
+import { FakeNetwork, type FakeNode } from "../../../tests/doubles/services.ts";
 import {
   type CallContext,
   defineService,

@@ -3,7 +3,7 @@ import type { Balancer, Selection } from "../../../core/contracts/services.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
 import type { IncomingExchange, MessageHandler } from "../../../core/contracts/peers.ts";
 import { encodeFailure } from "../../../core/kit/failure.ts";
-import { cluster, failureOf, FakeNetwork, server, work } from "./fakes.ts";
+import { cluster, failureOf, FakeNetwork, server, work } from "../../../tests/doubles/services.ts";
 import { defineService } from "../../../service.ts";
 
 Deno.test("calls go round all servers, this node among them", async () => {

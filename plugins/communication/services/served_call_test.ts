@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
-import { FakeNetwork, type FakeNode } from "./fakes.ts";
+import { FakeNetwork, type FakeNode } from "../../../tests/doubles/services.ts";
 import { type CallContext, CallError, defineService, type Middleware } from "../../../service.ts";
 
 const box = defineService("box", {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { FakeNetwork, type FakeNode } from "./fakes.ts";
+import { FakeNetwork, type FakeNode } from "../../../tests/doubles/services.ts";
 import { CallError, defineService, isServiceError, serviceError } from "../../../service.ts";
 
 const greeter = defineService("greeter", {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { FakeNetwork, type FakeNode, windowBytes } from "./fakes.ts";
+import { FakeNetwork, type FakeNode, windowBytes } from "../../../tests/doubles/services.ts";
 import {
   type CallContext,
   CallError,

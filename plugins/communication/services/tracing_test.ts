@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { carriedTrace, carryTrace } from "../../shared/calls/tracing.ts";
 import { contextOf, FakeTracers } from "../../shared/calls/tracing_fakes.ts";
-import { cluster, failureOf, FakeNetwork, server, work } from "./fakes.ts";
+import { cluster, failureOf, FakeNetwork, server, work } from "../../../tests/doubles/services.ts";
 import { defineService } from "../../../service.ts";
 
 const hop = defineService("hop", {

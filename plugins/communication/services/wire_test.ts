@@ -3,7 +3,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import fc from "fast-check";
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { FakeNetwork } from "./fakes.ts";
+import { FakeNetwork } from "../../../tests/doubles/services.ts";
 import { defineService } from "../../../service.ts";
 import { decodeMetadata, encodeMetadata } from "./wire.ts";
 

@@ -7,7 +7,7 @@ import { runCron } from "./job.ts";
 import type { CronContext, CronOptions } from "../../../core/contracts/cron.ts";
 import { cronRecords } from "../../shared/coordination/cron_records.ts";
 import { JobMonitor } from "./monitor.ts";
-import { FakeGroup, ttlMs } from "../../shared/coordination/fakes.ts";
+import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";
 
 const hourMs = 3_600_000;
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
-import { FakeGroup } from "../../shared/coordination/fakes.ts";
+import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { Fences } from "./fences.ts";
 import { withFencing } from "../../../core/kit/fenced_handler.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";

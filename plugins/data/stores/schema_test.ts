@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { z } from "zod";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
-import { FakeGroup } from "../../shared/coordination/fakes.ts";
+import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { TableStore } from "./table_store.ts";
 
 function setup() {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { fakeHost } from "../../../core/kernel/fakes.ts";
 import { joinElection } from "./elections.ts";
 import type { Leadership } from "../../../core/contracts/locks.ts";
-import { FakeGroup, ttlMs } from "./fakes.ts";
+import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";
 
 /** Candidates whose work lasts until they are told to stop; `log` says who was in office when. */
 function cluster() {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { type FakeHost, fakeHost } from "../../../core/kernel/fakes.ts";
-import { FakeGroup, ttlMs } from "./fakes.ts";
+import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";
 import { type LockSetup, takeLock } from "./locks.ts";
 import type { LockOptions } from "../../../core/contracts/locks.ts";
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
-import { RawClient, startQuic } from "./fakes.ts";
+import { RawClient, startQuic } from "../../../tests/doubles/quic.ts";
 
 clusterTest("Deno's QUIC shows no certificate, key exporter or loss statistics", async () => {
   await using cluster = await testAuthority(["node-a"]);

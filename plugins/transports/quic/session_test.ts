@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
-import { assertSameBytes, pattern } from "../../../conformance/connection_ends.ts";
+import { assertSameBytes, pattern } from "../../conformance/connection_ends.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { UdpProxy } from "../../../tests/harness/udp_proxy.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
-import { assertCarries, pair, RawClient, startQuic } from "./fakes.ts";
+import { assertCarries, pair, RawClient, startQuic } from "../../../tests/doubles/quic.ts";
 import { maxHandshakes, maxSessionsPerPeer } from "./listener.ts";
 import { maxStreams } from "./session.ts";
 import { QuicStream } from "./stream.ts";

@@ -1,7 +1,7 @@
 import { parseHostPort } from "../../../core/kit/address.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { bootstrapName } from "./certificate.ts";
-import { assertCarries, pair, startQuic } from "./fakes.ts";
+import { assertCarries, pair, startQuic } from "../../../tests/doubles/quic.ts";
 import { quicOptions } from "./session.ts";
 
 const hostname = "127.0.0.1";

@@ -2,7 +2,7 @@
 // what is not urgent is late, but never starved.
 import assert from "node:assert/strict";
 import { NodeBulk } from "../../../plugins/communication/bulk/transfer/plugin.ts";
-import { FakeNet, FakeNode } from "../../../plugins/shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../doubles/network.ts";
 import type { FakeConnection } from "../../../plugins/shared/network/fakes.ts";
 import type { Connection, Transport } from "../../../core/contracts/transport.ts";
 import { messageTypes } from "@mycnet/protocols/frame";

@@ -13,13 +13,13 @@ import {
   transport,
 } from "../../../core/contracts/transport.ts";
 import { definePlugin } from "../../../core/kernel/plugin.ts";
-import { quiet } from "../../../plugins/cluster/peers/links/fakes.ts";
+import { quiet } from "../../doubles/links.ts";
 import {
   assertSameBytes,
   echo,
   pattern,
   RecordingEnd,
-} from "../../../conformance/connection_ends.ts";
+} from "../../../plugins/conformance/connection_ends.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { TestCluster } from "../../harness/cluster.ts";
 import { waitFor } from "../../harness/wait.ts";

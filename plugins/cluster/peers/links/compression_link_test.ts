@@ -16,7 +16,7 @@ import { blockCodecNames, loadBlockCodec } from "../../../shared/encoding/block_
 import { connectionPair, type FakeConnection } from "../../../shared/network/fakes.ts";
 import { LatencyMeter } from "../../../shared/network/latency.ts";
 import { availableCompressions, newCompressionCounters } from "./compression.ts";
-import { quiet, type } from "./fakes.ts";
+import { quiet, type } from "../../../../tests/doubles/links.ts";
 import { Link } from "./link.ts";
 import { NodePolicy } from "../../identity/policy.ts";
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { noFields } from "@mycnet/protocols/frame";
 import { bytes, text } from "../../../shared/network/fakes.ts";
-import { linked, type } from "./fakes.ts";
+import { linked, type } from "../../../../tests/doubles/links.ts";
 import { copyOf, ownedBytes, stagedOf } from "../../../../core/kit/slab.ts";
 import { Stage } from "./intake.ts";
 

@@ -4,7 +4,7 @@ import { codeOf } from "../../../../core/kernel/errors.ts";
 import { noFields } from "@mycnet/protocols/frame";
 import { FakeHost } from "../../../../core/kernel/fakes.ts";
 import { bytes, connectionPair, text } from "../../../shared/network/fakes.ts";
-import { empty, End, linked, noting, quiet, type } from "./fakes.ts";
+import { empty, End, linked, noting, quiet, type } from "../../../../tests/doubles/links.ts";
 
 Deno.test("a goodbye lets both sides' exchanges finish, then closes cleanly", async () => {
   await using t = await linked({}, 5);

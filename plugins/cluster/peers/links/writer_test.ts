@@ -4,7 +4,7 @@ import { Buffer } from "node:buffer";
 import type { Connection } from "../../../../core/contracts/transport.ts";
 import { FakeHost } from "../../../../core/kernel/fakes.ts";
 import { bytes } from "../../../shared/network/fakes.ts";
-import { linked, type } from "./fakes.ts";
+import { linked, type } from "../../../../tests/doubles/links.ts";
 import { type Batch, LinkWriter, type OutputSource, WriteWaiters } from "./writer.ts";
 
 /** Microtasks have run; no turn of the event loop has. */

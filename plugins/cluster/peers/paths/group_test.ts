@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { connectionPair } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";
 import { pathsConfig } from "./config.ts";

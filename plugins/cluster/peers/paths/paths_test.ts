@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { type ChannelMessage, encodeChannelMessage } from "@mycnet/protocols/resume";
 import { seeded } from "../../../../protocols/testing.ts";
 import { connectionPair } from "../../../shared/network/fakes.ts";
-import { TwoNetworks } from "./fakes.ts";
+import { TwoNetworks } from "../../../../tests/doubles/paths.ts";
 
 for (const direction of ["both", "to b", "to a"] as const) {
   Deno.test(`a link survives a silent cut (${direction}), and returns after the recovery time`, async () => {

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import fc from "fast-check";
 import type { BulkProgress, IncomingBulk } from "../../../../core/contracts/bulk.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { Cluster, pattern, readAll, Source } from "./fakes.ts";
+import { Cluster, pattern, readAll, Source } from "../../../../tests/doubles/bulk.ts";
 
 Deno.test("a stream arrives whole, with its labels, and both sides agree on its SHA-256", async () => {
   await using cluster = new Cluster();

@@ -10,9 +10,9 @@ import type {
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { FakeNet, FakeNode } from "../../../shared/network/net_fakes.ts";
+import { FakeNet, FakeNode } from "../../../../tests/doubles/network.ts";
 import { NodeBulk } from "./plugin.ts";
-import { readAll, Source } from "./fakes.ts";
+import { readAll, Source } from "../../../../tests/doubles/bulk.ts";
 import { decodeFailure } from "../../../../core/kit/failure.ts";
 import { decodeHead, decodeOffset, decodeTrailer, encodeOffset } from "./wire.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { pattern, readAll } from "./fakes.ts";
+import { pattern, readAll } from "../../../../tests/doubles/bulk.ts";
 import { chunkBytes, Inflow } from "./incoming_transfer.ts";
 
 /** An inflow whose turns are taken when told, and what it said. */

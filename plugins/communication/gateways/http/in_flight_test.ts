@@ -3,7 +3,7 @@ import { ask, post, token } from "../../../operations/admin/fakes.ts";
 import { fakeHost } from "../../../../core/kernel/fakes.ts";
 import { CallError } from "../../../../service.ts";
 import httpGateway from "../http.ts";
-import { GatewayFixture, refused } from "./fakes.ts";
+import { GatewayFixture, refused } from "../../../../tests/doubles/http_gateway.ts";
 import { InFlightCalls } from "./in_flight.ts";
 
 /** A body that begins and goes on when the test says so. */

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { ask, post } from "../../../operations/admin/fakes.ts";
 import { carriedTrace, formatTraceparent } from "../../../shared/calls/tracing.ts";
-import { GatewayFixture } from "./fakes.ts";
+import { GatewayFixture } from "../../../../tests/doubles/http_gateway.ts";
 
 const header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 

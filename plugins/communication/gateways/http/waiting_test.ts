@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { ask, post } from "../../../operations/admin/fakes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { GatewayFixture, refused } from "./fakes.ts";
+import { GatewayFixture, refused } from "../../../../tests/doubles/http_gateway.ts";
 
 Deno.test("a service that nobody serves is given a moment to return, of the call's own time", async () => {
   await using fixture = new GatewayFixture();

@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../../../core/contracts/messenger.ts";
 import { KeySealer, parseKeys, type StateKey } from "../../../shared/storage/sealing.ts";
 import { bytes, text } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
-import { DeliveryNode, MemoryDatabases, outcome } from "./fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
+import { DeliveryNode, MemoryDatabases, outcome } from "../../../../tests/doubles/delivery.ts";
 
 const host = { randomBytes: (length: number) => crypto.getRandomValues(new Uint8Array(length)) };
 /** What seals with the first of these keys. */

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { text } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   book,
   DeliveryNode,
@@ -12,7 +12,7 @@ import {
   numbers,
   outbox,
   outcome,
-} from "./fakes.ts";
+} from "../../../../tests/doubles/delivery.ts";
 
 Deno.test("a disk that cannot be written fails what was not promised, and what was taken comes again", async () => {
   const net = new FakeNet();

@@ -4,7 +4,7 @@ import type { SqlStatement } from "../../../../core/contracts/store.ts";
 import { codeOf, type MycnetError } from "../../../../core/kernel/errors.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { text } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   book,
   DeliveryNode,
@@ -14,7 +14,7 @@ import {
   numbers,
   outbox,
   outcome,
-} from "./fakes.ts";
+} from "../../../../tests/doubles/delivery.ts";
 
 /** The code of what a function throws. */
 function codeThrown(run: () => unknown): string | undefined {

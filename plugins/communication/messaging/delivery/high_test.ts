@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { encodeNotices } from "@mycnet/protocols/delivery";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { bytes } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { newSenders } from "./delivery.ts";
-import { DeliveryNode, end, hasCode, numbers, outcome } from "./fakes.ts";
+import { DeliveryNode, end, hasCode, numbers, outcome } from "../../../../tests/doubles/delivery.ts";
 
 /** Two nodes, `a` knowing where `b` is. */
 function pair(config: Record<string, unknown> = {}) {

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { bytes } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
-import { DeliveryNode, end, hasCode, outcome } from "./fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
+import { DeliveryNode, end, hasCode, outcome } from "../../../../tests/doubles/delivery.ts";
 
 Deno.test("an acknowledged message that its sender may not send reaches no handler, and its sender learns why", async () => {
   const net = new FakeNet();

@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { bytes } from "../../../shared/network/fakes.ts";
-import { FakeNet } from "../../../shared/network/net_fakes.ts";
-import { DeliveryNode, end, outbox, outcome } from "./fakes.ts";
+import { FakeNet } from "../../../../tests/doubles/network.ts";
+import { DeliveryNode, end, outbox, outcome } from "../../../../tests/doubles/delivery.ts";
 
 Deno.test("a stored message keeps NUL and U+FEFF in its name, affinity and error", async () => {
   const text = "\ufeffa\0b";

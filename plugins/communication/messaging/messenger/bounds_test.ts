@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { bytes, text } from "../../../shared/network/fakes.ts";
-import { Cluster } from "./fakes.ts";
+import { Cluster } from "../../../../tests/doubles/messenger.ts";
 
 Deno.test("more names than are remembered work all the same", async () => {
   await using cluster = new Cluster("a", "b");

@@ -8,8 +8,8 @@ import {
   end,
   MemoryDatabases,
   outcome,
-} from "../delivery/fakes.ts";
-import { FakeNet, FakeNode } from "../../../shared/network/net_fakes.ts";
+} from "../../../../tests/doubles/delivery.ts";
+import { FakeNet, FakeNode } from "../../../../tests/doubles/network.ts";
 import { KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { NodeMessenger } from "./messenger.ts";

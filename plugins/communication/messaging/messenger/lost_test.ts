@@ -3,12 +3,12 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { NamedHandler } from "../../../../core/contracts/messenger.ts";
-import { deliveryConfigOf, MemoryDatabases } from "../delivery/fakes.ts";
+import { deliveryConfigOf, MemoryDatabases } from "../../../../tests/doubles/delivery.ts";
 import { bytes } from "../../../shared/network/fakes.ts";
 import { bytesHandler, defineMessage, toBytes } from "../../../../core/node/messages/define.ts";
 import { NodeDelivery } from "../delivery/delivery.ts";
-import { FakeNet, FakeNode } from "../../../shared/network/net_fakes.ts";
-import { Cluster } from "./fakes.ts";
+import { FakeNet, FakeNode } from "../../../../tests/doubles/network.ts";
+import { Cluster } from "../../../../tests/doubles/messenger.ts";
 import { NodeMessenger } from "./messenger.ts";
 
 Deno.test("whatever the handler of a message without an answer fails with is logged and counted", async () => {

@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import type { MessageContext, Reply } from "../../../../core/contracts/messenger.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { bytes, text } from "../../../shared/network/fakes.ts";
-import { FakeNode } from "../../../shared/network/net_fakes.ts";
-import { Cluster } from "./fakes.ts";
+import { FakeNode } from "../../../../tests/doubles/network.ts";
+import { Cluster } from "../../../../tests/doubles/messenger.ts";
 import { NoQuorumError } from "./messenger.ts";
 
 Deno.test("a request dials the node, runs the handler there and brings the answer back", async () => {

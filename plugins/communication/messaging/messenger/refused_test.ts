@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { sendClasses } from "@mycnet/protocols/policy";
 import { bytes, text } from "../../../shared/network/fakes.ts";
-import { Cluster } from "./fakes.ts";
+import { Cluster } from "../../../../tests/doubles/messenger.ts";
 
 Deno.test("what a hyphae may not send reaches no handler: a request fails with the reason, it is counted and logged once", async () => {
   await using cluster = Cluster.typed({ client: "hyphae", b: "sclerotia" });

@@ -1,6 +1,6 @@
 /** A network in memory whose wires count what passes, and break where they are told. */
 import type { Connection, Transport } from "../../../../core/contracts/transport.ts";
-import { FakeNet } from "../../../../plugins/shared/network/net_fakes.ts";
+import { FakeNet } from "../../../doubles/network.ts";
 import type { FakeConnection } from "../../../../plugins/shared/network/fakes.ts";
 
 /** Which end's bytes are counted. */

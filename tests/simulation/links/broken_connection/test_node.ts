@@ -8,8 +8,8 @@ import { NodeDelivery } from "../../../../plugins/communication/messaging/delive
 import {
   deliveryConfigOf,
   MemoryDatabases,
-} from "../../../../plugins/communication/messaging/delivery/fakes.ts";
-import { type FakeNet, FakeNode } from "../../../../plugins/shared/network/net_fakes.ts";
+} from "../../../doubles/delivery.ts";
+import { type FakeNet, FakeNode } from "../../../doubles/network.ts";
 import { NodeMessenger } from "../../../../plugins/communication/messaging/messenger/messenger.ts";
 import type {
   Exchange,

@@ -8,7 +8,7 @@
  * break at every one of them can be tried.
  */
 import assert from "node:assert/strict";
-import { readAll, Source } from "../../../../plugins/communication/bulk/transfer/fakes.ts";
+import { readAll, Source } from "../../../doubles/bulk.ts";
 import { codeOf } from "../../../../mod.ts";
 import type { Exchange, ExchangeHandlers } from "../../../../core/contracts/peers.ts";
 import { noFields } from "@mycnet/protocols/frame";

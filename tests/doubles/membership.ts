@@ -1,7 +1,7 @@
 /** Shared helpers for membership tests in the simulator. */
 import { z } from "zod";
-import { defineService, type Node } from "../../../mod.ts";
-import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { defineService, type Node } from "../../mod.ts";
+import { type SimNode, simulatedNode, type Simulation } from "../../simulation.ts";
 
 export const names = ["a", "b", "c", "d", "e"] as const;
 export const clock = defineService("clock", {

@@ -3,12 +3,12 @@
  * connections in memory, on one virtual clock.
  */
 import assert from "node:assert/strict";
-import type { Authenticator } from "../../../core/contracts/identity.ts";
+import type { Authenticator } from "../../core/contracts/identity.ts";
 import type {
   Connection,
   PeerAuthentication,
   Transport,
-} from "../../../core/contracts/transport.ts";
+} from "../../core/contracts/transport.ts";
 import {
   linkDown,
   linkRefused,
@@ -16,16 +16,16 @@ import {
   type LinkUse,
   peerDown,
   peerUp,
-} from "../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+} from "../../core/contracts/peers.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
 import type { NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
-import { connectionPair, type FakeConnection } from "./fakes.ts";
-import type { Link } from "../../cluster/peers/links/link.ts";
-import { type PeersConfig, peersConfig } from "../../cluster/peers/config.ts";
-import { NodePeers } from "../../cluster/peers/peers.ts";
-import { NodePolicy } from "../../cluster/identity/policy.ts";
+import { FakeHost } from "../../core/kernel/fakes.ts";
+import { connectionPair, type FakeConnection } from "../../plugins/shared/network/fakes.ts";
+import type { Link } from "../../plugins/cluster/peers/links/link.ts";
+import { type PeersConfig, peersConfig } from "../../plugins/cluster/peers/config.ts";
+import { NodePeers } from "../../plugins/cluster/peers/peers.ts";
+import { NodePolicy } from "../../plugins/cluster/identity/policy.ts";
 
 /** A configuration with its defaults filled in. */
 export function configOf(partial: Record<string, unknown> = {}): PeersConfig {

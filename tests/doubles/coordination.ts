@@ -15,11 +15,11 @@ import type {
   Coordination,
   CoordinationOptions,
   TableChanges,
-} from "../../../core/contracts/coordination.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { FakeHost } from "../../../core/kernel/fakes.ts";
-import { BoundedQueue } from "../../../core/kit/bounded_queue.ts";
-import { LocalLease } from "../../cluster/coordination/lease.ts";
+} from "../../core/contracts/coordination.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import type { FakeHost } from "../../core/kernel/fakes.ts";
+import { BoundedQueue } from "../../core/kit/bounded_queue.ts";
+import { LocalLease } from "../../plugins/cluster/coordination/lease.ts";
 
 /** A session's time to live, in ms. */
 export const ttlMs = 10_000;

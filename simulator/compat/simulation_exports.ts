@@ -1,5 +1,5 @@
 /** Deprecated exports of `@mycnet/runtime/simulation`. */
-import type { QueueEntry } from "../simulator/scheduler.ts";
+import type { QueueEntry } from "../scheduler.ts";
 
 /**
  * An entry of the simulator's event queue.

@@ -1,20 +1,20 @@
 /** Helpers for the tests of `quic`: transports on loopback, and raw QUIC clients. */
 import assert from "node:assert/strict";
-import type { Credentials } from "../../../core/contracts/identity.ts";
-import type { Connection, Transport } from "../../../core/contracts/transport.ts";
-import { parseHostPort } from "../../../core/kit/address.ts";
-import { pattern, RecordingEnd } from "../../../conformance/connection_ends.ts";
-import { testSettings } from "../../../tests/harness/settings.ts";
+import type { Credentials } from "../../core/contracts/identity.ts";
+import type { Connection, Transport } from "../../core/contracts/transport.ts";
+import { parseHostPort } from "../../core/kit/address.ts";
+import { pattern, RecordingEnd } from "../../plugins/conformance/connection_ends.ts";
+import { testSettings } from "../harness/settings.ts";
 import {
   type StartedPlugin,
   type StartOptions,
   startPlugin,
-} from "../../../tests/harness/start_plugin.ts";
-import quic from "../quic.ts";
-import { bootstrapCa, bootstrapName } from "./certificate.ts";
-import { pinnedOptions } from "./dialer.ts";
-import { quicOptions } from "./session.ts";
-import { QuicStream } from "./stream.ts";
+} from "../harness/start_plugin.ts";
+import quic from "../../plugins/transports/quic.ts";
+import { bootstrapCa, bootstrapName } from "../../plugins/transports/quic/certificate.ts";
+import { pinnedOptions } from "../../plugins/transports/quic/dialer.ts";
+import { quicOptions } from "../../plugins/transports/quic/session.ts";
+import { QuicStream } from "../../plugins/transports/quic/stream.ts";
 
 /** A running transport. */
 export interface TestTransport extends StartedPlugin<Transport> {

@@ -1,17 +1,17 @@
 /** Starts the plugin instances and nodes of one conformance test, and stops them at its end. */
 import { join } from "node:path";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { identity } from "../core/contracts/identity.ts";
-import type { Host, LogSink } from "../core/kernel/host.ts";
-import { Kernel } from "../core/kernel/kernel.ts";
-import type { Entry } from "../core/kernel/plan.ts";
-import type { Plugin } from "../core/kernel/plugin.ts";
-import type { PluginsConfig } from "../core/kernel/plugins_config.ts";
-import { createHost } from "../core/kernel/real_host.ts";
-import { createNodeWith } from "../core/node/create_node.ts";
-import type { Node } from "../core/node/node.ts";
-import { catalog } from "../plugins/mod.ts";
-import { Random } from "../simulator/random.ts";
+import { identity } from "../../core/contracts/identity.ts";
+import type { Host, LogSink } from "../../core/kernel/host.ts";
+import { Kernel } from "../../core/kernel/kernel.ts";
+import type { Entry } from "../../core/kernel/plan.ts";
+import type { Plugin } from "../../core/kernel/plugin.ts";
+import type { PluginsConfig } from "../../core/kernel/plugins_config.ts";
+import { createHost } from "../../core/kernel/real_host.ts";
+import { createNodeWith } from "../../core/node/create_node.ts";
+import type { Node } from "../../core/node/node.ts";
+import { catalog } from "../mod.ts";
+import { Random } from "../../simulator/random.ts";
 
 /** Any free port on loopback. */
 export const anyPort = "127.0.0.1:0";
@@ -155,7 +155,7 @@ export class Sandbox<P> {
       type: NodeType;
     },
   ): Promise<void> {
-    const { initCluster } = await import("../plugins/cluster/identity/authority.ts");
+    const { initCluster } = await import("../cluster/identity/authority.ts");
     await initCluster({ stateDir, cluster, nodes: [{ id, type }], host: this.host });
   }
 

@@ -1,11 +1,11 @@
 /** Test fixture: a cluster of nodes with messengers. */
 import type { NodeType } from "@mycnet/protocols/identity";
-import { FakeNet, FakeNode } from "../../../shared/network/net_fakes.ts";
-import { NodeDelivery } from "../delivery/delivery.ts";
-import { deliveryConfigOf, MemoryDatabases } from "../delivery/fakes.ts";
-import type { Tracing } from "../../../shared/calls/tracing.ts";
-import { SuspectLimiter } from "../../../cluster/suspects/limiter.ts";
-import { NodeMessenger } from "./messenger.ts";
+import { FakeNet, FakeNode } from "./network.ts";
+import { NodeDelivery } from "../../plugins/communication/messaging/delivery/delivery.ts";
+import { deliveryConfigOf, MemoryDatabases } from "./delivery.ts";
+import type { Tracing } from "../../plugins/shared/calls/tracing.ts";
+import { SuspectLimiter } from "../../plugins/cluster/suspects/limiter.ts";
+import { NodeMessenger } from "../../plugins/communication/messaging/messenger/messenger.ts";
 
 /** Nodes that all know each other's addresses, with their messengers. */
 export class Cluster extends FakeNet implements AsyncDisposable {

@@ -13,7 +13,7 @@ import { defaultSporeTableConfig, type SporeTableConfig } from "@mycnet/protocol
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { z } from "zod";
-import type { Identity } from "../../../core/contracts/identity.ts";
+import type { Identity } from "../../core/contracts/identity.ts";
 import {
   type Exchange,
   type ExchangeHandlers,
@@ -30,20 +30,20 @@ import {
   type PeerInfo,
   type PeerLink,
   type Peers,
-} from "../../../core/contracts/peers.ts";
-import type { Balancer, Candidate } from "../../../core/contracts/services.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { FakeHost, fakeTopics } from "../../../core/kernel/fakes.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import type { LiveEntry, LiveList } from "../../../core/kernel/plugin.ts";
-import { perSubjectState } from "../../shared/calls/balancing.ts";
-import type { Tracing } from "../../shared/calls/tracing.ts";
-import { LinkExchange } from "../../spores/latent.ts";
-import { NodeSpores } from "../../spores/spores.ts";
-import { NodePolicy } from "../../cluster/identity/policy.ts";
-import { CallError, defineService } from "../../../service.ts";
-import { ServiceNode } from "./service_node.ts";
-import type { LayerSettings } from "./config.ts";
+} from "../../core/contracts/peers.ts";
+import type { Balancer, Candidate } from "../../core/contracts/services.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import { FakeHost, fakeTopics } from "../../core/kernel/fakes.ts";
+import type { Host } from "../../core/kernel/host.ts";
+import type { LiveEntry, LiveList } from "../../core/kernel/plugin.ts";
+import { perSubjectState } from "../../plugins/shared/calls/balancing.ts";
+import type { Tracing } from "../../plugins/shared/calls/tracing.ts";
+import { LinkExchange } from "../../plugins/spores/latent.ts";
+import { NodeSpores } from "../../plugins/spores/spores.ts";
+import { NodePolicy } from "../../plugins/cluster/identity/policy.ts";
+import { CallError, defineService } from "../../service.ts";
+import { ServiceNode } from "../../plugins/communication/services/service_node.ts";
+import type { LayerSettings } from "../../plugins/communication/services/config.ts";
 
 /** The settings of a test node. */
 const testSettings: LayerSettings = {

@@ -5,9 +5,9 @@ import {
   memoryExchange,
   type PageChannel,
   type PageTarget,
-} from "../core/contracts/memory.ts";
-import type { Plugin } from "../core/kernel/plugin.ts";
-import type { Node } from "../core/node/node.ts";
+} from "../../core/contracts/memory.ts";
+import type { Plugin } from "../../core/kernel/plugin.ts";
+import type { Node } from "../../core/node/node.ts";
 import { assertSameBytes, pattern } from "./connection_ends.ts";
 import type { Sandbox } from "./sandbox.ts";
 import { type ConformanceOptions, declareRules, type Rules } from "./suite.ts";

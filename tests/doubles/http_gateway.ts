@@ -1,9 +1,9 @@
 /** Test fixture: a gateway on an admin endpoint without a socket. */
 import assert from "node:assert/strict";
-import { AdminFixture } from "../../../operations/admin/fakes.ts";
-import type { Admin } from "../../../../core/contracts/admin.ts";
-import type { CallOptions, MethodDescription } from "../../../../core/contracts/services.ts";
-import httpGateway from "../http.ts";
+import { AdminFixture } from "../../plugins/operations/admin/fakes.ts";
+import type { Admin } from "../../core/contracts/admin.ts";
+import type { CallOptions, MethodDescription } from "../../core/contracts/services.ts";
+import httpGateway from "../../plugins/communication/gateways/http.ts";
 
 type Upload = { readonly upload?: AsyncIterable<unknown> };
 

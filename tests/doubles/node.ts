@@ -1,10 +1,10 @@
 /** Test helpers: whole nodes on an in-memory network. */
 import { catalog } from "../../plugins/mod.ts";
 import { MemoryNetwork } from "../../plugins/transports/memory.ts";
-import type { LoggedLine } from "../kernel/fakes.ts";
-import type { NodeOptions } from "./config/options.ts";
-import { createNodeWith } from "./create_node.ts";
-import type { Node } from "./node.ts";
+import type { LoggedLine } from "../../core/kernel/fakes.ts";
+import type { NodeOptions } from "../../core/node/config/options.ts";
+import { createNodeWith } from "../../core/node/create_node.ts";
+import type { Node } from "../../core/node/node.ts";
 
 /** Creates nodes that use no sockets or files, unless a test configures them to. */
 export class TestNodes {

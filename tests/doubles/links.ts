@@ -1,14 +1,14 @@
 /** Test fixture: the two ends of one link over an in-memory connection. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import type { ExchangeHandlers, MessageHandler } from "../../../../core/contracts/peers.ts";
+import type { ExchangeHandlers, MessageHandler } from "../../core/contracts/peers.ts";
 import type { LinkCloseReason, LinkLimits } from "@mycnet/protocols/link";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
-import { connectionPair, type FakeConnection, text } from "../../../shared/network/fakes.ts";
-import { LatencyMeter } from "../../../shared/network/latency.ts";
-import { Link } from "./link.ts";
-import { NodePolicy } from "../../identity/policy.ts";
+import { FakeHost } from "../../core/kernel/fakes.ts";
+import { connectionPair, type FakeConnection, text } from "../../plugins/shared/network/fakes.ts";
+import { LatencyMeter } from "../../plugins/shared/network/latency.ts";
+import { Link } from "../../plugins/cluster/peers/links/link.ts";
+import { NodePolicy } from "../../plugins/cluster/identity/policy.ts";
 
 /** The frame type that the tests use. */
 export const type = 0x03ff;

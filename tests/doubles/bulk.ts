@@ -1,8 +1,8 @@
 /** In-memory nodes with bulk transfers and virtual time, for this module's tests. */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import assert from "node:assert/strict";
-import { FakeNet, FakeNode } from "../../../shared/network/net_fakes.ts";
-import { type BulkConfig, NodeBulk } from "./plugin.ts";
+import { FakeNet, FakeNode } from "./network.ts";
+import { type BulkConfig, NodeBulk } from "../../plugins/communication/bulk/transfer/plugin.ts";
 
 /** Bytes whose values depend on their offset. */
 export function pattern(length: number, from = 0): Uint8Array<ArrayBuffer> {

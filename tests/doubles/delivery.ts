@@ -3,15 +3,15 @@ import type { Senders } from "@mycnet/protocols/delivery";
 import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import type { DatabaseSync } from "node:sqlite";
-import type { ArrivedMessage, MessageVerdict } from "../../../../core/contracts/messenger.ts";
-import type { ErrorCode, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Sealer } from "../../../../core/contracts/store.ts";
-import { SimDatabases } from "../../../../simulator/databases.ts";
-import { bytes, text } from "../../../shared/network/fakes.ts";
-import { FakeNet, FakeNode, type FakeNodeOptions } from "../../../shared/network/net_fakes.ts";
-import { SuspectLimiter } from "../../../cluster/suspects/limiter.ts";
-import { type DeliveryConfig, deliveryConfig } from "./config.ts";
-import { NodeDelivery } from "./delivery.ts";
+import type { ArrivedMessage, MessageVerdict } from "../../core/contracts/messenger.ts";
+import type { ErrorCode, MycnetError } from "../../core/kernel/errors.ts";
+import type { Sealer } from "../../core/contracts/store.ts";
+import { SimDatabases } from "../../simulator/databases.ts";
+import { bytes, text } from "../../plugins/shared/network/fakes.ts";
+import { FakeNet, FakeNode, type FakeNodeOptions } from "./network.ts";
+import { SuspectLimiter } from "../../plugins/cluster/suspects/limiter.ts";
+import { type DeliveryConfig, deliveryConfig } from "../../plugins/communication/messaging/delivery/config.ts";
+import { NodeDelivery } from "../../plugins/communication/messaging/delivery/delivery.ts";
 
 /** A configuration with its defaults filled in. */
 export function deliveryConfigOf(partial: Record<string, unknown> = {}): DeliveryConfig {

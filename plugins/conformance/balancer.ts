@@ -5,9 +5,9 @@ import {
   balancer,
   type Candidate,
   type Selection,
-} from "../core/contracts/services.ts";
-import type { Plugin } from "../core/kernel/plugin.ts";
-import { Random } from "../simulator/random.ts";
+} from "../../core/contracts/services.ts";
+import type { Plugin } from "../../core/kernel/plugin.ts";
+import { Random } from "../../simulator/random.ts";
 import { type ConformanceOptions, declareRules, type Rules } from "./suite.ts";
 
 /** A candidate that a test may change. */

@@ -1,22 +1,22 @@
 /** Deprecated exports of `@mycnet/runtime`. Most have moved to `@mycnet/runtime/plugin`. */
-import { type MinimalServices, type Services, services } from "../core/contracts/services.ts";
-import type { Capability, Minimum, Plugin } from "../core/kernel/plugin.ts";
-import type { Leadership } from "../core/contracts/locks.ts";
+import { type MinimalServices, type Services, services } from "../../core/contracts/services.ts";
+import type { Capability, Minimum, Plugin } from "../../core/kernel/plugin.ts";
+import type { Leadership } from "../../core/contracts/locks.ts";
 // @ts-types="./opaque.d.ts"
-import builtInServices from "../plugins/communication/services/plugin.ts";
+import builtInServices from "../communication/services/plugin.ts";
 
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Bulk,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   bulk,
-} from "../core/contracts/bulk.ts";
+} from "../../core/contracts/bulk.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Messenger,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   messenger,
-} from "../core/contracts/messenger.ts";
+} from "../../core/contracts/messenger.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   announcedGossip,
@@ -58,7 +58,7 @@ export {
   peerUp,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   sequencedMessages,
-} from "../core/contracts/peers.ts";
+} from "../../core/contracts/peers.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type AnySchema,
@@ -96,7 +96,7 @@ export {
   services,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type UploadItems,
-} from "../core/contracts/services.ts";
+} from "../../core/contracts/services.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Databases,
@@ -112,19 +112,19 @@ export {
   type SqlStatement,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type SqlValue,
-} from "../core/contracts/store.ts";
+} from "../../core/contracts/store.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type HealthSource,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   healthSources,
-} from "../core/contracts/telemetry.ts";
+} from "../../core/contracts/telemetry.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Timer,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Topic,
-} from "../core/kernel/host.ts";
+} from "../../core/kernel/host.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type JsonSchema,
@@ -132,7 +132,7 @@ export {
   type SchemaIssue,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type SchemaResult,
-} from "../core/kernel/schema.ts";
+} from "../../core/kernel/schema.ts";
 export type {
   /** @deprecated Import it from `@mycnet/protocols/negotiation`. */
   ProfileOverrides,
