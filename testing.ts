@@ -65,14 +65,20 @@ import { MemoryNetwork } from "./plugins/transports/memory.ts";
 export * from "@mycnet/protocols/linearizability";
 export type { BackupSource, SessionCode, SessionFinding, WorkflowCode, WorkflowFinding };
 export { balancerConformance } from "./plugins/conformance/balancer.ts";
-export { discoveryConformance, type DiscoveryConformanceOptions } from "./plugins/conformance/discovery.ts";
+export {
+  discoveryConformance,
+  type DiscoveryConformanceOptions,
+} from "./plugins/conformance/discovery.ts";
 export { memoryExchangeConformance } from "./plugins/conformance/memory_exchange.ts";
 export {
   sporeExchangeConformance,
   type SporeExchangeConformanceOptions,
 } from "./plugins/conformance/spore_exchange.ts";
 export type { ConformanceFixture, ConformanceOptions } from "./plugins/conformance/suite.ts";
-export { transportConformance, type TransportConformanceOptions } from "./plugins/conformance/transport.ts";
+export {
+  transportConformance,
+  type TransportConformanceOptions,
+} from "./plugins/conformance/transport.ts";
 
 /** How long the Raft group may take to form, in ms, unless `linkTimeoutMs` is longer. */
 const formationMs = 10_000;

@@ -10,7 +10,10 @@ import { SimDatabases } from "../../simulator/databases.ts";
 import { bytes, text } from "../../plugins/shared/network/fakes.ts";
 import { FakeNet, FakeNode, type FakeNodeOptions } from "./network.ts";
 import { SuspectLimiter } from "../../plugins/cluster/suspects/limiter.ts";
-import { type DeliveryConfig, deliveryConfig } from "../../plugins/communication/messaging/delivery/config.ts";
+import {
+  type DeliveryConfig,
+  deliveryConfig,
+} from "../../plugins/communication/messaging/delivery/config.ts";
 import { NodeDelivery } from "../../plugins/communication/messaging/delivery/delivery.ts";
 
 /** A configuration with its defaults filled in. */

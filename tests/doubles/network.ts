@@ -4,11 +4,7 @@
  */
 import assert from "node:assert/strict";
 import type { Authenticator } from "../../core/contracts/identity.ts";
-import type {
-  Connection,
-  PeerAuthentication,
-  Transport,
-} from "../../core/contracts/transport.ts";
+import type { Connection, PeerAuthentication, Transport } from "../../core/contracts/transport.ts";
 import {
   linkDown,
   linkRefused,

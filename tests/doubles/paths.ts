@@ -1,12 +1,7 @@
 /** Two fake nodes for tests: `a` listens nowhere, and dials `b` on the networks `b` and `b2`. */
 import assert from "node:assert/strict";
 import { type PathInfo, routeChanged } from "../../core/contracts/peers.ts";
-import {
-  FakeNet,
-  FakeNode,
-  type FakeNodeOptions,
-  type Wire,
-} from "./network.ts";
+import { FakeNet, FakeNode, type FakeNodeOptions, type Wire } from "./network.ts";
 
 /** The frame type of the numbered messages. */
 export const numbered = 0x03ff;

@@ -5,11 +5,7 @@ import type { Connection, Transport } from "../../core/contracts/transport.ts";
 import { parseHostPort } from "../../core/kit/address.ts";
 import { pattern, RecordingEnd } from "../../plugins/conformance/connection_ends.ts";
 import { testSettings } from "../harness/settings.ts";
-import {
-  type StartedPlugin,
-  type StartOptions,
-  startPlugin,
-} from "../harness/start_plugin.ts";
+import { type StartedPlugin, type StartOptions, startPlugin } from "../harness/start_plugin.ts";
 import quic from "../../plugins/transports/quic.ts";
 import { bootstrapCa, bootstrapName } from "../../plugins/transports/quic/certificate.ts";
 import { pinnedOptions } from "../../plugins/transports/quic/dialer.ts";

@@ -256,7 +256,9 @@ const viaReader: readonly (readonly [RegExp, string])[] = [
 const oneReader: Deno.lint.Rule = {
   create(context) {
     const path = pathOf(context.filename);
-    const isRuntime = /^(?!cli\/new\/templates\/|plugins\/conformance\/)(cli|core|plugins|simulator)\/.*\.ts$|^[^/]+$/.test(path);
+    const isRuntime =
+      /^(?!cli\/new\/templates\/|plugins\/conformance\/)(cli|core|plugins|simulator)\/.*\.ts$|^[^/]+$/
+        .test(path);
     if (isTest(path) || !isRuntime || directReaders.has(path)) return {};
     const check = (node: Deno.lint.Node, name: string) => {
       const instead = viaReader.find(([pattern]) => pattern.test(name))?.[1];

@@ -3,7 +3,15 @@ import assert from "node:assert/strict";
 import { maintenance } from "../../../core/contracts/node.ts";
 import { codeOf } from "../../../mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
-import { agree, clock, form, gossiping, key, names, states } from "../../../tests/doubles/membership.ts";
+import {
+  agree,
+  clock,
+  form,
+  gossiping,
+  key,
+  names,
+  states,
+} from "../../../tests/doubles/membership.ts";
 import { areSeedsGiven } from "../../../tests/harness/seeds.ts";
 
 /** The first three tests always run twice, to check that gossip is deterministic. */

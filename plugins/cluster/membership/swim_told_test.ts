@@ -2,7 +2,15 @@
 import assert from "node:assert/strict";
 import { codeOf, type NodeEvent } from "../../../mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
-import { agree, clock, form, gossiping, key, names, states } from "../../../tests/doubles/membership.ts";
+import {
+  agree,
+  clock,
+  form,
+  gossiping,
+  key,
+  names,
+  states,
+} from "../../../tests/doubles/membership.ts";
 
 Deno.test("what a node serves is called from afar, though nobody is linked to it and nothing is compared", async () => {
   await simulate({ seed: 12 }, async (sim) => {

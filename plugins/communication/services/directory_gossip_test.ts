@@ -1,6 +1,13 @@
 import assert from "node:assert/strict";
 import { type Member, memberEvent, servicesTag } from "../../../core/contracts/membership.ts";
-import { chainOf, FakeNetwork, type FakeNode, serve, signed, view } from "../../../tests/doubles/services.ts";
+import {
+  chainOf,
+  FakeNetwork,
+  type FakeNode,
+  serve,
+  signed,
+  view,
+} from "../../../tests/doubles/services.ts";
 
 /** Nothing is compared by itself within the time of a test. */
 const settings = { interval: 3_600_000 };

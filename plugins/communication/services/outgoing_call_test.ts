@@ -3,7 +3,14 @@ import fc from "fast-check";
 import { callRetried } from "../../../core/contracts/services.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { CallError, defineService } from "../../../service.ts";
-import { cluster, failureOf, FakeNetwork, never, server, work } from "../../../tests/doubles/services.ts";
+import {
+  cluster,
+  failureOf,
+  FakeNetwork,
+  never,
+  server,
+  work,
+} from "../../../tests/doubles/services.ts";
 
 Deno.test("an idempotent call moves to another server when its link breaks", async () => {
   const { network, caller, nodes, client } = cluster(2);

@@ -3,7 +3,14 @@ import assert from "node:assert/strict";
 import type { Balancer } from "../../../core/contracts/services.ts";
 import { perSubjectState } from "../../shared/calls/balancing.ts";
 import { RouteRules } from "./route_rules.ts";
-import { cluster, failureOf, FakeNetwork, type FakeNode, server, work } from "../../../tests/doubles/services.ts";
+import {
+  cluster,
+  failureOf,
+  FakeNetwork,
+  type FakeNode,
+  server,
+  work,
+} from "../../../tests/doubles/services.ts";
 import { CallError } from "../../../service.ts";
 
 /** A caller whose calls go by the rules of `adaptive`, linked to so many servers. */

@@ -3,7 +3,13 @@ import { createHost } from "../../../core/kernel/real_host.ts";
 import { testAuthority } from "../../../tests/harness/test_ca.ts";
 import { clusterTest } from "../../../tests/harness/leaks.ts";
 import { bootstrapName, createListenerCertificate } from "./certificate.ts";
-import { assertCarries, pair, RawClient, reasonOf, startQuic } from "../../../tests/doubles/quic.ts";
+import {
+  assertCarries,
+  pair,
+  RawClient,
+  reasonOf,
+  startQuic,
+} from "../../../tests/doubles/quic.ts";
 import { greetingAlpn, receiveGreeting, sendGreeting } from "./greeting.ts";
 import { alpn, nonceOf, parseKeys, prove } from "./handshake.ts";
 import { quicOptions } from "./session.ts";

@@ -5,7 +5,15 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { bytes, text } from "../../../shared/network/fakes.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
-import { book, DeliveryNode, end, MemoryDatabases, numbers, outbox, outcome } from "../../../../tests/doubles/delivery.ts";
+import {
+  book,
+  DeliveryNode,
+  end,
+  MemoryDatabases,
+  numbers,
+  outbox,
+  outcome,
+} from "../../../../tests/doubles/delivery.ts";
 
 /** Two nodes of which the first knows the second. */
 function pair(delivery: Record<string, unknown> = {}): [FakeNet, DeliveryNode, DeliveryNode] {

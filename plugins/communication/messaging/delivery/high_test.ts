@@ -5,7 +5,13 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import { bytes } from "../../../shared/network/fakes.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { newSenders } from "./delivery.ts";
-import { DeliveryNode, end, hasCode, numbers, outcome } from "../../../../tests/doubles/delivery.ts";
+import {
+  DeliveryNode,
+  end,
+  hasCode,
+  numbers,
+  outcome,
+} from "../../../../tests/doubles/delivery.ts";
 
 /** Two nodes, `a` knowing where `b` is. */
 function pair(config: Record<string, unknown> = {}) {

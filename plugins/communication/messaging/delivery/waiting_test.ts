@@ -1,7 +1,14 @@
 import assert from "node:assert/strict";
 import type { MycnetError } from "../../../../core/kernel/errors.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
-import { DeliveryNode, end, hasCode, numbers, outbox, outcome } from "../../../../tests/doubles/delivery.ts";
+import {
+  DeliveryNode,
+  end,
+  hasCode,
+  numbers,
+  outbox,
+  outcome,
+} from "../../../../tests/doubles/delivery.ts";
 
 Deno.test("a guaranteed message for an id that nobody has heard of is refused with the nearest one, unless one insists", async () => {
   const net = new FakeNet();

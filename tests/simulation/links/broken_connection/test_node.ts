@@ -5,10 +5,7 @@
  */
 import { NodeBulk } from "../../../../plugins/communication/bulk/transfer/plugin.ts";
 import { NodeDelivery } from "../../../../plugins/communication/messaging/delivery/delivery.ts";
-import {
-  deliveryConfigOf,
-  MemoryDatabases,
-} from "../../../doubles/delivery.ts";
+import { deliveryConfigOf, MemoryDatabases } from "../../../doubles/delivery.ts";
 import { type FakeNet, FakeNode } from "../../../doubles/network.ts";
 import { NodeMessenger } from "../../../../plugins/communication/messaging/messenger/messenger.ts";
 import type {
