@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { live, slot } from "./plugin.ts";
 import { Kernel } from "./kernel.ts";
 import { codeOf } from "./errors.ts";
-import { fakeHost, thing, tracing } from "./fakes.ts";
+import { fakeHost, thing, tracing } from "../../tests/doubles/kernel.ts";
 
 const [transport, peers, relay] = [thing("transport"), thing("peers"), thing("relay")];
 const routes = slot<string>("routes");

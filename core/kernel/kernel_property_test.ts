@@ -17,7 +17,7 @@ import {
   type Plugin,
 } from "./plugin.ts";
 import { Kernel } from "./kernel.ts";
-import { fakeHost } from "./fakes.ts";
+import { fakeHost } from "../../tests/doubles/kernel.ts";
 
 type Arity = Need<unknown>["arity"];
 type Note = "1" | "2" | "bad";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { Kernel } from "./kernel.ts";
-import { fakeHost, thing, tracing } from "./fakes.ts";
+import { fakeHost, thing, tracing } from "../../tests/doubles/kernel.ts";
 
 const [a, b] = [thing("a"), thing("b")];
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { type Needs, type Scope, slot } from "./plugin.ts";
 import { Kernel } from "./kernel.ts";
 import { codeOf } from "./errors.ts";
-import { fakeHost, thing, type ThingConfig, tracing } from "./fakes.ts";
+import { fakeHost, thing, type ThingConfig, tracing } from "../../tests/doubles/kernel.ts";
 
 const [a, b] = [thing("a"), thing("b")];
 type AnyScope = Scope<ThingConfig, Needs>;

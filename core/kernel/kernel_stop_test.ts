@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Kernel } from "./kernel.ts";
 import { codeOf } from "./errors.ts";
-import { fakeHost, thing, tracing } from "./fakes.ts";
+import { fakeHost, thing, tracing } from "../../tests/doubles/kernel.ts";
 
 const [a, b, c] = [thing("a"), thing("b"), thing("c")];
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { maybe, type Plugin, providePlugin } from "./plugin.ts";
 import { Kernel } from "./kernel.ts";
-import { fakeHost, type Thing, thing, tracing } from "./fakes.ts";
+import { fakeHost, type Thing, thing, tracing } from "../../tests/doubles/kernel.ts";
 
 const [a, b, c] = [thing("a"), thing("b"), thing("c")];
 

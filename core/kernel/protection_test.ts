@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { sameExcept } from "./config.ts";
-import { fakeHost, thing, tracing } from "./fakes.ts";
+import { fakeHost, thing, tracing } from "../../tests/doubles/kernel.ts";
 import { Kernel } from "./kernel.ts";
 import { definePlugin, maybe } from "./plugin.ts";
 import { type ReloadGuard, reloadGuards } from "./reload_guard.ts";

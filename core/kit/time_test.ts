@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import assert from "node:assert/strict";
 import { codeOf } from "../kernel/errors.ts";
-import { FakeHost, fakeHost } from "../kernel/fakes.ts";
+import { FakeHost, fakeHost } from "../../tests/doubles/kernel.ts";
 import {
   backoffMs,
   CachedClock,

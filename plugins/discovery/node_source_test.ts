@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { DiscoveredNode } from "../../core/contracts/discovery.ts";
-import { FakeHost } from "../../core/kernel/fakes.ts";
+import { FakeHost } from "../../tests/doubles/kernel.ts";
 import { type Entry, inOrder, NodeSource, readRegistration } from "./node_source.ts";
 
 const node = (id: string, port = 1): DiscoveredNode => ({ id, addresses: [`tls://h:${port}`] });

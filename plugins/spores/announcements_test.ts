@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fakeHost } from "../../core/kernel/fakes.ts";
+import { fakeHost } from "../../tests/doubles/kernel.ts";
 import { Announcements } from "./announcements.ts";
 
 /** A seed with this many links. `announce` returns the time until all of them were woken. */

@@ -17,7 +17,7 @@ import type {
   TableChanges,
 } from "../../core/contracts/coordination.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import type { FakeHost } from "../../core/kernel/fakes.ts";
+import type { FakeHost } from "./kernel.ts";
 import { BoundedQueue } from "../../core/kit/bounded_queue.ts";
 import { LocalLease } from "../../plugins/cluster/coordination/lease.ts";
 

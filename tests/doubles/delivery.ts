@@ -7,7 +7,7 @@ import type { ArrivedMessage, MessageVerdict } from "../../core/contracts/messen
 import type { ErrorCode, MycnetError } from "../../core/kernel/errors.ts";
 import type { Sealer } from "../../core/contracts/store.ts";
 import { SimDatabases } from "../../simulator/databases.ts";
-import { bytes, text } from "../../plugins/shared/network/fakes.ts";
+import { bytes, text } from "./connections.ts";
 import { FakeNet, FakeNode, type FakeNodeOptions } from "./network.ts";
 import { SuspectLimiter } from "../../plugins/cluster/suspects/limiter.ts";
 import {

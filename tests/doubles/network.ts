@@ -16,8 +16,8 @@ import {
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { FakeHost } from "../../core/kernel/fakes.ts";
-import { connectionPair, type FakeConnection } from "../../plugins/shared/network/fakes.ts";
+import { FakeHost } from "./kernel.ts";
+import { connectionPair, type FakeConnection } from "./connections.ts";
 import type { Link } from "../../plugins/cluster/peers/links/link.ts";
 import { type PeersConfig, peersConfig } from "../../plugins/cluster/peers/config.ts";
 import { NodePeers } from "../../plugins/cluster/peers/peers.ts";

@@ -1,7 +1,7 @@
 /** Test helpers: whole nodes on an in-memory network. */
 import { catalog } from "../../plugins/mod.ts";
 import { MemoryNetwork } from "../../plugins/transports/memory.ts";
-import type { LoggedLine } from "../../core/kernel/fakes.ts";
+import type { LoggedLine } from "./kernel.ts";
 import type { NodeOptions } from "../../core/node/config/options.ts";
 import { createNodeWith } from "../../core/node/create_node.ts";
 import type { Node } from "../../core/node/node.ts";

@@ -33,7 +33,7 @@ import {
 } from "../../core/contracts/peers.ts";
 import type { Balancer, Candidate } from "../../core/contracts/services.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
-import { FakeHost, fakeTopics } from "../../core/kernel/fakes.ts";
+import { FakeHost, fakeTopics } from "./kernel.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import type { LiveEntry, LiveList } from "../../core/kernel/plugin.ts";
 import { perSubjectState } from "../../plugins/shared/calls/balancing.ts";

@@ -160,7 +160,8 @@ export function checkLayers(
       }
       const below = layerOf(target);
       const folderOf = (path: string) => layers[layer].holds.exec(path)?.[1];
-      const isOtherPlugin = layers[below]?.name === "plugins" &&
+      // A deferred part takes the type of its scope from its plugin.
+      const isOtherPlugin = layers[below]?.name === "plugins" && !typeOnly &&
         byPath.get(target)?.hasDefaultExport;
       if (relative && layers[layer].name === "templates") {
         say(`imports "${target}" by path: a template uses only public exports`);
@@ -168,7 +169,7 @@ export function checkLayers(
         continue; // As text.
       } else if (below > layer) {
         say(`imports "${target}" from a higher layer: pass it in from there, or move it down`);
-      } else if (file.path.startsWith("plugins/") && nodeObject.test(target)) {
+      } else if (/^plugins\/(?!conformance\/)/.test(file.path) && nodeObject.test(target)) {
         say(`imports "${target}": a plugin needs a capability, not the Node object`);
       } else if (below === layer && (folderOf(target) !== folderOf(file.path) || isOtherPlugin)) {
         say(

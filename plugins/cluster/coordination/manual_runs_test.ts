@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { runCron } from "../../data/cron/job.ts";
 import type { CronContext, CronOptions } from "../../../core/contracts/cron.ts";
 import { cronPaused, cronRecords, cronRestoring } from "../../shared/coordination/cron_records.ts";

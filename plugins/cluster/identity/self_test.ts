@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { selfChanged } from "../../../core/contracts/identity.ts";
 import { linkUp, type PeerLink } from "../../../core/contracts/peers.ts";
 import { testSettings } from "../../../tests/harness/settings.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { generationLimit } from "./generation.ts";
 import { LocalDescription } from "./self.ts";
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { addressesChanged } from "../../../core/contracts/peers.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { AddressAdvertiser, type LocalAddress, rankedHosts } from "./address_advertiser.ts";
 
 const lo = { name: "lo", address: "127.0.0.1" };

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { Applicant } from "../../../core/contracts/identity.ts";
 import { FakeNet, FakeNode } from "../../../tests/doubles/network.ts";
-import { connectionPair } from "../../shared/network/fakes.ts";
+import { connectionPair } from "../../../tests/doubles/connections.ts";
 import { activeAuthenticators } from "./connections.ts";
 
 /** Runs until a promise settles; its error, or undefined. */

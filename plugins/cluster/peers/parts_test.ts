@@ -4,7 +4,7 @@ import type { DiscoveredNode, Discovery } from "../../../core/contracts/discover
 import type { PeerHint } from "../../../core/contracts/peers.ts";
 import type { Transport } from "../../../core/contracts/transport.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { parseAddress, transportsFor } from "../../../core/kit/address.ts";
 import { insecurity } from "../../shared/network/insecure_transports.ts";
 import { AddressBook } from "./book.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import type { Link } from "./links/link.ts";
 import type { Peer } from "./peer.ts";
 import { TransportChoice, type TransportChoiceSetup } from "./transport_choice.ts";

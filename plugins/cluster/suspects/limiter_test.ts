@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { awaitOtherWork } from "../../shared/calls/suspects.ts";
 import { SuspectLimiter } from "./limiter.ts";
 

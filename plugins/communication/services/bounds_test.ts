@@ -1,5 +1,5 @@
 // The bounds of this room that no other test reaches on its way.
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { NodePolicy } from "../../cluster/identity/policy.ts";
 import { encode } from "@mycnet/protocols/codec";
 import assert from "node:assert/strict";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
 import type { TableWrite } from "@mycnet/protocols/coordination";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { runCron } from "./job.ts";
 import type { CronContext, CronOptions } from "../../../core/contracts/cron.ts";
 import { cronRecords } from "../../shared/coordination/cron_records.ts";

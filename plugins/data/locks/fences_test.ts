@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { Fences } from "./fences.ts";
 import { withFencing } from "../../../core/kit/fenced_handler.ts";

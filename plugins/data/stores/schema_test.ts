@@ -4,7 +4,7 @@ import { decode } from "@mycnet/protocols/codec";
 import fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { z } from "zod";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { TableStore } from "./table_store.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { FakeGroup } from "../../../tests/doubles/coordination.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import { TableStore } from "./table_store.ts";

@@ -1,6 +1,6 @@
 // What a real API server does not do on demand. plugins/discovery/kubernetes_test.ts has the rest.
 import assert from "node:assert/strict";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { untilAborted } from "../../../core/kit/timeout.ts";
 import { maxObjects } from "../../shared/kubernetes/client.ts";

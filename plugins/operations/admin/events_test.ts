@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { memberEvent } from "../../../core/contracts/membership.ts";
 import { peerDown, peerUp } from "../../../core/contracts/peers.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { eventsRoute, maxListeners } from "./events.ts";
 import { event, eventStream } from "../../shared/http/event_stream.ts";
 import type { AdminRouteInput } from "../../shared/http/router.ts";

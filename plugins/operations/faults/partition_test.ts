@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
 import type { Connection, NetworkFault } from "../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
-import { connectionPair } from "../../shared/network/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
+import { connectionPair } from "../../../tests/doubles/connections.ts";
 import { startPlugin } from "../../../tests/harness/start_plugin.ts";
 import plugin from "./partition.ts";
 

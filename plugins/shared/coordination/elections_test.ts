@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { joinElection } from "./elections.ts";
 import type { Leadership } from "../../../core/contracts/locks.ts";
 import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { type FakeHost, fakeHost } from "../../../core/kernel/fakes.ts";
+import { type FakeHost, fakeHost } from "../../../tests/doubles/kernel.ts";
 import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";
 import { type LockSetup, takeLock } from "./locks.ts";
 import type { LockOptions } from "../../../core/contracts/locks.ts";

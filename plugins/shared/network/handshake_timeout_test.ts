@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { HandshakeTimeout } from "./handshake_timeout.ts";
 
 Deno.test("a handshake timeout is longer for a minute after one has expired", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Connection } from "../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { attempt } from "./dialling.ts";
 import {
   AcceptBackoff,

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { BootGate } from "./readiness.ts";
 
 Deno.test("the boot gate opens once: after the boot, or after 3 s if a plugin waits", async () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../tests/doubles/kernel.ts";
 import { GroupCommit, type GroupedDisk } from "./group_commit.ts";
 
 /** A disk that notes its groups, and how each of them ends. */

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../tests/doubles/kernel.ts";
 import { TcpConnection } from "./connection.ts";
 
 const kib = 1024;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../doubles/kernel.ts";
 import { History } from "../../../core/node/history.ts";
 import { historyLength, Recorder } from "../../../core/node/recorder.ts";
 import { maxPolledPerRound, roundMs } from "../../../plugins/operations/admin/views/survey.ts";

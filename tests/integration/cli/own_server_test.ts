@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import type { App } from "../../../cli/runtime.ts";
-import { fakeHost } from "../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../doubles/kernel.ts";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { waitFor } from "../../harness/wait.ts";

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { NodeBulk } from "../../../plugins/communication/bulk/transfer/plugin.ts";
 import { FakeNet, FakeNode } from "../../doubles/network.ts";
-import type { FakeConnection } from "../../../plugins/shared/network/fakes.ts";
+import type { FakeConnection } from "../../doubles/connections.ts";
 import type { Connection, Transport } from "../../../core/contracts/transport.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { FrameReader } from "../../../protocols/frame/reader.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { CommandOutcome } from "@mycnet/protocols/coordination";
 import type { Services } from "../../../../core/contracts/services.ts";
-import { fakeHost } from "../../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../../tests/doubles/kernel.ts";
 import { GroupClient } from "./client.ts";
 
 Deno.test("a write that was given up, and overtaken by the next, costs its node no lease", async () => {

@@ -5,7 +5,7 @@ import type { Identity } from "../../../../core/contracts/identity.ts";
 import { type Member, memberEvent } from "../../../../core/contracts/membership.ts";
 import type { PeerInfo } from "../../../../core/contracts/peers.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { fakeHost } from "../../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../../tests/doubles/kernel.ts";
 import { createHost } from "../../../../core/kernel/real_host.ts";
 import type { AuditEntry } from "../../../shared/node/audit.ts";
 import { verifyRates, WorkloadEnroller } from "./enroller.ts";

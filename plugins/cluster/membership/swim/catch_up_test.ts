@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { memberEvent } from "../../../../core/contracts/membership.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { catchUpAfterJoins } from "./catch_up.ts";
 
 async function pushPullsAfter(joins: number, gapMs: number): Promise<number> {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { SwimStream } from "@mycnet/protocols/swim";
 import type { Connection, ConnectionHandlers } from "../../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { socketTurns } from "../../../shared/network/input_budget.ts";
 import { GossipDriver, StreamDriver } from "./driver.ts";
 import type { GossipPort } from "./failover_port.ts";

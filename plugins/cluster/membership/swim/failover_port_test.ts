@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Connection } from "../../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { FailoverPort } from "./failover_port.ts";
 
 const [first, second] = ["10.0.1.2:7946", "10.0.2.2:7946"];

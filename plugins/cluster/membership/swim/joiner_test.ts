@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { DiscoveredNode, Discovery } from "../../../../core/contracts/discovery.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { defaultGossipPort } from "./advertised_address.ts";
 import { type Candidates, candidatesNow, candidatesOf, followSource } from "./joiner.ts";
 import type { LinkInfo, PeerInfo } from "../../../../core/contracts/peers.ts";

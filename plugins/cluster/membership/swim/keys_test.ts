@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { GossipKeyring } from "@mycnet/protocols/swim";
 import { codeOf } from "../../../../core/kernel/errors.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { createHost } from "../../../../core/kernel/real_host.ts";
 import { testSettings } from "../../../../tests/harness/settings.ts";
 import { formatKey, parseKey } from "./key_text.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Store } from "../../../../core/contracts/store.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { GossipMemory, maxKnown, memoryFile } from "./memory.ts";
 
 /** A store in memory that counts writes and may be told to fail. */

@@ -11,9 +11,9 @@ import {
   type ProfileOverride,
   type ProfileOverrides,
 } from "@mycnet/protocols/negotiation";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { blockCodecNames, loadBlockCodec } from "../../../shared/encoding/block_codecs.ts";
-import { connectionPair, type FakeConnection } from "../../../shared/network/fakes.ts";
+import { connectionPair, type FakeConnection } from "../../../../tests/doubles/connections.ts";
 import { LatencyMeter } from "../../../shared/network/latency.ts";
 import { availableCompressions, newCompressionCounters } from "./compression.ts";
 import { quiet, type } from "../../../../tests/doubles/links.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { noFields } from "@mycnet/protocols/frame";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { linked, type } from "../../../../tests/doubles/links.ts";
 import { copyOf, ownedBytes, stagedOf } from "../../../../core/kit/slab.ts";
 import { Stage } from "./intake.ts";

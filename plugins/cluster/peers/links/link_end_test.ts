@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import type { IncomingExchange, PeerLink } from "../../../../core/contracts/peers.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { noFields } from "@mycnet/protocols/frame";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
-import { bytes, connectionPair, text } from "../../../shared/network/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
+import { bytes, connectionPair, text } from "../../../../tests/doubles/connections.ts";
 import { empty, End, linked, noting, quiet, type } from "../../../../tests/doubles/links.ts";
 
 Deno.test("a goodbye lets both sides' exchanges finish, then closes cleanly", async () => {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { IncomingExchange } from "../../../../core/contracts/peers.ts";
 import { noFields } from "@mycnet/protocols/frame";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { empty, linked, noting, quiet, type } from "../../../../tests/doubles/links.ts";
 
 Deno.test("a request reaches the handler of its type and the answer reaches the asker", async () => {

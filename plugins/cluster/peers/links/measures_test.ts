@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { IncomingExchange } from "../../../../core/contracts/peers.ts";
 import { noFields } from "@mycnet/protocols/frame";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { empty, linked, noting, quiet, type } from "../../../../tests/doubles/links.ts";
 
 Deno.test("the time of a request runs from its turn to the reading of its answer, in virtual time", async () => {

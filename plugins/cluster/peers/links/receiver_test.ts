@@ -2,7 +2,7 @@ import { noFields } from "@mycnet/protocols/frame";
 import type { LinkCloseReason } from "@mycnet/protocols/link";
 import assert from "node:assert/strict";
 import type { IncomingHandlers, MessageHandler } from "../../../../core/contracts/peers.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { LatencyMeter } from "../../../shared/network/latency.ts";
 import { NodePolicy } from "../../identity/policy.ts";
 import { LinkExchange } from "./exchange.ts";

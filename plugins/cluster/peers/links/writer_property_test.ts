@@ -7,7 +7,7 @@ import { FrameReader } from "../../../../protocols/frame/reader.ts";
 import { queue, readAll } from "../../../../protocols/frame/testing.ts";
 import { FrameWriter } from "../../../../protocols/frame/writer.ts";
 import type { Connection } from "../../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { LinkWriter } from "./writer.ts";
 
 const sliceBytes = 1024;

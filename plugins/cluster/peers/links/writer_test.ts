@@ -2,8 +2,8 @@ import { noFields } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import type { Connection } from "../../../../core/contracts/transport.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { linked, type } from "../../../../tests/doubles/links.ts";
 import { type Batch, LinkWriter, type OutputSource, WriteWaiters } from "./writer.ts";
 

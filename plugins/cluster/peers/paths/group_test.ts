@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { connectionPair } from "../../../shared/network/fakes.ts";
+import { connectionPair } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";

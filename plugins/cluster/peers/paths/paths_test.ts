@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { type ChannelMessage, encodeChannelMessage } from "@mycnet/protocols/resume";
 import { seeded } from "../../../../protocols/testing.ts";
-import { connectionPair } from "../../../shared/network/fakes.ts";
+import { connectionPair } from "../../../../tests/doubles/connections.ts";
 import { TwoNetworks } from "../../../../tests/doubles/paths.ts";
 
 for (const direction of ["both", "to b", "to a"] as const) {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { linkDown } from "../../../../core/contracts/peers.ts";
-import { fakeHost } from "../../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../../tests/doubles/kernel.ts";
 import { written } from "./protocol.ts";
 import { Client } from "./routes.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import type { Services } from "../../../../core/contracts/services.ts";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { feedInterrupted } from "../../../../core/kit/session_call.ts";
 import { ItemQueue } from "../../services/items.ts";

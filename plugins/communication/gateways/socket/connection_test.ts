@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { FakeHost } from "../../../../core/kernel/fakes.ts";
+import { FakeHost } from "../../../../tests/doubles/kernel.ts";
 import { problemOf } from "../../../shared/http/problem.ts";
 import { InFlightCalls } from "../http/in_flight.ts";
 import { ResponseStream } from "../http/response_stream.ts";

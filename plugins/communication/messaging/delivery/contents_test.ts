@@ -2,7 +2,7 @@ import { messageTypes } from "@mycnet/protocols/frame";
 import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../../../core/contracts/messenger.ts";
 import { KeySealer, parseKeys, type StateKey } from "../../../shared/storage/sealing.ts";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { DeliveryNode, MemoryDatabases, outcome } from "../../../../tests/doubles/delivery.ts";
 

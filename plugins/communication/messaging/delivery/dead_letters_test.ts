@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import type { ArrivedMessage } from "../../../../core/contracts/messenger.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   book,

@@ -1,7 +1,7 @@
 // Disks that are full and databases that are old copies.
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { text } from "../../../shared/network/fakes.ts";
+import { text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   book,

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import type { SqlStatement } from "../../../../core/contracts/store.ts";
 import { codeOf, type MycnetError } from "../../../../core/kernel/errors.ts";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { text } from "../../../shared/network/fakes.ts";
+import { text } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import {
   book,

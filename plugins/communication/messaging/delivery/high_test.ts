@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { encodeNotices } from "@mycnet/protocols/delivery";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { newSenders } from "./delivery.ts";
 import {

@@ -1,7 +1,7 @@
 // Messages that the receiver's policy does not let in.
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { DeliveryNode, end, hasCode, outcome } from "../../../../tests/doubles/delivery.ts";
 

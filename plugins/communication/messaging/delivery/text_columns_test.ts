@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { FakeNet } from "../../../../tests/doubles/network.ts";
 import { DeliveryNode, end, outbox, outcome } from "../../../../tests/doubles/delivery.ts";
 

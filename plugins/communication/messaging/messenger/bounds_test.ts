@@ -1,7 +1,7 @@
 // The bounds of this room that no other test reaches on its way.
 import assert from "node:assert/strict";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { Cluster } from "../../../../tests/doubles/messenger.ts";
 
 Deno.test("more names than are remembered work all the same", async () => {

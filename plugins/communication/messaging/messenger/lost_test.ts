@@ -4,7 +4,7 @@ import { z } from "zod";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { NamedHandler } from "../../../../core/contracts/messenger.ts";
 import { deliveryConfigOf, MemoryDatabases } from "../../../../tests/doubles/delivery.ts";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { bytesHandler, defineMessage, toBytes } from "../../../../core/node/messages/define.ts";
 import { NodeDelivery } from "../delivery/delivery.ts";
 import { FakeNet, FakeNode } from "../../../../tests/doubles/network.ts";

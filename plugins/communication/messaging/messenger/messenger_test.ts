@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { MessageContext, Reply } from "../../../../core/contracts/messenger.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { FakeNode } from "../../../../tests/doubles/network.ts";
 import { Cluster } from "../../../../tests/doubles/messenger.ts";
 import { NoQuorumError } from "./messenger.ts";

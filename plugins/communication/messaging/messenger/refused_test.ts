@@ -1,7 +1,7 @@
 // Messages that the receiver's policy does not let in.
 import assert from "node:assert/strict";
 import { sendClasses } from "@mycnet/protocols/policy";
-import { bytes, text } from "../../../shared/network/fakes.ts";
+import { bytes, text } from "../../../../tests/doubles/connections.ts";
 import { Cluster } from "../../../../tests/doubles/messenger.ts";
 
 Deno.test("what a hyphae may not send reaches no handler: a request fails with the reason, it is counted and logged once", async () => {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { carriedTrace, carryTrace } from "../../../shared/calls/tracing.ts";
 import { contextOf, FakeTracers } from "../../../shared/calls/tracing_fakes.ts";
-import { bytes } from "../../../shared/network/fakes.ts";
+import { bytes } from "../../../../tests/doubles/connections.ts";
 import { Cluster } from "../../../../tests/doubles/messenger.ts";
 
 Deno.test("a request is a span at both ends, and what its handler asks is part of the trace", async () => {

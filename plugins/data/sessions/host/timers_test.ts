@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { fakeHost } from "../../../../core/kernel/fakes.ts";
+import { fakeHost } from "../../../../tests/doubles/kernel.ts";
 import { defineSession } from "../../../../core/kit/define_session.ts";
 import { Draft, Effects } from "./draft.ts";
 import { afterFailure } from "./timers.ts";

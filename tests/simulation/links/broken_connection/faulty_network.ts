@@ -1,7 +1,7 @@
 /** A network in memory whose wires count what passes, and break where they are told. */
 import type { Connection, Transport } from "../../../../core/contracts/transport.ts";
 import { FakeNet } from "../../../doubles/network.ts";
-import type { FakeConnection } from "../../../../plugins/shared/network/fakes.ts";
+import type { FakeConnection } from "../../../doubles/connections.ts";
 
 /** Which end's bytes are counted. */
 export type Direction = "dialer" | "acceptor";

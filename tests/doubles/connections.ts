@@ -3,8 +3,8 @@ import type {
   Connection,
   ConnectionHandlers,
   PeerAuthentication,
-} from "../../../core/contracts/transport.ts";
-import type { FakeHost } from "../../../core/kernel/fakes.ts";
+} from "../../core/contracts/transport.ts";
+import type { FakeHost } from "./kernel.ts";
 
 /** Options of a fake connection. */
 export interface FakeConnectionOptions {

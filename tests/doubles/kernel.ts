@@ -1,7 +1,7 @@
 /** Test helpers: a host with a manual clock, and plugins that record their starts and stops. */
 import { z } from "zod";
 import { seeded } from "../../protocols/testing.ts";
-import { repeatEvery } from "../kit/time.ts";
+import { repeatEvery } from "../../core/kit/time.ts";
 import {
   createLogger,
   EventHub,
@@ -10,7 +10,7 @@ import {
   type LogLevel,
   sleepOn,
   type Timer,
-} from "./host.ts";
+} from "../../core/kernel/host.ts";
 import {
   type Capability,
   capability,
@@ -18,8 +18,8 @@ import {
   type Needs,
   type Plugin,
   type Scope,
-} from "./plugin.ts";
-import { createHost } from "./real_host.ts";
+} from "../../core/kernel/plugin.ts";
+import { createHost } from "../../core/kernel/real_host.ts";
 
 export interface LoggedLine {
   readonly level: LogLevel;
