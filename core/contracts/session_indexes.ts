@@ -15,7 +15,7 @@ export const indexLimits = {
   /** The maximum number of sessions in a page. */
   pageItems: 1000,
   /** The maximum number of live queries of one session type on one node. */
-  watchers: 10_000,
+  watchers: 32_768,
 } as const;
 
 /** A value that can be indexed. */
