@@ -28,17 +28,13 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { definePlugin, live, type LiveList, type Plugin } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
-import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import type { CommitSetup } from "./commit.ts";
-import type { Coordinator } from "./coordinator.ts";
+import { Coordinator } from "./coordinator.ts";
 import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";
 import { listPending, resolvePending, transactionRoutes } from "./operations.ts";
 import { TransactionRecords } from "./records.ts";
 import { Recovery } from "./recovery.ts";
-
-const coordinatorModule = lazyModule(() => import("./coordinator.ts"));
 
 /** Provides distributed transactions by two-phase commit. */
 const plugin: Plugin<Transactions> = definePlugin({
@@ -55,8 +51,7 @@ const plugin: Plugin<Transactions> = definePlugin({
     upgrades: live(upgrade),
   },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  async setup(scope): Promise<Transactions> {
-    const { host, needs, signal, own, contribute } = scope;
+  setup({ host, needs, signal, own, contribute }): Transactions {
     const engine = () => first(needs.engines, "coordination");
     const records = new TransactionRecords(host, engine);
     const self = needs.identity.self.id;
@@ -67,12 +62,11 @@ const plugin: Plugin<Transactions> = definePlugin({
       self,
       cluster: xidTag(needs.identity.self.cluster),
     };
-    let coordinator: Coordinator | undefined;
     const recovery: Recovery = own(
       new Recovery({
         ...setup,
-        isActive: (id) => coordinator?.isActive(id) ?? false,
-        isOwn: (id) => coordinator?.isOwn(id) ?? false,
+        isActive: (id) => coordinator.isActive(id),
+        isOwn: (id) => coordinator.isOwn(id),
         isGone: (node) => ["dead", "left"].includes(memberState(needs.states, node)!),
       }),
     );
@@ -81,26 +75,19 @@ const plugin: Plugin<Transactions> = definePlugin({
       const start = () => void (hosted ??= needs.hosts.each(hostKeys));
       needs.engines.each((it) => whenKeysEnabled(host, it, start));
     }
-    const part = await deferOnClient(
-      scope,
-      needs.identity.self,
-      coordinatorModule,
-      (it) =>
-        coordinator = own(
-          new it.Coordinator({
-            ...setup,
-            receivers: needs.receivers,
-            isRegistered: (participant) => recovery.has(participant),
-            sessions: (context) => first(needs.sessions, "sessions")(context),
-            enableKeys: async () =>
-              await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade")),
-          }),
-        ),
+    const coordinator = own(
+      new Coordinator({
+        ...setup,
+        receivers: needs.receivers,
+        isRegistered: (participant) => recovery.has(participant),
+        sessions: (context) => first(needs.sessions, "sessions")(context),
+        enableKeys: async () =>
+          await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade")),
+      }),
     );
     own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));
     const provided: Transactions = {
-      run: (body, options) =>
-        coordinator?.run(body, options) ?? part.get().then((it) => it.run(body, options)),
+      run: (body, options) => coordinator.run(body, options),
       register: (participant) => recovery.register(checked(participant)),
       pending: () => listPending(setup),
       resolve: async (id, outcome) => {

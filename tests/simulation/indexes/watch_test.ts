@@ -72,7 +72,7 @@ scenario(
     assert.equal(reads.count, 2);
     const many = Array.from({ length: indexLimits.watchers - 1 }, () => follow(watch()));
     await sim.run(100);
-    await assert.rejects(watch().next(), { code: "overloaded", message: /10000 live queries/ });
+    await assert.rejects(watch().next(), { code: "overloaded", message: /32768 live queries/ });
     await items.session(keyOf(0)).remove();
     await sim.run(100);
     assert.ok(many.every((it) => it.pages.at(-1).length === 4));
