@@ -14,6 +14,8 @@ export const recheckLimits = { minMs: 100, maxMs: 86_400_000 } as const;
 const answerShare = 0.2;
 /** How long a check may take before another replaces it, in ms. */
 export const recheckTimeoutMs = 30_000;
+/** Checks that are due within this time start together, and so share their writes, in ms. */
+const maxSlotMs = 100;
 const backoff = { initial: 1000, cap: 15_000, least: 0.5 };
 
 /** The `details` of an error that leaves a client's permission open, such as a database's. */
@@ -79,7 +81,12 @@ export class Recheck implements Disposable {
 
   #checkAfter(waitMs: number): void {
     this.#timer?.[Symbol.dispose]();
-    this.#timer = this.#host.after(Math.max(0, Math.floor(waitMs)), () => void this.#check());
+    const slotMs = Math.min(maxSlotMs, this.#periodMs / 10);
+    const earlyMs = (this.#host.now() + waitMs) % slotMs;
+    this.#timer = this.#host.after(
+      Math.max(0, Math.ceil(waitMs - earlyMs)),
+      () => void this.#check(),
+    );
   }
 
   async #check(): Promise<void> {
