@@ -1,5 +1,5 @@
 /** Counts what a node's process does for its jobs and runs. It needs Linux. */
-import { ChangeBatch } from "../../plugins/data/sessions/host/change_batch.ts";
+import { ChangeBatch } from "../../plugins/data/shard_store/replication/change_batch.ts";
 import { EngineRunner } from "../../plugins/data/sessions/host/engine_runner.ts";
 import { cpuUs } from "./cpu.ts";
 

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import { defineSession, type Node } from "../../mod.ts";
-import { BlockStore } from "../../plugins/data/sessions/host/lsm/block_store.ts";
+import { BlockStore } from "../../plugins/data/shard_store/lsm/block_store.ts";
 import { SessionHost } from "../../plugins/data/sessions/host/session_host.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";

@@ -1,10 +1,10 @@
 // Reads and damages the rows of a `sessions.db` behind its node's back.
 import type { DatabaseSync } from "node:sqlite";
 import type { Sealer } from "../../core/contracts/store.ts";
-import type { StoredWrite } from "../../plugins/data/sessions/host/checksums.ts";
-import { openOnDisk } from "../../plugins/data/sessions/host/database.ts";
-import { RowCursor } from "../../plugins/data/sessions/host/lsm/block.ts";
-import { ShardRows } from "../../plugins/data/sessions/host/shard_rows.ts";
+import type { StoredWrite } from "../../plugins/data/shard_store/database/checksums.ts";
+import { openOnDisk } from "../../plugins/data/shard_store/database/database.ts";
+import { RowCursor } from "../../plugins/data/shard_store/lsm/block.ts";
+import { StoredRows } from "../../plugins/data/shard_store/database/stored_rows.ts";
 
 export interface RowName {
   readonly type: string;
@@ -30,8 +30,8 @@ export function sessionsIn(database: DatabaseSync, sealer?: Sealer) {
 /** Returns the rows of all shards, in either layout. */
 export async function storedRows(database: DatabaseSync) {
   const found = [];
-  for (const rows of ShardRows.allOf(sessionsIn(database))) {
-    const { type, shard } = rows.table;
+  for (const rows of StoredRows.allOf(sessionsIn(database))) {
+    const { type, shard } = rows.name;
     for (let page = await rows.page(""); page !== undefined; page = await rows.page(page.last)) {
       found.push(...page.rows.map((it) => ({ type, shard, ...it })));
     }
@@ -47,7 +47,7 @@ export async function storeRows(
 ): Promise<void> {
   const sessions = sessionsIn(database);
   for (const group of Map.groupBy(rows, (it) => `${it.type}/${it.shard}`).values()) {
-    const target = ShardRows.of(sessions, group[0].type, group[0].shard);
+    const target = StoredRows.of(sessions, group[0].type, group[0].shard);
     await target.write([...new Map(group.map((it) => [it.key, it])).values()], [], replace);
     await target.merge();
   }

@@ -1,13 +1,13 @@
 /** Checks that the layers beneath queues and workflows know them only through their contracts. */
 import { type Finding, isTest, lineAt, type SourceFile } from "./tree.ts";
 
-const lowerLayers = /^plugins\/data\/(replication_log|sessions|transactions|backups)\//;
+const lowerLayers = /^plugins\/data\/(replication_log|shard_store|sessions|transactions|backups)\//;
 /** A plain "queue" or "job" may be a data structure or a cron job. */
 const workflowNames = /workflow/gi;
 const queueNames = /mycnet[. ]queues|\bqueues[A-Z]|\b(Queue|Job)[A-Z]|\/(queues|jobs)\.ts/g;
 /** These implement the methods `queue` and `workflow` of a handler's context and of `tx`, by passing the call on. */
 const forwarders: readonly string[] = [
-  "plugins/data/sessions/host/draft.ts",
+  "plugins/data/sessions/host/calls/draft.ts",
   "plugins/data/transactions/attempt.ts",
 ];
 

@@ -27,6 +27,7 @@ const layers: readonly Layer[] = [
   { name: "core/kit", holds: /^core\/kit\//, packages: ["*"] },
   { name: "core/node", holds: /^core\/node\//, packages: ["*"] },
   { name: "plugins/shared", holds: /^plugins\/shared\//, packages: ["*"] },
+  { name: "the shard store", holds: /^plugins\/data\/shard_store\//, packages: ["*"] },
   { name: "plugins", holds: pluginFolder, packages: ["*"] },
   { name: "the plugin table", holds: /^plugins\/(?!(?:compat|conformance)\/)/, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
@@ -39,6 +40,10 @@ const layers: readonly Layer[] = [
 
 /** The Node object and its factory. A plugin uses capabilities instead. */
 const nodeObject = /^core\/node\/(node|create_node|public)\.ts$/;
+
+/** The contracts of the shard store's users, which are in lower layers than the store. */
+const storeUsers =
+  /^(core\/contracts\/(sessions|services|queues|workflows)\.ts|plugins\/shared\/shards\/)/;
 
 /** The protocols that core/ may run (balancing for its token bucket). The others implement features. */
 const coreProtocols =
@@ -175,6 +180,8 @@ export function checkLayers(
         say(
           `imports its sibling "${target}": use a capability, or move the code to plugins/shared`,
         );
+      } else if (layers[layer].name === "the shard store" && storeUsers.test(target)) {
+        say(`imports "${target}", but the store knows only rows: have its user pass that in`);
       } else if (layers[layer].name === "core/contracts") {
         if (target.startsWith("protocols/") && !typeOnly) {
           say(`takes more than types from "${specifier}": write \`import type\``);

@@ -149,6 +149,17 @@ Deno.test("plugins import core and plugins/shared, but not the Node object", () 
   sees(importing("cli/a/x.ts", "plugins/a/y.ts"));
 });
 
+Deno.test("the shard store imports neither its users nor their contracts", () => {
+  const importing = (from: string, path: string) =>
+    layersOf({ [from]: `import "../../../${path}";`, [path]: "" });
+  const store = "plugins/data/shard_store/x.ts";
+  sees(importing("plugins/data/sessions/y.ts", store));
+  sees(importing(store, "plugins/shared/storage/y.ts"));
+  sees(importing(store, "plugins/data/sessions/y.ts"), /higher layer/);
+  sees(importing(store, "core/contracts/sessions.ts"), /knows only rows/);
+  sees(importing(store, "plugins/shared/shards/engine.ts"), /knows only rows/);
+});
+
 Deno.test("core neither runs a feature's protocol nor keeps its state", () => {
   const found = (files: Planted) => checkCore(plant(files).map(scan)).map((it) => it.message);
   const state = 'import type { Coordination } from "../contracts/coordination.ts";';

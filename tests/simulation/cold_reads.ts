@@ -1,26 +1,26 @@
 // Watches how hosts read their stored rows.
-import { SessionDatabase } from "../../plugins/data/sessions/host/database.ts";
-import { BlockStore } from "../../plugins/data/sessions/host/lsm/block_store.ts";
+import { ShardDatabase } from "../../plugins/data/shard_store/database/database.ts";
+import { BlockStore } from "../../plugins/data/shard_store/lsm/block_store.ts";
 import type { Simulation } from "../../simulation.ts";
 
 /** Counts the reads of blocks until disposed. Those in the background take `delayMs`. */
 export function watchReads(sim: Simulation, delayMs: number) {
   const { read } = BlockStore.prototype;
-  const { read: readInBackground } = SessionDatabase.prototype;
+  const { read: readInBackground } = ShardDatabase.prototype;
   const reads = {
     blocking: 0,
     background: 0,
     backgroundBytes: 0,
     [Symbol.dispose]() {
       BlockStore.prototype.read = read;
-      SessionDatabase.prototype.read = readInBackground;
+      ShardDatabase.prototype.read = readInBackground;
     },
   };
   BlockStore.prototype.read = function (id) {
     reads.blocking++;
     return read.call(this, id);
   };
-  SessionDatabase.prototype.read = async function (sql, values) {
+  ShardDatabase.prototype.read = async function (sql, values) {
     reads.background++;
     await sim.run(delayMs);
     const rows = await readInBackground.call(this, sql, values);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { claimantsOf } from "../../../plugins/data/sessions/indexes/claims.ts";
 import { encodeValue } from "../../../plugins/data/sessions/indexes/encoding.ts";
-import { Shard } from "../../../plugins/data/sessions/host/shard.ts";
+import { HostedShard } from "../../../plugins/data/sessions/host/hosted_shard.ts";
 import { scenario } from "../harness.ts";
 import { byEmail, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
@@ -52,8 +52,8 @@ scenario(
   once,
   async (sim) => {
     const primaries = new Set();
-    const { lead } = Shard.prototype;
-    Shard.prototype.lead = function (log) {
+    const { lead } = HostedShard.prototype;
+    HostedShard.prototype.lead = function (log) {
       lead.call(this, log);
       primaries.add(this.primary);
     };
@@ -74,7 +74,7 @@ scenario(
       }
       await items.set("e", { email: "x" });
     } finally {
-      Shard.prototype.lead = lead;
+      HostedShard.prototype.lead = lead;
     }
   },
 );

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { Workers } from "../../../plugins/data/queues/host/workers.ts";
 import { JobRun } from "../../../plugins/data/queues/job_run.ts";
 import { Keys } from "../../../plugins/data/queues/state/keys.ts";
-import { Outbox } from "../../../plugins/data/sessions/host/outbox.ts";
+import { Outbox } from "../../../plugins/data/sessions/host/outbox/outbox.ts";
 import { Term } from "../../../plugins/data/sessions/host/term.ts";
 import { simulate } from "../../../simulation.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";

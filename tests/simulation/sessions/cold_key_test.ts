@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { SessionDatabase } from "../../../plugins/data/sessions/host/database.ts";
+import { ShardDatabase } from "../../../plugins/data/shard_store/database/database.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
@@ -25,15 +25,15 @@ async function withColdKey(sim, body) {
   await user.session(counter, "k").add(1, patient);
   await user.transaction((tx) => tx.session(counter, "other").add(1));
   await a.value.sessions(counter).count(); // It flushes.
-  const { read } = SessionDatabase.prototype;
-  SessionDatabase.prototype.read = async function (...query) {
+  const { read } = ShardDatabase.prototype;
+  ShardDatabase.prototype.read = async function (...query) {
     await sim.run(50);
     return await read.apply(this, query);
   };
   try {
     await body(user);
   } finally {
-    SessionDatabase.prototype.read = read;
+    ShardDatabase.prototype.read = read;
   }
 }
 

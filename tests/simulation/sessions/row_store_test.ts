@@ -6,7 +6,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { defineSession } from "../../../mod.ts";
-import { SessionDatabase } from "../../../plugins/data/sessions/host/database.ts";
+import { ShardDatabase } from "../../../plugins/data/shard_store/database/database.ts";
 import {
   encodeFormat,
   formatRecord,
@@ -133,8 +133,8 @@ scenario("a slow read holds up only its key, whose calls keep their order", once
   await nodes[0].stop();
   await nodes[0].start();
   await write(0, 10);
-  const { read } = SessionDatabase.prototype;
-  SessionDatabase.prototype.read = async function (...query) {
+  const { read } = ShardDatabase.prototype;
+  ShardDatabase.prototype.read = async function (...query) {
     await sim.run(1000);
     return await read.apply(this, query);
   };
@@ -146,7 +146,7 @@ scenario("a slow read holds up only its key, whose calls keep their order", once
     await cold;
     assert.ok(sim.now - sinceMs >= 1000);
   } finally {
-    SessionDatabase.prototype.read = read;
+    ShardDatabase.prototype.read = read;
   }
 });
 

@@ -1,7 +1,7 @@
 // Calls that wait for a database that has fallen behind.
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
-import { StoredShard } from "../../../plugins/data/sessions/host/stored_shard.ts";
+import { DecryptedRows } from "../../../plugins/data/shard_store/database/decrypted_rows.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";
@@ -10,17 +10,17 @@ const definition = defineSession("list", { ...listParts, shards: 1 });
 
 /** Has the writes of the next copy that flushes hang, until disposed. */
 function stallDatabase(): Disposable {
-  const { write } = StoredShard.prototype;
+  const { write } = DecryptedRows.prototype;
   const stall = Promise.withResolvers<void>();
-  const stalled = new Set<StoredShard>();
-  StoredShard.prototype.write = async function (...args) {
+  const stalled = new Set<DecryptedRows>();
+  DecryptedRows.prototype.write = async function (...args) {
     if (stalled.size === 0) stalled.add(this);
     if (stalled.has(this)) await stall.promise;
     return await write.apply(this, args);
   };
   return {
     [Symbol.dispose]() {
-      StoredShard.prototype.write = write;
+      DecryptedRows.prototype.write = write;
       stall.resolve();
     },
   };

@@ -14,10 +14,10 @@ import { allocate } from "../../../../core/kit/slab.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import { isBundle, unbundle } from "../../../shared/shards/bundles.ts";
 import type { Bundling } from "../../../shared/shards/engine.ts";
-import type { KeyedResult } from "../host/calls.ts";
-import type { LiveRow, RowRange } from "../host/row_order.ts";
+import type { KeyedResult } from "../host/calls/calls.ts";
+import type { LiveRow, RowRange } from "../../shard_store/row_order.ts";
 import type { SessionType } from "../host/session_type.ts";
-import { isParked, withLosses } from "../host/timers.ts";
+import { isParked, withLosses } from "../host/timers/timers.ts";
 
 /** A shard's present rows, or those of a cut. */
 export interface RowSource {

@@ -10,8 +10,9 @@ import type {
   PageQuery,
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
-import { byOrder, keyOrder } from "../host/row_order.ts";
-import { fillDefaults } from "../host/state_defaults.ts";
+import { byOrder } from "../../shard_store/row_order.ts";
+import { keyOrder } from "../host/row_keys.ts";
+import { fillDefaults } from "../host/state/state_defaults.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { concurrentShards } from "./client.ts";
 import { needsNewerCode } from "./state_conversion.ts";

@@ -9,10 +9,11 @@ import {
   type SessionImage,
 } from "../../../shared/backup/blocks.ts";
 import type { Cut } from "../../../shared/backup/shard_requests.ts";
-import type { CutRows } from "../host/cut_rows.ts";
-import { MemoryCut } from "../host/memory_cut.ts";
-import { recordRows, resultRows } from "../host/row_order.ts";
-import type { Primary } from "../host/shard.ts";
+import type { CutRows } from "../../shard_store/cuts/cut_rows.ts";
+import { MemoryCut } from "../../shard_store/cuts/memory_cut.ts";
+import { recordRows } from "../../shard_store/row_order.ts";
+import type { Primary } from "../host/hosted_shard.ts";
+import { resultRows } from "../host/row_keys.ts";
 import { decodeWork, slotRows } from "../participant/prepared_store.ts";
 import { eventBytesOf, imageOf, resultOf, unbundledImages } from "./images.ts";
 import { checkServing, type ShardHandlers } from "./shard_handlers.ts";

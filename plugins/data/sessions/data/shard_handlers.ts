@@ -3,7 +3,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { InputOf, ResultOf, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import { restoreProblem } from "../host/restore_state.ts";
 import type { Eventual } from "../host/session_type.ts";
-import type { Primary } from "../host/shard.ts";
+import type { Primary } from "../host/hosted_shard.ts";
 
 /** The handlers of some requests. */
 export type ShardHandlers<Names extends keyof ShardRequests> = {

@@ -4,17 +4,11 @@ import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
 import type { ListedSession, PageQuery } from "../../../shared/backup/shard_requests.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
-import {
-  byOrder,
-  keyOrder,
-  type LiveRow,
-  recordRows,
-  rowPrefix,
-  sortable,
-} from "../host/row_order.ts";
-import type { Primary } from "../host/shard.ts";
-import type { ShardCopy } from "../host/shard_copy.ts";
-import { isParked } from "../host/timers.ts";
+import { byOrder, type LiveRow, recordRows, sortable } from "../../shard_store/row_order.ts";
+import type { Primary } from "../host/hosted_shard.ts";
+import type { ShardCopy } from "../../shard_store/shard_copy.ts";
+import { keyOrder, rowPrefix } from "../host/row_keys.ts";
+import { isParked } from "../host/timers/timers.ts";
 import { imageOf } from "./images.ts";
 import { checkServing, type ShardHandlers } from "./shard_handlers.ts";
 import { cannotMigrate } from "./state_conversion.ts";

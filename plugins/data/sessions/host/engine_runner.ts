@@ -26,11 +26,12 @@ import {
   type ShardEngine,
   type ShardRows,
 } from "../../../shared/shards/engine.ts";
+import { recordRows } from "../../shard_store/row_order.ts";
 import type { PendingOutcomes } from "../participant/pending_outcomes.ts";
-import { receiptOf } from "./calls.ts";
-import { recordRows, rowPrefix } from "./row_order.ts";
+import { receiptOf } from "./calls/calls.ts";
+import type { Subscriptions } from "./calls/subscriptions.ts";
+import { rowPrefix } from "./row_keys.ts";
 import type { AnyHandlers, SessionMethod, SessionType } from "./session_type.ts";
-import type { Subscriptions } from "./subscriptions.ts";
 import type { Term } from "./term.ts";
 
 /** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */

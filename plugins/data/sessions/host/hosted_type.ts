@@ -20,26 +20,26 @@ import {
 } from "../../../../core/kit/session_call.ts";
 import { CachedClock, Deadlines } from "../../../../core/kit/time.ts";
 import type { HostFacts } from "../../../shared/backup/shard_requests.ts";
-import { generationName } from "../../../shared/shards/log_generation.ts";
-import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { listCulprits, type Suspects } from "../../../shared/calls/suspects.ts";
+import { Semaphore } from "../../../shared/collections/semaphore.ts";
+import type { EngineDefinition } from "../../../shared/shards/engine.ts";
+import { generationName } from "../../../shared/shards/log_generation.ts";
+import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
+import type { ShardDatabase } from "../../shard_store/database/database.ts";
+import { DecryptedRows } from "../../shard_store/database/decrypted_rows.ts";
+import { encryptAll } from "../../shard_store/database/encryption.ts";
+import type { RowBudget } from "../../shard_store/memory/row_budget.ts";
+import { ShardCopy } from "../../shard_store/shard_copy.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { plaintextProblem, TypeIndexes } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import { type Control, controlMethod, withControlMethod } from "../participant/wire.ts";
-import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
 import { DeployCheck, type DeployCheckDependencies } from "../schema/deploy_check.ts";
 import { schemaOf } from "../schema/host_schemas.ts";
-import { type Counters, newCounters } from "./calls.ts";
-import type { SessionDatabase } from "./database.ts";
-import { encryptAll } from "./encryption.ts";
+import { type Counters, newCounters } from "./calls/calls.ts";
+import { HostedShard, type Primary, type ShardDependencies } from "./hosted_shard.ts";
 import { restoreProblem } from "./restore_state.ts";
-import type { RowBudget } from "./row_budget.ts";
-import { Semaphore } from "./semaphore.ts";
 import type { SessionMethod, SessionType } from "./session_type.ts";
-import { type Primary, Shard, type ShardDependencies } from "./shard.ts";
-import { ShardCopy } from "./shard_copy.ts";
-import { StoredShard } from "./stored_shard.ts";
 
 /** Makes a host with `authorize` newer than one without, by less than any change of version. */
 const authorizeStep = 2 ** -24;
@@ -50,7 +50,7 @@ export interface HostedTypeDependencies extends TransactionDependencies, DeployC
   readonly services: Services;
   readonly log: ReplicationLog;
   /** Returns the database. @throws `unavailable` while there is none. */
-  readonly database: () => SessionDatabase;
+  readonly database: () => ShardDatabase;
   readonly budget: RowBudget;
   readonly suspects: Suspects;
   /** Called when a shard has changed. */
@@ -83,7 +83,7 @@ export class HostedType implements AsyncDisposable {
   readonly #type: SessionType;
   readonly #placement: Placement;
   readonly #dependencies: ShardDependencies;
-  readonly #shards: (Shard | undefined)[] = [];
+  readonly #shards: (HostedShard | undefined)[] = [];
   readonly #hotKeys = new HotKeys();
   readonly #clock: CachedClock;
   readonly #routes: LogRoutes;
@@ -219,13 +219,13 @@ export class HostedType implements AsyncDisposable {
 
   /** Returns the current statistics. */
   statistics(): TypeStatistics {
-    const sum = (of: (shard: Shard) => number): number =>
+    const sum = (of: (shard: HostedShard) => number): number =>
       this.#shards.reduce((total, it) => total + (it === undefined ? 0 : of(it)), 0);
     return {
       type: this.#type.name,
       durability: this.#type.definition.session.durability ?? "disk",
       primaries: sum((it) => it.primary === undefined ? 0 : 1),
-      sessionsInMemory: sum((it) => it.copy.countSessions()),
+      sessionsInMemory: sum((it) => it.copy.countRecords()),
       unwrittenBytes: sum((it) => it.copy.dirtyBytes),
       subscribers: sum((it) => it.primary?.subscriptions.size ?? 0),
       ...this.#dependencies.counters,
@@ -264,16 +264,20 @@ export class HostedType implements AsyncDisposable {
     }
   }
 
-  async #open(node: HostedTypeDependencies, number: number, generation: number): Promise<Shard> {
+  async #open(
+    node: HostedTypeDependencies,
+    number: number,
+    generation: number,
+  ): Promise<HostedShard> {
     const { name, host } = this.#type;
     this.#shards[number]?.copy[Symbol.dispose](); // It is of a generation that was dropped.
     this.#shards[number] = undefined;
     const database = node.database();
     await encryptAll(database, host.log);
-    const stored = new StoredShard(database, generationName(name, generation), number);
+    const stored = new DecryptedRows(database, generationName(name, generation), number);
     if (this.#dependencies.engine === undefined) stored.expectReadsByKey();
     const copy = new ShardCopy(stored, await stored.open(), host, node.budget, node.changed);
-    return this.#shards[number] = new Shard(this.#dependencies, copy);
+    return this.#shards[number] = new HostedShard(this.#dependencies, copy);
   }
 
   #handlers(): Record<string, unknown> {

@@ -10,25 +10,25 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { isSessionType } from "../../../../core/kit/define_service.ts";
-import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
-import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
-import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
+import { baseFormat } from "../../../shared/node/cluster_format.ts";
+import type { EngineDefinition } from "../../../shared/shards/engine.ts";
+import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
+import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
+import { fileName, openInMemory, type ShardDatabase } from "../../shard_store/database/database.ts";
+import { DiskFile } from "../../shard_store/database/disk_file.ts";
+import { encryptAll } from "../../shard_store/database/encryption.ts";
+import { MemoryFile } from "../../shard_store/database/memory_file.ts";
+import { Shrinker } from "../../shard_store/database/shrinker.ts";
+import { StoredRows } from "../../shard_store/database/stored_rows.ts";
+import { RowBudget } from "../../shard_store/memory/row_budget.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { checkEncryptable } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
 import type { DeployCheckDependencies } from "../schema/deploy_check.ts";
-import type { EngineDefinition } from "../../../shared/shards/engine.ts";
-import { fileName, openInMemory, type SessionDatabase } from "./database.ts";
-import { encryptAll } from "./encryption.ts";
 import { transactionHandlers } from "./engine_runner.ts";
 import { HostedType, type TypeStatistics } from "./hosted_type.ts";
-import { RowBudget } from "./row_budget.ts";
-import { MemoryFile } from "./memory_file.ts";
-import { SessionFile } from "./session_file.ts";
 import { type AnyHandlers, SessionType } from "./session_type.ts";
-import { ShardRows } from "./shard_rows.ts";
-import { Shrinker } from "./shrinker.ts";
 
 /** How long a program gets to host a type, after it has started or stopped hosting one, in ms. */
 const settleMs = 20_000;
@@ -62,8 +62,8 @@ export class SessionHost implements AsyncDisposable {
   /** Apart from the other, so that changes in memory do not keep the disk from counting as idle. */
   readonly #memoryShrinker: Shrinker;
   /** The database of durable types, and its stand-in on a node that has no folder. */
-  #file: SessionFile | undefined;
-  #standIn: { readonly database: SessionDatabase; readonly reason: string } | undefined;
+  #file: DiskFile | undefined;
+  #standIn: { readonly database: ShardDatabase; readonly reason: string } | undefined;
   #closed = false;
   #settlesAtMs: number;
 
@@ -173,8 +173,8 @@ export class SessionHost implements AsyncDisposable {
     if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
     const database = this.#openDurable()();
     await encryptAll(database, host.log); // It would write rows back.
-    for (const rows of ShardRows.allOf(database)) {
-      const stored = parseGenerationName(rows.table.type);
+    for (const rows of StoredRows.allOf(database)) {
+      const stored = parseGenerationName(rows.name.type);
       if (stored.log !== type || !(stored.generation < generation)) continue;
       await rows.erase();
       this.#shrinker.changed();
@@ -221,14 +221,14 @@ export class SessionHost implements AsyncDisposable {
     await Promise.all(stopping);
   }
 
-  #openDurable(): () => SessionDatabase {
+  #openDurable(): () => ShardDatabase {
     const { host, databases } = this.#node;
     const reason = this.#file ? undefined : this.#standIn?.reason ?? databases.unavailable;
     if (reason !== undefined) {
       const { database } = this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
       return () => database;
     }
-    const file = this.#file ??= new SessionFile({
+    const file = this.#file ??= new DiskFile({
       host,
       databases,
       cacheBytes: this.#budget.bytes,
@@ -268,7 +268,7 @@ export class SessionHost implements AsyncDisposable {
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const hosted of this.#durable) await hosted.flushDeletions();
     try {
-      for (const rows of ShardRows.openedOf(database)) await rows.merge();
+      for (const rows of StoredRows.openedOf(database)) await rows.merge();
     } finally {
       await database.shrink(isIdle); // On a full disk, this may make room for the merges.
     }
@@ -280,16 +280,16 @@ export class SessionHost implements AsyncDisposable {
   }
 
   /** Frees the memory of deleted sessions. */
-  async #release(database: SessionDatabase, types: readonly HostedType[]): Promise<void> {
+  async #release(database: ShardDatabase, types: readonly HostedType[]): Promise<void> {
     for (const hosted of types) await hosted.flushDeletions();
-    for (const rows of ShardRows.openedOf(database)) await rows.merge();
+    for (const rows of StoredRows.openedOf(database)) await rows.merge();
     while (this.#inMemory.includes(database) && database.releasePages()) {
       await this.#node.host.sleep(1);
     }
   }
 
   /** The open in-memory databases. */
-  get #inMemory(): SessionDatabase[] {
+  get #inMemory(): ShardDatabase[] {
     if (this.#closed) return [];
     const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
     return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];

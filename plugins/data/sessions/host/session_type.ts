@@ -26,10 +26,10 @@ import { allocate as fromSlab, copyOf } from "../../../../core/kit/slab.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { checkLimit, Draft, type Effects, readOnlyError } from "./draft.ts";
-import { fillDefaults } from "./state_defaults.ts";
-import { isParked, parkedCheckMs } from "./timers.ts";
-import { hasStrippedFields, strippedFields, withStoredFields } from "./unknown_fields.ts";
+import { checkLimit, Draft, type Effects, readOnlyError } from "./calls/draft.ts";
+import { fillDefaults } from "./state/state_defaults.ts";
+import { hasStrippedFields, strippedFields, withStoredFields } from "./state/unknown_fields.ts";
+import { isParked, parkedCheckMs } from "./timers/timers.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
 export type Eventual<T> = T | Promise<T>;

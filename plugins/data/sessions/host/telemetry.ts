@@ -1,8 +1,8 @@
 /** The metrics and the admin route of hosted sessions. */
 import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
-import type { TypeStatistics } from "./hosted_type.ts";
 import { route, routeGroup } from "../../../shared/http/router.ts";
+import type { TypeStatistics } from "./hosted_type.ts";
 
 type Field = Exclude<keyof TypeStatistics, "type" | "durability" | "hotKeys">;
 

@@ -21,16 +21,25 @@ import { notOwner } from "../../../../core/kit/session_call.ts";
 import { copyOf } from "../../../../core/kit/slab.ts";
 import type { Deadlines } from "../../../../core/kit/time.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
-import { bulkFormat, encodeBulk } from "./bulk_entry.ts";
-import { ChangeBatch, entryBytesOf, type PendingChange } from "./change_batch.ts";
-import { differencesFormat, encodeWithDifferences } from "./differences.ts";
-import { KeyLocks } from "./key_locks.ts";
-import { readRepairState } from "./repair/loss_rows.ts";
+import type { PrimaryTerm } from "../../shard_store/cuts/primary_term.ts";
+import { readRepairState } from "../../shard_store/repair/loss_rows.ts";
+import { bulkFormat, encodeBulk } from "../../shard_store/replication/bulk_entry.ts";
+import {
+  ChangeBatch,
+  entryBytesOf,
+  type PendingChange,
+} from "../../shard_store/replication/change_batch.ts";
+import {
+  differencesFormat,
+  encodeWithDifferences,
+} from "../../shard_store/replication/differences.ts";
+import { type LiveRow, overlay, type RowRange, sortedKeys } from "../../shard_store/row_order.ts";
+import type { ShardCopy } from "../../shard_store/shard_copy.ts";
+import { WriteHooks } from "../../shard_store/write_hooks.ts";
+import { KeyLocks } from "./calls/key_locks.ts";
+import { RunningHandlers } from "./calls/running_handlers.ts";
 import { readRestoreState, type RestoreState } from "./restore_state.ts";
-import { type LiveRow, overlay, type RowRange, sortedKeys } from "./row_order.ts";
-import { RunningHandlers } from "./running_handlers.ts";
 import type { SessionType } from "./session_type.ts";
-import type { ShardCopy } from "./shard_copy.ts";
 
 /** The time that an answer gets to reach its caller before the deadline, in ms. */
 const answerMs = 100;
@@ -43,7 +52,7 @@ const [deletedRows, deletedBytes] = [1024, 4 * 1024 * 1024];
 const refusals = new WeakSet<object>();
 
 /** The primary's view of a shard. */
-export class Term {
+export class Term implements PrimaryTerm {
   readonly primary: ShardPrimary;
   readonly copy: ShardCopy;
   readonly locks: KeyLocks;
@@ -56,10 +65,7 @@ export class Term {
   restore: RestoreState;
   /** True after an accepted loss, until the rows are consistent again. Nothing is served then. */
   needsRepair: boolean;
-  /** Called before each write is appended. It may append other rows. */
-  beforeWrite: ((row: Pick<Row, "key">) => void) | undefined;
-  /** Returns a change together with its effects on the shard's indexes. */
-  addIndexRows: ((change: PendingChange) => PendingChange) | undefined;
+  readonly hooks: WriteHooks = new WriteHooks();
   readonly #type: string;
   readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
@@ -150,8 +156,7 @@ export class Term {
 
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
   append(given: PendingChange): void {
-    const change = this.addIndexRows?.(given) ?? given;
-    if (this.beforeWrite !== undefined) change.rows.forEach(this.beforeWrite);
+    const change = this.hooks.run(given);
     const { receipt } = change;
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);
@@ -174,7 +179,7 @@ export class Term {
 
   /** Like `append`, for rows of a restore. `read` may see them only once they are committed. */
   load(rows: readonly Row[], time: number): void {
-    const isBulk = this.#format() >= bulkFormat && this.beforeWrite === undefined;
+    const isBulk = this.#format() >= bulkFormat && this.hooks.saveForCut === undefined;
     if (!isBulk) return this.append({ time, rows });
     this.#checkRoom({ time, rows }, 0);
     this.#toLog(() => this.primary.append(encodeBulk(rows)));

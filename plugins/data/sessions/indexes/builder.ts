@@ -6,7 +6,7 @@ import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
-import type { RowRange } from "../host/row_order.ts";
+import type { RowRange } from "../../shard_store/row_order.ts";
 import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";

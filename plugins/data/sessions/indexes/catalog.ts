@@ -10,7 +10,7 @@ import type { Row } from "@mycnet/protocols/sessions";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { recordRows, type RowRange } from "../host/row_order.ts";
+import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { Term } from "../host/term.ts";
 import {

@@ -4,7 +4,7 @@ import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
 import { indexLimits, type IndexRange } from "../../../../core/contracts/session_indexes.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { invalidOption, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
-import { sortable } from "../host/row_order.ts";
+import { sortable } from "../../shard_store/row_order.ts";
 import { encodeValue, isIndexValue } from "./encoding.ts";
 import { sizeOfValue, termOf } from "./entries.ts";
 import type { EntriesInput } from "./requests.ts";

@@ -15,7 +15,7 @@ import { backOff } from "../../../../core/kit/time.ts";
 import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { inVersion } from "../data/state_conversion.ts";
-import { Semaphore } from "../host/semaphore.ts";
+import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { fillPage, mergePages } from "./pages.ts";
 import type { OpenHosts, PageInput } from "./requests.ts";
 

@@ -2,7 +2,7 @@
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { mebibyte } from "../../../../core/kit/byte_size.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import { sortable } from "../host/row_order.ts";
+import { sortable } from "../../shard_store/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import { isExclusive } from "./entries.ts";
 import { askAboutTerms, type HostPage, type IndexHosts, type PageInput } from "./requests.ts";

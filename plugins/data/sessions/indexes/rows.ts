@@ -22,7 +22,7 @@
 import { hash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import { groupedRowsMark, groupLength, type RowRange } from "../host/row_order.ts";
+import { groupedRowsMark, groupLength, type RowRange } from "../../shard_store/row_order.ts";
 import { decodeText, encodeText } from "./encoding.ts";
 import type { Entries, Places } from "./entries.ts";
 import type { Projection } from "./projections.ts";

@@ -2,8 +2,8 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { type LiveRow, recordRows, type RowRange } from "../host/row_order.ts";
-import type { Primary } from "../host/shard.ts";
+import { type LiveRow, recordRows, type RowRange } from "../../shard_store/row_order.ts";
+import type { Primary } from "../host/hosted_shard.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";

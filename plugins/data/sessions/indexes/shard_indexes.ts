@@ -13,9 +13,9 @@ import {
 } from "@mycnet/protocols/sessions";
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
-import type { PendingChange } from "../host/change_batch.ts";
+import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
 import type { SessionType } from "../host/session_type.ts";
-import { fillDefaults } from "../host/state_defaults.ts";
+import { fillDefaults } from "../host/state/state_defaults.ts";
 import type { Term } from "../host/term.ts";
 import { beforeMigration, Catalog, type ShardIndex } from "./catalog.ts";
 import {
@@ -102,7 +102,7 @@ export class ShardIndexes {
     this.#watchers = shared.watchers;
     this.#hooks = hooks;
     this.catalog = new Catalog(type, term, shared.secret);
-    term.addIndexRows = this.#addIndexRows;
+    term.hooks.add(this.#addIndexRows);
   }
 
   /** True if indexes may be added and built. */

@@ -2,7 +2,7 @@
 import type { IndexDefinition } from "../../../../core/contracts/session_indexes.ts";
 import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
 import { followPath } from "../../../../core/kit/schema_fields.ts";
-import { fillDefaults } from "../host/state_defaults.ts";
+import { fillDefaults } from "../host/state/state_defaults.ts";
 
 /** The cluster's format from which every host maintains indexes. */
 export const indexesFormat = 5;

@@ -4,7 +4,7 @@ import { hash } from "node:crypto";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { backOff } from "../../../../core/kit/time.ts";
-import { Semaphore } from "../host/semaphore.ts";
+import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import type { SessionType } from "../host/session_type.ts";
 import { coordinate } from "./coordinator.ts";
 import type { IndexDependencies } from "./primary_indexes.ts";

@@ -8,7 +8,7 @@
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { sortable } from "../host/row_order.ts";
+import { sortable } from "../../shard_store/row_order.ts";
 import { type Interval, IntervalTree } from "./intervals.ts";
 import { type ChangesInput, type PageInput, pollMs } from "./requests.ts";
 

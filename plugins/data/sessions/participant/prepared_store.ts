@@ -10,8 +10,8 @@ import { eventFloorRow, type Receipt, type Row } from "@mycnet/protocols/session
 import { hasDecider } from "@mycnet/protocols/transactions";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import type { PendingChange } from "../host/change_batch.ts";
-import type { RowRange } from "../host/row_order.ts";
+import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
+import type { RowRange } from "../../shard_store/row_order.ts";
 import type { Term } from "../host/term.ts";
 
 const headerRow = "t";

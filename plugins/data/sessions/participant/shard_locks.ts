@@ -3,7 +3,7 @@
  * the key together with plain calls and timers.
  */
 import { LockTable } from "@mycnet/protocols/transactions";
-import type { KeyLocks } from "../host/key_locks.ts";
+import type { KeyLocks } from "../host/calls/key_locks.ts";
 
 interface Owner {
   /** The keys that it holds in `KeyLocks`. */

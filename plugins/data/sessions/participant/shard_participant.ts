@@ -23,8 +23,8 @@ import type { LiveList } from "../../../../core/kernel/plugin.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { Deadline, Deadlines } from "../../../../core/kit/time.ts";
-import { type Calls, receiptOf } from "../host/calls.ts";
-import { checkLimit, Effects } from "../host/draft.ts";
+import { type Calls, receiptOf } from "../host/calls/calls.ts";
+import { checkLimit, Effects } from "../host/calls/draft.ts";
 import {
   hasOutsideEffects,
   type Invocation,
@@ -32,7 +32,7 @@ import {
   type SessionMethod,
   type SessionType,
 } from "../host/session_type.ts";
-import type { Subscriptions } from "../host/subscriptions.ts";
+import type { Subscriptions } from "../host/calls/subscriptions.ts";
 import type { Term } from "../host/term.ts";
 import type { ShardIndexes } from "../indexes/shard_indexes.ts";
 import type { StagedWork } from "../indexes/unique_terms.ts";

@@ -20,7 +20,7 @@ import type {
 } from "../../../shared/backup/shard_requests.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import type { SessionType } from "../host/session_type.ts";
-import { fillDefaults } from "../host/state_defaults.ts";
+import { fillDefaults } from "../host/state/state_defaults.ts";
 import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
 import { runningSchemas, schemaOf } from "./host_schemas.ts";
 import { mismatchOf, upToDateState } from "./validation.ts";

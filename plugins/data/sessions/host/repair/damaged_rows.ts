@@ -1,10 +1,10 @@
 /** A shard's rows during one attempt to repair them. */
 import type { Row } from "@mycnet/protocols/sessions";
 import type { RepairSteps } from "../../../../shared/shards/engine.ts";
-import type { RowRange } from "../row_order.ts";
+import { deletionOf, reportRow, unreadablePrefix } from "../../../shard_store/repair/loss_rows.ts";
+import type { RowRange } from "../../../shard_store/row_order.ts";
 import type { SessionType } from "../session_type.ts";
 import type { Term } from "../term.ts";
-import { deletionOf, reportRow, unreadablePrefix } from "./loss_rows.ts";
 
 /** The most rows that are read for one page of keys, and the size at which the page ends early. */
 const pageRows = 256;

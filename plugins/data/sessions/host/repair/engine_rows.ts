@@ -2,9 +2,10 @@
 import { sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { isBundle, unbundle } from "../../../../shared/shards/bundles.ts";
 import type { Bundling, DamagedShard, EngineShard } from "../../../../shared/shards/engine.ts";
-import { rowPrefix, type RowRange } from "../row_order.ts";
+import { unnamedRows, unreadablePrefix } from "../../../shard_store/repair/loss_rows.ts";
+import type { RowRange } from "../../../shard_store/row_order.ts";
+import { rowPrefix } from "../row_keys.ts";
 import { type DamagedRows, namesIn } from "./damaged_rows.ts";
-import { unnamedRows, unreadablePrefix } from "./loss_rows.ts";
 
 /** Returns the shard that an engine repairs. */
 export function damagedShard(

@@ -10,11 +10,12 @@ import {
 } from "@mycnet/protocols/sessions";
 import type { RepairSteps } from "../../../../shared/shards/engine.ts";
 import { destinationLabel, itemsOf, parseDestination } from "../../../../shared/shards/outbox.ts";
-import { destinationOfRow } from "../outbox_rows.ts";
-import { eventRows, recordRows } from "../row_order.ts";
+import { deletionOf, unnamedRows } from "../../../shard_store/repair/loss_rows.ts";
+import { recordRows } from "../../../shard_store/row_order.ts";
+import { destinationOfRow } from "../outbox/outbox_rows.ts";
+import { eventRows } from "../row_keys.ts";
 import type { SessionType } from "../session_type.ts";
 import { type DamagedRows, namesIn } from "./damaged_rows.ts";
-import { deletionOf, unnamedRows } from "./loss_rows.ts";
 
 /** Reports the rows that were unreadable. An engine reports its records by itself. */
 export function* reportLostRows(rows: DamagedRows, hasEngine: boolean): RepairSteps {

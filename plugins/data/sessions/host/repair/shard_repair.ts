@@ -12,22 +12,22 @@ import { withoutCallContext } from "../../../../../core/kit/call_context.ts";
 import type { LossReport } from "../../../../shared/backup/shard_requests.ts";
 import { yieldToEventLoop } from "../../../../shared/network/input_budget.ts";
 import type { EngineDefinition, RepairSteps } from "../../../../shared/shards/engine.ts";
-import type { PrimaryIndexes } from "../../indexes/primary_indexes.ts";
-import type { ShardParticipant } from "../../participant/shard_participant.ts";
-import type { EngineRunner } from "../engine_runner.ts";
-import type { Outbox } from "../outbox.ts";
-import type { Scheduler } from "../scheduler.ts";
-import type { SessionType } from "../session_type.ts";
-import type { Term } from "../term.ts";
-import { DamagedRows } from "./damaged_rows.ts";
-import { damagedShard } from "./engine_rows.ts";
 import {
   readRepairState,
   repairStateRow,
   reportRows,
   textOfReportRow,
   unreadableRows,
-} from "./loss_rows.ts";
+} from "../../../shard_store/repair/loss_rows.ts";
+import type { PrimaryIndexes } from "../../indexes/primary_indexes.ts";
+import type { ShardParticipant } from "../../participant/shard_participant.ts";
+import type { EngineRunner } from "../engine_runner.ts";
+import type { Outbox } from "../outbox/outbox.ts";
+import type { SessionType } from "../session_type.ts";
+import type { Term } from "../term.ts";
+import type { Scheduler } from "../timers/scheduler.ts";
+import { DamagedRows } from "./damaged_rows.ts";
+import { damagedShard } from "./engine_rows.ts";
 import { repairEvents, reportLostRows, trimPreparedEvents } from "./session_rows.ts";
 
 /** The repair pauses after this many steps, or once it has read or written this many bytes. */

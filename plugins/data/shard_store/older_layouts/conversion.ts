@@ -1,0 +1,117 @@
+/** Converts the shards of a database to LSM trees while they serve, once the upgrade is finalized. */
+import { textOf } from "@mycnet/protocols/text";
+import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import { treesFormat } from "../../../shared/storage/formats.ts";
+import type { ShardDatabase } from "../database/database.ts";
+import { encryptAll } from "../database/encryption.ts";
+import { StoredRows } from "../database/stored_rows.ts";
+
+/** How often an idle host looks whether the upgrade has been finalized, in ms. */
+const checkEveryMs = 5000;
+/** The pause after each step, in ms. */
+const pauseMs = 10;
+/** The shortest time between two lines of progress, in ms. */
+const progressEveryMs = 10_000;
+const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
+
+/** The dependencies of {@linkcode Conversion}. */
+export interface ConversionDependencies {
+  readonly host: Host;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
+  /** Called after each shard, whose old rows have left free space. */
+  readonly converted: () => void;
+}
+
+/** The conversion of one database. */
+export class Conversion implements AsyncDisposable {
+  /** Why the latest attempt has failed. */
+  problem: string | undefined;
+  /** The shards that the running conversion has not finished. */
+  shardsLeft = 0;
+  readonly #database: ShardDatabase;
+  readonly #host: Host;
+  readonly #format: () => number;
+  readonly #converted: () => void;
+  readonly #stopped = new AbortController();
+  #timer: Disposable | undefined;
+  #running: Promise<void> | undefined;
+
+  constructor(database: ShardDatabase, { host, format, converted }: ConversionDependencies) {
+    this.#database = database;
+    this.#host = host;
+    this.#format = format;
+    this.#converted = converted;
+    this.startIfDue();
+  }
+
+  /** Starts the conversion if the format allows it. It is cheap enough to call for each change. */
+  startIfDue(): void {
+    if (this.#running !== undefined || this.#stopped.signal.aborted) return;
+    if (this.#database.hasTrees || this.#format() >= treesFormat) {
+      this.#timer?.[Symbol.dispose]();
+      this.#running = withoutCallContext(() => this.#run());
+      return;
+    }
+    const check = (): void => {
+      this.#timer = undefined;
+      this.startIfDue();
+    };
+    this.#timer ??= withoutCallContext(() =>
+      this.#host.after(checkEveryMs, check, backgroundSlackMs)
+    );
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopped.abort();
+    this.#timer?.[Symbol.dispose]();
+    await this.#running;
+  }
+
+  async #run(): Promise<void> {
+    const signal = AbortSignal.any([this.#stopped.signal, this.#database.damage]);
+    for (let failures = 1; !signal.aborted; failures++) {
+      try {
+        await this.#convertAll(signal);
+        this.problem = undefined;
+        return;
+      } catch (error) {
+        if (signal.aborted) return;
+        this.problem = `${this.#database.file.path} is not converted yet: ${textOf(error)}`;
+        const fields = { shardsLeft: this.shardsLeft, ...errorFields(error) };
+        this.#host.log.warn("Could not convert the session database; retrying.", fields);
+        await backOff(this.#host, retries, failures, signal);
+      }
+    }
+  }
+
+  async #convertAll(signal: AbortSignal): Promise<void> {
+    const host = this.#host;
+    const database = this.#database;
+    await encryptAll(database, host.log); // It needs the file to itself.
+    await database.addTrees();
+    await Promise.all(StoredRows.openedOf(database).map((it) => it.idle));
+    const shards = StoredRows.storedOf(database);
+    const left = shards.filter((it) => it.needsConversion);
+    // A new cluster's shards may have a checkpoint before its format is known. That is no news.
+    const hasData = left.some((it) => it.table.hasRows());
+    let nextProgressMs = host.now();
+    this.shardsLeft = left.length;
+    for (const shard of left) {
+      if (hasData && host.now() >= nextProgressMs) {
+        nextProgressMs = host.now() + progressEveryMs;
+        const fields = { shardsLeft: this.shardsLeft, shards: shards.length };
+        host.log.info("Converting the session database.", fields);
+      }
+      while (await shard.convertSome()) await host.sleep(pauseMs, signal);
+      this.shardsLeft--;
+      this.#converted();
+      this.problem = undefined;
+    }
+    if (hasData) {
+      host.log.info("Converted the session database.", { shards: left.length });
+    }
+  }
+}

@@ -1,0 +1,126 @@
+/** Sorts, merges and groups rows. Their order is SQLite's: by Unicode code point. */
+import type { Row } from "@mycnet/protocols/sessions";
+
+/** The keys between two bounds, which are both left out. */
+export type RowRange = readonly [after: string, before: string];
+
+/** A row that exists. */
+export interface LiveRow extends Row {
+  readonly value: Uint8Array;
+}
+
+/** The _records_: rows that are mostly read and replaced by key. Their keys are JSON strings. */
+export const recordRows: RowRange = ['"', "#"];
+
+/**
+ * If rows start with this letter, their first characters are their _group_. Memtables
+ * and Bloom filters know the groups, so a scan within one skips most of them.
+ */
+export const groupedRowsMark = "x";
+export const groupLength = 24;
+
+/** Returns the group of a row, if it has one. */
+export function groupOfRow(key: string): string | undefined {
+  const isGrouped = key[0] === groupedRowsMark && key.length >= groupLength;
+  return isGrouped ? key.slice(0, groupLength) : undefined;
+}
+
+/** Returns the group that has all rows of a range, if there is one. */
+export function groupOfRange([after, before]: RowRange): string | undefined {
+  const group = groupOfRow(after);
+  return group !== undefined && before.startsWith(group) ? group : undefined;
+}
+
+const highUnit = /[\ud800-\uffff]/;
+
+/** Returns a string that `<` orders by code point. JavaScript puts surrogates before U+E000. */
+export function sortable(text: string): string {
+  if (!highUnit.test(text)) return text;
+  return text.replace(new RegExp(highUnit, "g"), (unit) => {
+    const code = unit.charCodeAt(0);
+    return String.fromCharCode(code < 0xe000 ? code + 0x2000 : code - 0x800);
+  });
+}
+
+/** Returns the keys of a range, in order. */
+export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
+  const [after, before] = range.map(sortable);
+  const found: { order: string; key: string }[] = [];
+  let shared = 0;
+  while (shared < after.length && after[shared] === before[shared]) shared++;
+  const prefix = range[0].slice(0, shared);
+  // Most rows of other kinds are told by their first character, if the range ends with an ASCII one.
+  const lastStart = before < "\x80" ? before.charCodeAt(0) : Infinity;
+  for (const key of keys) {
+    if (key.charCodeAt(0) > lastStart || !key.startsWith(prefix)) continue;
+    const order = sortable(key);
+    if (order > after && order < before) found.push({ order, key });
+  }
+  return found.sort(byOrder).map((it) => it.key);
+}
+
+/** Returns rows with distinct keys in order. */
+export function inKeyOrder<T extends Row>(rows: readonly T[]): T[] {
+  if (!rows.some((it) => highUnit.test(it.key))) {
+    return rows.toSorted((a, b) => a.key < b.key ? -1 : 1);
+  }
+  return rows.map((row) => ({ order: sortable(row.key), row })).sort(byOrder).map((it) => it.row);
+}
+
+/** Compares items by their `order`, which is unique. */
+export function byOrder(a: { readonly order: string }, b: { readonly order: string }): number {
+  return a.order < b.order ? -1 : 1;
+}
+
+/** Applies ordered writes to rows in the same order. */
+export function* overlay(
+  rows: Iterable<LiveRow>,
+  writes: Iterable<Row>,
+  isBackward = false,
+): Generator<LiveRow> {
+  const pending = Iterator.from(writes);
+  let write = pending.next().value;
+  for (const row of rows) {
+    let isReplaced = false;
+    while (write !== undefined && !follows(write.key, row.key, isBackward)) {
+      isReplaced = write.key === row.key;
+      if (isLive(write)) yield write;
+      write = pending.next().value;
+    }
+    if (!isReplaced) yield row;
+  }
+  for (; write !== undefined; write = pending.next().value) if (isLive(write)) yield write;
+}
+
+function follows(key: string, other: string, isBackward: boolean): boolean {
+  return isBackward ? sortable(key) < sortable(other) : sortable(key) > sortable(other);
+}
+
+function isLive(row: Row): row is LiveRow {
+  return row.value !== undefined;
+}
+
+/** Estimates the memory that a row takes, in bytes. */
+export function sizeOfRow({ key, value }: Row): number {
+  return 256 + key.length + (value?.length ?? 0);
+}
+
+/** Splits rows into groups that exceed `bytes` by at most one row. */
+export function* groupRows<T extends Row>(rows: Iterable<T>, bytes: number): Generator<T[]> {
+  let group: T[] = [];
+  let size = 0;
+  for (const row of rows) {
+    group.push(row);
+    if ((size += sizeOfRow(row)) < bytes) continue;
+    yield group;
+    group = [];
+    size = 0;
+  }
+  if (group.length > 0) yield group;
+}
+
+/** The count or size of some rows, and the key after which the next ones start. */
+export interface RowTotal {
+  readonly total: number;
+  readonly last: string;
+}
