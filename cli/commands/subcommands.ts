@@ -3,7 +3,7 @@ import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";
 import { type CommandContext, exitCodes } from "../command.ts";
-import { limitOf } from "./session_data.ts";
+import { limitOf } from "./sessions/session_data.ts";
 
 export const listOptions = {
   ...adminOptions,

@@ -10,7 +10,7 @@
  */
 import { textOf } from "@mycnet/protocols/text";
 import { orAborted } from "../../core/kit/timeout.ts";
-import { dashboardAddress } from "../commands/dashboard.ts";
+import { dashboardAddress } from "../commands/monitoring/dashboard.ts";
 import { DemoCluster, type DemoEnvironment, type DemoNode } from "./cluster.ts";
 import { TimelineRecorder, type Verdict } from "./timeline.ts";
 import type { ViewState } from "./view.ts";

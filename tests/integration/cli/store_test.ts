@@ -1,7 +1,7 @@
 // `mycnet store` against real nodes, on both engines.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { ChangeFilter } from "../../../cli/commands/store_watch.ts";
+import { ChangeFilter } from "../../../cli/commands/coordination/store_watch.ts";
 import { cli, input } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";

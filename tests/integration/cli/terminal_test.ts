@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { event } from "../../../plugins/shared/http/event_stream.ts";
-import { draw } from "../../../cli/commands/top.ts";
+import { draw } from "../../../cli/commands/monitoring/top.ts";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { exitCodes, Output } from "../../../cli/output.ts";
 import { type ClusterNode, views } from "../../../core/contracts/views.ts";

@@ -1,7 +1,7 @@
 /** What `mycnet spores` and a restore tell. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { printLostWrites } from "../../../cli/commands/spores.ts";
+import { printLostWrites } from "../../../cli/commands/cluster/spores.ts";
 import type { Output } from "../../../cli/output.ts";
 import { explain, overview, type SporesView } from "../../../plugins/spores/routes.ts";
 import { spores } from "../../../plugin.ts";

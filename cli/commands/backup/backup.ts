@@ -1,0 +1,124 @@
+/** `mycnet backup`. */
+import { resolve } from "node:path";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { readBlocks } from "../../../plugins/shared/backup/file.ts";
+import { isS3Url } from "../../../plugins/shared/backup/s3/location.ts";
+import { summarize } from "../../../plugins/shared/backup/summary.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import type { CliWriter } from "../../io.ts";
+import { exitCodes, printable, printableJson } from "../../output.ts";
+import { saveObject } from "./bucket.ts";
+import { progressBar, showOmitted, showSummary } from "./display.ts";
+import { linesOf } from "./lines.ts";
+import { listBackups } from "./list.ts";
+import { saveFile } from "./save.ts";
+import { chunksOf, newestInPrefix } from "./source.ts";
+import { download } from "./transfer.ts";
+import { formatBytes } from "../cp/progress.ts";
+
+type Context = CommandContext<typeof adminOptions>;
+
+/** Reads a backup, or the newest one of a prefix in S3. */
+async function* blocksOf(context: Context, given: string): ReturnType<typeof readBlocks> {
+  const file = await newestInPrefix(context, given) ?? given;
+  if (file !== given) context.out.note(`Reading the newest backup, ${printable(file)}.`);
+  const name = file === "-" ? "standard input" : file;
+  yield* readBlocks(chunksOf(context, file), name, context.runtime.host);
+}
+
+async function writeOutput(stdout: CliWriter, parts: AsyncIterable<Uint8Array>): Promise<void> {
+  if (stdout.isTerminal || stdout.writeBytes === undefined) {
+    throw new MycnetError("usage", "backup -: a backup is binary, so redirect standard output");
+  }
+  for await (const part of parts) {
+    stdout.writeBytes(part);
+    if (!stdout.broken) continue;
+    throw new MycnetError("unavailable", "standard output did not take the whole backup", {
+      remedy: "Check the disk or the program that it goes to, and take the backup again.",
+    });
+  }
+}
+
+async function take(context: Context, file: string): Promise<void> {
+  const { io, out } = context;
+  if (file === "-" && out.json) throw new MycnetError("usage", "backup -: cannot go with --json");
+  const client = await AdminClient.open(context);
+  const result = { file, sessions: 0, bytes: 0 };
+  let omittedTypes: readonly string[] | undefined;
+  const onOmitted = (types: readonly string[]) => void (omittedTypes = types);
+  async function* parts() {
+    using bar = progressBar(context, "Starting the backup…");
+    const onProgress = (done: number, total: number) =>
+      bar.onProgress(result.sessions = done, total);
+    for await (const part of download(client, { onProgress, onOmitted })) {
+      result.bytes += part.length;
+      yield part;
+    }
+  }
+  if (file === "-") await writeOutput(io.stdout, parts());
+  else if (isS3Url(file)) result.file = await saveObject(context, client, file, parts());
+  else await saveFile(resolve(io.cwd, file), parts());
+  if (out.json) return out.value(omittedTypes ? { ...result, omittedTypes } : result);
+  const place = file === "-" ? "standard output" : printable(result.file);
+  out.note(
+    `Saved a backup to ${place}. Sessions: ${result.sessions}; ${formatBytes(result.bytes)}.`,
+  );
+  showOmitted(out, omittedTypes);
+}
+
+async function exportLines(context: Context, file: string): Promise<void> {
+  const { stdout } = context.io;
+  for await (const { block } of blocksOf(context, file)) {
+    stdout.write(linesOf(block).map((it) => `${printableJson(it)}\n`).join(""));
+    if (stdout.broken) return;
+  }
+}
+
+async function verify(context: Context, file: string): Promise<void> {
+  showSummary(context.out, "Verified", await summarize(blocksOf(context, file)));
+}
+
+const verbs = new Map([["verify", verify], ["export", exportLines], ["list", listBackups]]);
+
+export const backup: Command = defineCommand({
+  summary: "Back up the cluster's data while it runs, or list, check or export backups.",
+  usage: [
+    "backup <file> [options]",
+    "backup verify <file>",
+    "backup export <file>",
+    "backup list <folder>",
+  ],
+  details:
+    "The file holds all durable sessions, stores, cron jobs and routing rules at one point in time.\n" +
+    "It is encrypted if the cluster has a state key. A failed backup never replaces an existing file.\n\n" +
+    "`verify` checks a file, and `export` prints it as JSON Lines. Neither needs a cluster.\n" +
+    "The file - is standard output or input. `list` shows the backups in a folder.\n\n" +
+    "A file may be s3://bucket/name.backup, and a folder s3://bucket/prefix. In a prefix, a new\n" +
+    "backup is named by its cluster and time, and `verify` and `export` read the newest. The keys,\n" +
+    "region and endpoint come from the `s3` settings of mycnet.backups, or the AWS_* variables.",
+  maxPositionals: 2,
+  options: adminOptions,
+  async run(context) {
+    const [first, file] = context.positionals;
+    const verb = verbs.get(first);
+    if (verb !== undefined && file) {
+      await verb(context, file);
+      return exitCodes.ok;
+    }
+    if (!first || file !== undefined || first === "verify" || first === "export") {
+      const message = "backup: expected a file, verify or export and a file, or list and a folder";
+      throw new MycnetError("usage", message);
+    }
+    // Release 4 had no such verb, so scripts may use the word as a file's name.
+    if (first === "list") {
+      context.out.note('Saving to the file "list". To list backups: mycnet backup list <folder>');
+    }
+    await take(context, first).catch((cause) => {
+      if (!context.signal.aborted) throw cause;
+      const remedy = "Nothing was saved. An earlier file of that name is unchanged.";
+      throw new MycnetError("cancelled", "the backup was interrupted", { cause, remedy });
+    });
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,109 @@
+/** `mycnet restore`. */
+import type { RestoredData } from "../../../core/contracts/backups.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
+import { type Command, defineCommand } from "../../command.ts";
+import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
+import { progressBar, showSummary } from "./display.ts";
+import { chunksOf, sizeOf } from "./source.ts";
+import { type Restored, stalledMs, upload } from "./transfer.ts";
+
+function namesOf(data: readonly RestoredData[]): string {
+  return printable(
+    data.map(({ kind, name }) => kind === "store" ? `the store ${name}` : name).join(", "),
+  );
+}
+
+function showConsequences(
+  out: Output,
+  { leftAlone = [], warnings = [] }: Restored,
+  label = "Left alone",
+): void {
+  if (leftAlone.length > 0) out.line(`${label}: ${namesOf(leftAlone)}.`);
+  for (const warning of warnings) out.line(printable(warning));
+}
+
+/** Prints the report of a dry run, and returns the exit code. */
+function showDryRun(out: Output, report: Restored): number {
+  const { checks = [], replaced = [] } = report;
+  const hasFailed = checks.some((it) => it.outcome === "failed");
+  showSummary(out, "Checked", report);
+  if (!out.json) {
+    out.line();
+    out.table(
+      ["CHECK", "RESULT", "DETAIL"],
+      checks.map(({ subject, outcome, detail }): Cell[] => [
+        subject,
+        outcome === "failed" ? ["red", outcome] : outcome,
+        detail,
+      ]),
+    );
+    out.line();
+    const verb = hasFailed ? "If the checks passed, it would replace" : "Would replace";
+    out.line(`${verb}: ${namesOf(replaced) || "nothing"}.`);
+    showConsequences(out, report, "Would leave alone");
+    out.note(`Nothing was changed. The restore would ${hasFailed ? "be refused" : "go ahead"}.`);
+  }
+  return hasFailed ? exitCodes.failed : exitCodes.ok;
+}
+
+export const restore: Command = defineCommand({
+  summary: "Restore a backup into a running cluster of any size.",
+  usage: [
+    "restore <file> [--overwrite] [--paused] [--dry-run]",
+    "restore <file> --type TYPE [--key KEY] [--overwrite] [--dry-run]",
+    "restore --unpause",
+  ],
+  details:
+    "Start the programs that host the backup's session types first. The file and every host are\n" +
+    "checked before anything changes. Calls wait until the restore has ended; if it is interrupted,\n" +
+    "run it again, or restore another file. The file may be s3://bucket/name.backup, or - for\n" +
+    "standard input.",
+  maxPositionals: 1,
+  options: {
+    ...adminOptions,
+    type: {
+      type: "string",
+      multiple: true,
+      value: "TYPE",
+      description: "Restore only this session type. May be repeated.",
+    },
+    key: { type: "string", value: "KEY", description: "With --type: restore only this session." },
+    overwrite: { type: "boolean", description: "Replace existing data." },
+    paused: { type: "boolean", description: "Keep timers and cron jobs from firing." },
+    "dry-run": { type: "boolean", description: "Only show the checks, and what would change." },
+    unpause: { type: "boolean", description: "Let them fire again." },
+  },
+  async run(context) {
+    const { out, signal, positionals: [file] } = context;
+    const { type, key, overwrite, paused, unpause, "dry-run": dryRun } = context.options;
+    const hasMore = type.length > 0 || overwrite || paused || dryRun || (file ?? key) !== undefined;
+    if (unpause ? hasMore : !file) {
+      throw new MycnetError("usage", "restore: expected a file, or only --unpause");
+    }
+    if (key !== undefined && (type.length !== 1 || paused)) {
+      throw new MycnetError("usage", "--key: needs exactly one --type, and no --paused");
+    }
+    const client = await AdminClient.open(context);
+    if (unpause) {
+      await client.ask("/api/v1/backup/unpause", { method: "POST", limitMs: stalledMs })
+        .catch(explainMissingRoute("mycnet restore"));
+      if (out.json) out.value({ paused: false });
+      else out.note("Timers, queues and cron jobs are running.");
+      return exitCodes.ok;
+    }
+    const bar = progressBar(context, "Checking the file…");
+    const types = type.length === 0 ? undefined : type;
+    const options = { types, key, overwrite, paused, dryRun, signal, onProgress: bar.onProgress };
+    const size = await sizeOf(context, file);
+    const restored = await upload(client, chunksOf(context, file), options, size)
+      .finally(bar[Symbol.dispose]);
+    if (dryRun) return showDryRun(out, restored);
+    showSummary(out, "Restored", restored);
+    if (!out.json) showConsequences(out, restored);
+    if (paused) {
+      out.note("Timers, queues and cron jobs are paused until `mycnet restore --unpause`.");
+    }
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,324 @@
+/**
+ * The gossip commands: members (including Serf agents), round-trip times, events, queries and keys.
+ */
+import type { KeyringReply, Member } from "../../../core/contracts/membership.ts";
+import type { NodeState } from "../../../core/contracts/peers.ts";
+import { type ErrorCode, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
+import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { AdminClient, adminOptions, readEvents } from "../../admin_client.ts";
+import { type Command, type CommandContext, defineCommand, keyValue } from "../../command.ts";
+import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
+import { releaseOfTags } from "../../../plugins/shared/node/release.ts";
+import { type NodeRelease, withReleases } from "../../releases.ts";
+
+const stateStyles: Readonly<Record<NodeState, Style>> = {
+  alive: "green",
+  suspect: "yellow",
+  joining: "yellow",
+  dead: "red",
+  left: "dim",
+};
+
+function tagsText(tags: Member["tags"]): string {
+  return Object.entries(tags).sort(([a], [b]) => a < b ? -1 : 1)
+    .map(([key, value]) => `${key}=${value}`).join(",");
+}
+
+function row(member: Member & NodeRelease, detailed: boolean): readonly Cell[] {
+  const { id, address, state, tags, incarnation, phi, distanceMs, since } = member;
+  const release = member.node === undefined ? "-" : `${member.release ?? "?"}`;
+  const common: readonly Cell[] = [id, address, [stateStyles[state], state], release];
+  if (!detailed) return [...common, tagsText(tags)];
+  return [
+    ...common,
+    `${incarnation}`,
+    new Date(since).toISOString().replace(/\.\d+Z$/, "Z"),
+    phi === undefined ? "-" : phi.toFixed(2),
+    distanceMs === undefined ? "-" : `${distanceMs.toFixed(2)} ms`,
+    tagsText(tags),
+  ];
+}
+
+export const members: Command = defineCommand({
+  summary: "List the cluster's gossip members.",
+  usage: ["members [id] [options]", "members --state dead"],
+  details:
+    "Serf agents are listed too. With an id, shows the details of that member. --detailed adds the\n" +
+    "incarnation number, the time of the last state change, phi (the failure detector's suspicion\n" +
+    "level) and the estimated round-trip time.",
+  maxPositionals: 1,
+  options: {
+    ...adminOptions,
+    detailed: { type: "boolean", description: "Show more columns." },
+    state: {
+      type: "string",
+      value: "STATE",
+      description: "Only members in this state: alive, suspect, dead, left.",
+    },
+  },
+  async run(context) {
+    const { out, options, positionals: [id] } = context;
+    const client = await AdminClient.open(context);
+    if (id !== undefined) {
+      out.value(await client.get(`/api/v1/network/members/${encodeURIComponent(id)}`));
+      return exitCodes.ok;
+    }
+    const found = await client.get<{ members: readonly Member[] }>("/api/v1/network/members");
+    const listed = found.members
+      .filter((it) => options.state === undefined || it.state === options.state)
+      .toSorted((a, b) => a.id < b.id ? -1 : 1)
+      .map((it) => ({ ...it, release: it.node && releaseOfTags(it.tags) }));
+    const shown = await withReleases(client, listed, (it) => !!it.node && it.state === "alive");
+    if (out.json) out.value({ members: shown });
+    else {
+      const more = options.detailed ? ["INCARNATION", "SINCE", "PHI", "DISTANCE"] : [];
+      out.table(
+        ["MEMBER", "ADDRESS", "STATE", "RELEASE", ...more, "TAGS"],
+        shown.map((it) => row(it, options.detailed)),
+      );
+    }
+    return exitCodes.ok;
+  },
+});
+
+/** The response of the rtt route. */
+interface Distance {
+  readonly from: string;
+  readonly to: string;
+  readonly distanceMs: number;
+}
+
+export const rtt: Command = defineCommand({
+  summary: "Estimate the round-trip time between two members.",
+  usage: ["rtt <a> [b] [options]"],
+  details:
+    "The estimate comes from network coordinates (Vivaldi), so no packet is sent. Without b, it is\n" +
+    "the time to the connected node.",
+  maxPositionals: 2,
+  options: adminOptions,
+  async run(context) {
+    const { out, positionals: [a, b] } = context;
+    if (a === undefined) throw new MycnetError("usage", "name a member: mycnet rtt <a> [b]");
+    const client = await AdminClient.open(context);
+    const other = b ?? (await client.get<{ node: string }>("/api/v1/network/gossip")).node;
+    const search = new URLSearchParams({ from: a, to: other });
+    const found = await client.get<Distance>(`/api/v1/network/gossip/rtt?${search}`);
+    if (out.json) out.value(found);
+    else out.line(`${found.from} to ${found.to}: ${found.distanceMs.toFixed(3)} ms`);
+    return exitCodes.ok;
+  },
+});
+
+export const event: Command = defineCommand({
+  summary: "Send a user event to every member of the cluster.",
+  usage: ["event <name> [payload] [options]"],
+  details:
+    "Name and payload are limited to 512 bytes together. Events spread by gossip to every live\n" +
+    "member, including Serf agents. They are not acknowledged.",
+  maxPositionals: 2,
+  options: {
+    ...adminOptions,
+    "no-coalesce": {
+      type: "boolean",
+      description: "Tell Serf agents to deliver every event, not only the latest of a name.",
+    },
+  },
+  async run(context) {
+    const { out, options, positionals: [name, payload = ""] } = context;
+    if (name === undefined) throw new MycnetError("usage", "name the event: mycnet event <name>");
+    const client = await AdminClient.open(context);
+    const sent = await client.post("/api/v1/network/gossip/event", {
+      name,
+      payload,
+      coalesce: !options["no-coalesce"],
+    });
+    if (out.json) out.value(sent);
+    else out.note(`Sent the event ${JSON.stringify(name)}.`);
+    return exitCodes.ok;
+  },
+});
+
+const specs = {
+  ...adminOptions,
+  to: {
+    type: "string",
+    multiple: true,
+    value: "ID",
+    description: "Query only this member. May be repeated.",
+  },
+  tag: {
+    type: "string",
+    multiple: true,
+    value: "K=REGEXP",
+    description: "Query only members whose tag matches. May be repeated.",
+  },
+  ack: { type: "boolean", description: "Request acknowledgements too." },
+  timeout: {
+    type: "string",
+    short: "t",
+    value: "5s",
+    description: "How long to wait for responses. Default: scales with the cluster size.",
+  },
+} as const;
+
+/** One reply, as the endpoint sends it. */
+interface Reply {
+  readonly kind: "ack" | "response";
+  readonly from: string;
+  readonly payload?: string;
+  readonly payloadBase64?: string;
+}
+
+function bodyOf({ options, positionals }: CommandContext<typeof specs>): Record<string, unknown> {
+  const [name, payload = ""] = positionals;
+  if (name === undefined) throw new MycnetError("usage", "name the query: mycnet query <name>");
+  const { to, tag, ack, timeout } = options;
+  return {
+    name,
+    payload,
+    ack,
+    ...(to.length === 0 ? {} : { nodes: to }),
+    ...(tag.length === 0
+      ? {}
+      : { tags: Object.fromEntries(tag.map((it) => keyValue(it, "--tag"))) }),
+    ...(timeout === undefined ? {} : { timeout }),
+  };
+}
+
+function failure(data: string): MycnetError {
+  const { code, detail } = JSON.parse(data);
+  return new MycnetError(
+    Object.hasOwn(errorCodes, code) ? code as ErrorCode : "internal",
+    String(detail),
+  );
+}
+
+export const query: Command = defineCommand({
+  summary: "Send a query to every member, and print the responses as they arrive.",
+  usage: ["query <name> [payload] [options]"],
+  details: "Exits with 1 if no member responded in time.",
+  maxPositionals: 2,
+  options: specs,
+  async run(context) {
+    const { io, out, signal } = context;
+    const body = bodyOf(context);
+    const client = await AdminClient.open(context);
+    const response = await client.ask("/api/v1/network/gossip/query", {
+      method: "POST",
+      body: JSON.stringify(body),
+      headers: { accept: "text/event-stream", "content-type": "application/json" },
+    });
+    let responses = 0, acks = 0;
+    try {
+      for await (const { name, data } of readEvents(response.body!)) {
+        if (name === "error") throw failure(data);
+        if (name === "end") break;
+        if (name !== "item") continue;
+        const reply = JSON.parse(data) as Reply;
+        if (reply.kind === "ack") acks++;
+        else responses++;
+        if (out.json) out.line(data);
+        else if (reply.kind === "ack") out.line(`${printable(reply.from)} acknowledged`);
+        else {
+          const text = reply.payload ?? `base64 ${reply.payloadBase64}`;
+          out.line(`${printable(reply.from)}: ${printable(text)}`);
+        }
+        if (io.stdout.broken) return exitCodes.ok; // The reader has exited, as with `| head`.
+      }
+    } catch (error) {
+      if (signal.aborted) throw signal.reason;
+      throw error;
+    }
+    if (!out.json) {
+      out.note(`${responses} responses${body.ack ? `, ${acks} acknowledgements` : ""}.`);
+    }
+    return responses + acks > 0 ? exitCodes.ok : exitCodes.failed;
+  },
+});
+
+const path = "/api/v1/network/gossip/keyring";
+const operations = ["list", "install", "use", "remove"] as const;
+
+function show(reply: KeyringReply, operation: string, out: Output): void {
+  const failures = Object.entries(reply.failures);
+  if (operation === "list" && Object.keys(reply.keys).length > 0) {
+    out.table(
+      ["KEY", "MEMBERS", "IN USE"],
+      Object.entries(reply.keys).map(([key, count]) => [
+        key,
+        `${count} of ${reply.members}`,
+        reply.primaryKeys[key] === undefined ? "" : `by ${reply.primaryKeys[key]}`,
+      ]),
+    );
+  }
+  const silent = reply.members - reply.replies;
+  out.note(
+    `${reply.replies} of ${reply.members} members ` +
+      `responded${failures.length === 0 ? "" : `, ${failures.length} with an error`}${
+        silent > 0 ? `; run it again when the other ${silent} can be reached` : ""
+      }.`,
+  );
+  for (const [member, message] of failures) {
+    out.note(`  ${printable(member)}: ${printable(message)}`);
+  }
+}
+
+export const keyring: Command = defineCommand({
+  summary: "List, install, use or remove gossip encryption keys.",
+  usage: ["keyring list", "keyring install <key>", "keyring use <key>", "keyring remove <key>"],
+  details:
+    "A key is 16, 24 or 32 bytes in base64 (`openssl rand -base64 32`). To rotate without downtime,\n" +
+    "install the new key, use it, then remove the old one. Start each step only after all members\n" +
+    "have confirmed the previous one. Exits with 1 unless every member succeeded.",
+  maxPositionals: 2,
+  options: adminOptions,
+  async run(context) {
+    const { out, positionals: [operation = "list", key] } = context;
+    if (!(operations as readonly string[]).includes(operation)) {
+      const hint = didYouMean(operation, operations);
+      throw new MycnetError(
+        "usage",
+        `keyring ${operation}: expected ${operations.join(", ")}${hint}`,
+      );
+    }
+    if (operation === "list" && key !== undefined) {
+      throw new MycnetError("usage", "keyring list takes no key");
+    }
+    if (operation !== "list" && key === undefined) {
+      throw new MycnetError("usage", `keyring ${operation}: name the key, in base64`);
+    }
+    const client = await AdminClient.open(context);
+    const reply = operation === "list"
+      ? await client.get<KeyringReply>(path)
+      : await client.post<KeyringReply>(path, { operation, key });
+    if (out.json) out.value(reply);
+    else show(reply, operation, out);
+    const complete = reply.replies === reply.members && Object.keys(reply.failures).length === 0;
+    return complete ? exitCodes.ok : exitCodes.failed;
+  },
+});
+
+export const forceLeave: Command = defineCommand({
+  summary: "Mark a failed member as left, so that the others stop reconnecting to it.",
+  usage: ["force-leave <id> [--prune] [options]"],
+  details:
+    "A member that is still alive rejoins automatically. With --prune, it is removed from all member\n" +
+    "lists at once, instead of being shown as left for a while.",
+  maxPositionals: 1,
+  options: {
+    ...adminOptions,
+    prune: { type: "boolean", description: "Remove it from all member lists at once." },
+  },
+  async run(context) {
+    const { out, options, positionals: [id] } = context;
+    if (id === undefined) {
+      throw new MycnetError("usage", "name the member: mycnet force-leave <id>");
+    }
+    const client = await AdminClient.open(context, { actsOnNode: true });
+    const body = { id, prune: options.prune };
+    const done = await client.post("/api/v1/network/gossip/force-leave", body);
+    if (out.json) out.value(done);
+    else out.note(`Marked ${id} as left.`);
+    return exitCodes.ok;
+  },
+});

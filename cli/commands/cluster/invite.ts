@@ -1,0 +1,136 @@
+/** `mycnet invite`: creates, lists and revokes join tokens on a running node. */
+import { nodeTypes } from "@mycnet/protocols/identity";
+import { parseToken } from "@mycnet/protocols/joining";
+import type { Invitation } from "../../../core/contracts/identity.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { isLoopback, parseHostPort } from "../../../core/kit/address.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts";
+import { type Output, printable } from "../../output.ts";
+import { formatTimeSpan } from "../../time_span.ts";
+
+const path = "/api/v1/network/invitations";
+
+function show(all: readonly Invitation[], nowMs: number, out: Output): void {
+  if (all.length === 0) {
+    return out.note("There are no join tokens. Create one with `mycnet invite`.");
+  }
+  const state = ({ revoked, expiresAt, joined, uses }: Invitation) =>
+    revoked
+      ? "revoked"
+      : expiresAt <= nowMs
+      ? "expired"
+      : joined.length >= uses
+      ? "used"
+      : `valid for ${formatTimeSpan(expiresAt - nowMs)}`;
+  out.table(
+    ["TOKEN", "TYPE", "NODE", "USED", "STATE", "BY"],
+    all.map((it) => [
+      it.id,
+      it.type,
+      it.node ?? "any",
+      `${it.joined.length} of ${it.uses}`,
+      state(it),
+      it.joined.slice(0, 5).map(({ id }) => id).join(", ") + (it.joined.length > 5 ? " ..." : ""),
+    ]),
+  );
+}
+
+export const invite: Command = defineCommand({
+  summary: "Create a join token for another machine.",
+  usage: [
+    "invite [options]",
+    "invite --type rhizomorph --uses 100 --expires 30d --json",
+    "invite --list",
+    "invite --revoke <token>",
+  ],
+  details:
+    "A running full node issues the token, and only that node accepts it. Keep it secret: any machine\n" +
+    "with the token can join as the node type that it grants. Each use is bound to the key of the\n" +
+    "machine that joined. That machine may retry; other machines are refused.",
+  options: {
+    ...adminOptions,
+    type: {
+      type: "string",
+      value: "TYPE",
+      description: "sclerotia (full node, default), rhizomorph (worker) or hyphae (client).",
+    },
+    id: {
+      type: "string",
+      value: "ID",
+      description: "The id that may join; it may replace a node that is gone. Default: any.",
+    },
+    uses: { type: "string", value: "N", description: "How many machines may join. Default: 1." },
+    tag: {
+      type: "string",
+      multiple: true,
+      value: "K=V",
+      description: "A tag in the new node's certificate, for policies. May be repeated.",
+    },
+    expires: {
+      type: "string",
+      value: "TIME",
+      description: "How long the token is valid. Default: 1h, at most 366d.",
+    },
+    address: {
+      type: "string",
+      multiple: true,
+      value: "HOST:PORT",
+      description:
+        "The address at which new nodes reach this node, if not its own. May be repeated.",
+    },
+    list: { type: "boolean", description: "List the join tokens and the nodes that used them." },
+    revoke: {
+      type: "string",
+      value: "TOKEN",
+      description: "Revoke a token. Give the token or its eight-digit id.",
+    },
+  },
+  async run(context) {
+    const { out, runtime, options } = context;
+    const { type, id, uses, tag, expires, address, revoke } = options;
+    if (type !== undefined && !(nodeTypes as readonly string[]).includes(type)) {
+      throw new MycnetError("usage", `--type ${type}: must be ${nodeTypes.join(", ")}`);
+    }
+    if (uses !== undefined && !/^\d+$/.test(uses)) {
+      throw new MycnetError("usage", `--uses ${uses}: expected a number`);
+    }
+    const client = await AdminClient.open(context);
+    if (options.list) {
+      const all = await client.get<{ readonly invitations: readonly Invitation[] }>(path);
+      if (out.json) out.value(all);
+      else show(all.invitations, runtime.host.wallTime(), out);
+      return exitCodes.ok;
+    }
+    if (revoke !== undefined) {
+      const token = revoke.startsWith("mycnet_") ? parseToken(revoke).id.toHex() : revoke;
+      const revoked = await client.post<Invitation>(`${path}/revoke`, { token });
+      if (out.json) out.value(revoked);
+      else out.note(`Revoked ${printable(token)}.`);
+      return exitCodes.ok;
+    }
+    const made = await client.post<Invitation & { readonly token: string }>(path, {
+      ...(type === undefined ? {} : { type }),
+      ...(id === undefined ? {} : { id }),
+      ...(uses === undefined ? {} : { uses: Number(uses) }),
+      ...(tag.length === 0 ? {} : { tags: tagsIn(tag) }),
+      ...(expires === undefined ? {} : { expires }),
+      ...(address.length === 0 ? {} : { addresses: address }),
+    });
+    if (out.json) out.value(made);
+    else {
+      const span = formatTimeSpan(made.expiresAt - runtime.host.wallTime());
+      const who = made.uses === 1 ? "the other machine" : `up to ${made.uses} machines`;
+      out.note(`Run this on ${who} within ${span}:`);
+      out.line(`mycnet join ${made.token}`);
+      const { addresses } = parseToken(made.token);
+      if (addresses.every((it) => isLoopback(parseHostPort(it).host))) {
+        out.note(
+          `${addresses.join(", ")} is reachable only from this machine. For other machines, ` +
+            "set node.bindAddress, or pass a reachable address with --address.",
+        );
+      }
+    }
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,355 @@
+/**
+ * `mycnet join`: makes this machine a node of a cluster, given only a join token.
+ *
+ * The exchange is in cli/joining/ask.ts, and `JoiningFolder` stores its result. The token is bound
+ * to this machine's key from the first response on, so the command can be run again after any
+ * failure.
+ */
+import { isNodeId, type Principal } from "@mycnet/protocols/identity";
+import { type JoinToken, parseToken } from "@mycnet/protocols/joining";
+import { textOf } from "@mycnet/protocols/text";
+import { dirname, join as joinPath, relative, resolve } from "node:path";
+import { parseDuration } from "../../../core/kernel/config.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
+import { backoffMs } from "../../../core/kit/time.ts";
+import { type JoiningFolder, openJoiningFolder } from "../../../plugins/cluster/identity/joined.ts";
+import { hostId } from "../../../plugins/cluster/settings/plugin.ts";
+import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
+import {
+  type EditableConfig,
+  editableConfig,
+  withSettings,
+  writeConfig,
+} from "../../config_edit.ts";
+import {
+  askToJoin,
+  isTransient,
+  type JoinSession,
+  type RequestedIdentity,
+} from "../../joining/ask.ts";
+import {
+  clientAdminAddress,
+  isOwnAddress,
+  type PortReservation,
+  reservePort,
+} from "../../joining/port_reservation.ts";
+import { hasStateKey, keyPathVariable } from "../../../plugins/shared/storage/sealing.ts";
+import { serviceUnit } from "../../joining/service.ts";
+import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
+import { withOwnClone } from "../../new/link.ts";
+import { printable } from "../../output.ts";
+import { declaredNode, stateDirOf } from "../../state_folder.ts";
+import { unquote } from "../../../core/kit/text_input.ts";
+
+const specs = {
+  id: {
+    type: "string",
+    value: "ID",
+    description: "The node's id. Default: from the configuration, or the host name if it is free.",
+  },
+  advertise: {
+    type: "string",
+    value: "HOST:PORT",
+    description: "The address at which other nodes reach this one, if it is behind NAT.",
+  },
+  service: { type: "boolean", description: "Write a systemd unit that runs the node." },
+  timeout: {
+    type: "string",
+    value: "TIME",
+    description: "How long to retry while the cluster is unreachable. Default: 1m.",
+  },
+  config: {
+    type: "string",
+    short: "c",
+    value: "FILE",
+    description: "The configuration file to write. Default: deno.json.",
+  },
+  "state-dir": {
+    type: "string",
+    value: "DIR",
+    description: "The state folder. Default: .mycnet next to the configuration file.",
+  },
+} as const;
+
+type Context = CommandContext<typeof specs>;
+
+/** The backoff while the cluster is unreachable, in ms. */
+const backoff = { initial: 500, cap: 5000, least: 0.5 };
+
+/** The outcome of a join. */
+interface JoinOutcome {
+  readonly node: Principal;
+  /** The address at which other nodes reach this one; undefined if unreachable or not checked. */
+  readonly reached: string | undefined;
+  /** Settings under `mycnet`, by their paths. */
+  readonly settings: readonly (readonly [path: string, value: unknown])[];
+}
+
+/** Returns the token, from the arguments or else the environment, and the application module. */
+function parseArguments(
+  { positionals, io }: Context,
+): readonly [JoinToken, module: string | undefined] {
+  const kept = unquote(io.env("MYCNET_JOIN_TOKEN") ?? "") || undefined;
+  const isGiven = kept === undefined || unquote(positionals[0] ?? "").startsWith("mycnet_");
+  const [text, module] = isGiven ? positionals : [kept, ...positionals];
+  if (text === undefined) {
+    throw new MycnetError("usage", "join: pass the token that `mycnet invite` printed", {
+      remedy: "Run `mycnet invite` on a full node of the cluster, then `mycnet join <token>` here.",
+    });
+  }
+  try {
+    return [parseToken(unquote(text)), module];
+  } catch (error) {
+    throw new MycnetError("usage", textOf(error), { remedy: "Copy the whole token again." });
+  }
+}
+
+/** Sends the join request, and retries transient failures until `--timeout`. */
+async function joinWithRetry(
+  token: JoinToken,
+  wish: RequestedIdentity,
+  context: Context,
+): Promise<JoinSession> {
+  const { runtime, signal, out, options: { timeout = "1m" } } = context;
+  const { host } = runtime;
+  const untilMs = host.now() + parseDuration(timeout, "--timeout");
+  for (let failures = 0;; failures++) {
+    try {
+      return await askToJoin(token, wish, { runtime, signal });
+    } catch (error) {
+      const waitMs = backoffMs(backoff, failures, host.random());
+      if (!isTransient(error) || host.now() + waitMs > untilMs) throw error;
+      if (failures === 0) out.note(`${printable(textOf(error))} Retrying.`);
+      await host.sleep(waitMs, signal);
+    }
+  }
+}
+
+/**
+ * Reserves the node's port. Returns undefined for a client without a bind address, and if the
+ * configured port is 0 or in use.
+ */
+async function reservePortFor(
+  { type }: JoinToken,
+  declared: string | undefined,
+  { runtime, out }: Context,
+): Promise<PortReservation | undefined> {
+  if (declared === undefined ? type === "hyphae" : declared.endsWith(":0")) return undefined;
+  try {
+    return await reservePort(declared, runtime.host);
+  } catch (error) {
+    if (!(error instanceof Deno.errors.AddrInUse)) throw error;
+    out.note(`${declared} is in use, so the check that other nodes can reach it is skipped.`);
+    return undefined;
+  }
+}
+
+/** Joins, and finds out where others reach this machine. */
+async function joinCluster(
+  token: JoinToken,
+  folder: JoiningFolder,
+  config: unknown,
+  context: Context,
+): Promise<JoinOutcome> {
+  const { options: { advertise, id }, out } = context;
+  const { privateKey } = folder;
+  const declared = declaredNode(config);
+  const wish = {
+    id: id ?? declared.id ?? hostId(),
+    exact: id !== undefined,
+    privateKey,
+    unanswered: 0,
+  };
+  using place = await reservePortFor(token, declared.bindAddress, context);
+  using joined = await joinWithRetry(token, wish, context).catch(async (error) => {
+    if (wish.unanswered === 0) await folder.abandon();
+    throw error;
+  });
+  const { grant, address } = joined;
+  await folder.settle(grant);
+  const seeds = [...new Set([address, ...grant.seeds.map((it) => it.replace(/^tls:\/\//, ""))])];
+  const settings: [string, unknown][] = [["plugins.static.seeds", seeds]];
+  if (place?.bindAddress !== undefined) settings.push(["node.bindAddress", place.bindAddress]);
+  const isAdminDeclared = Object(Object(config).plugins).admin !== undefined;
+  const admin = grant.type === "hyphae" ? clientAdminAddress() : place?.adminAddress;
+  if (admin !== undefined && !isAdminDeclared) settings.push(["plugins.admin.bindAddress", admin]);
+  if (place === undefined) return { node: grant, reached: undefined, settings };
+  const target = advertise ?? formatHostPort("", place.port);
+  const reached = await joined.call(target, place.nonce).catch(() => undefined);
+  if (advertise !== undefined || (reached !== undefined && !isOwnAddress(reached))) {
+    settings.push(["node.advertiseAddress", advertise ?? reached]);
+  }
+  if (reached === undefined) {
+    const where = advertise ?? formatHostPort(grant.seen, place.port);
+    out.note(
+      `Warning: ${address} could not reach this machine at ${where}. Open that port in the ` +
+        "firewall, or pass a reachable address with --advertise. Until then, the node has only " +
+        "outbound links.",
+    );
+  }
+  return { node: grant, reached, settings };
+}
+
+/** Writes the settings to a configuration file that only this node uses. */
+async function writeSettings(
+  file: EditableConfig,
+  id: string,
+  settings: JoinOutcome["settings"],
+  stateDir: string,
+  { runtime }: Context,
+): Promise<void> {
+  const folder = dirname(file.path);
+  const isNamed = file.value !== undefined && (declaredNode(file.value).id ?? id) === id;
+  const all: JoinOutcome["settings"] = [
+    ...(isNamed ? [] : [["node.id", id] as const]),
+    ...(stateDir === stateDirOf(file)
+      ? []
+      : [["node.stateDir", relative(folder, stateDir)] as const]),
+    ...settings,
+  ];
+  const before = file.text ?? "";
+  const after = withSettings(
+    withOwnClone(before, file.path, runtime.invocation),
+    all.map(([path, value]) => ({ path: path.split("."), value })),
+  );
+  if (after !== before) await writeConfig(file.path, after);
+}
+
+/** Returns the state key file for the systemd unit to load, or undefined if there is no key. */
+function keyOfService({ io }: Context): string | undefined {
+  const path = io.env(keyPathVariable);
+  if (path) return resolve(io.cwd, path);
+  if (!hasStateKey()) return undefined;
+  throw new MycnetError(
+    "usage",
+    "--service: a systemd service needs the state key in a file",
+    {
+      remedy:
+        `Save the key in a file that only you can read, and set ${keyPathVariable} to its path.`,
+    },
+  );
+}
+
+/** Writes the systemd unit and returns its name and path. */
+async function writeService(
+  id: string,
+  command: readonly string[],
+  file: EditableConfig,
+  stateDir: string,
+  keyFile: string | undefined,
+  { io }: Context,
+): Promise<{ readonly name: string; readonly path: string; readonly own: boolean }> {
+  const isRoot = Deno.uid() === 0;
+  const config = io.env("XDG_CONFIG_HOME") ?? joinPath(io.env("HOME") ?? "/", ".config");
+  const usual = isRoot ? "/etc/systemd/system" : joinPath(config, "systemd/user");
+  const folder = io.env("SYSTEMD_UNIT_PATH")?.split(":")[0] || usual;
+  const name = `mycnet-${id}`;
+  const path = joinPath(folder, `${name}.service`);
+  const home = io.env("XDG_CACHE_HOME") ?? joinPath(io.env("HOME") ?? "/", ".cache");
+  const text = serviceUnit({
+    id,
+    command,
+    folder: dirname(file.path),
+    stateDir,
+    keyFile,
+    user: isRoot ? (await Deno.stat(stateDir)).uid ?? 0 : undefined,
+    cache: Deno.build.standalone ? undefined : io.env("DENO_DIR") ?? joinPath(home, "deno"),
+  });
+  await Deno.mkdir(folder, { recursive: true });
+  await Deno.writeTextFile(path, text);
+  return { name, path, own: !isRoot };
+}
+
+async function run(context: Context): Promise<number> {
+  const { io, out, runtime, options } = context;
+  const [token, module] = parseArguments(context);
+  if (options.id !== undefined && !isNodeId(options.id)) {
+    throw new MycnetError(
+      "usage",
+      `--id ${options.id}: expected 1 to 63 characters of a-z 0-9 . _ -`,
+    );
+  }
+  if (options.advertise !== undefined) parseHostPort(options.advertise, "--advertise");
+  if (module !== undefined) refuseSecondApp(module, runtime.app);
+  const specifier = module === undefined ? undefined : await moduleSpecifier(module, io.cwd);
+  const file = await editableConfig(io, options.config);
+  const given = options["state-dir"];
+  const stateDir = given === undefined ? stateDirOf(file) : resolve(io.cwd, given);
+  const keyFile = options.service ? keyOfService(context) : undefined;
+  using folder = await openJoiningFolder(stateDir, token, runtime.host, options.id);
+  const before = folder.joined;
+  const { node, reached, settings } = before === undefined
+    ? await joinCluster(token, folder, file.value, context)
+    : { node: before, reached: undefined, settings: [] };
+  // If several nodes share the file, this node's settings go on the command line.
+  const isAlone = folder.others === 0;
+  if (isAlone) await writeSettings(file, node.id, settings, stateDir, context);
+  if (before === undefined) await folder.finish();
+  const command = [
+    "node",
+    // A unit runs in the configuration's folder, which need not be this one.
+    ...(module === undefined
+      ? []
+      : [options.service && io.cwd !== dirname(file.path) ? specifier! : module]),
+    ...(options.config === undefined && !options.service ? [] : ["--config", file.path]),
+    ...(isAlone ? [] : ["--id", node.id, ...settings.flatMap(asOption)]),
+  ];
+  const service = options.service
+    ? await writeService(
+      node.id,
+      [...await runtime.program(), ...command],
+      file,
+      stateDir,
+      keyFile,
+      context,
+    )
+    : undefined;
+  const { id, type, cluster } = node;
+  if (out.json) {
+    out.value({
+      ...{ cluster, id, type, joined: before === undefined, stateDir, config: file.path, command },
+      ...(reached === undefined ? {} : { reached }),
+      ...(service === undefined ? {} : { service: service.path }),
+    });
+    return exitCodes.ok;
+  }
+  const who = `the cluster ${out.style("bold", cluster)} as ${out.style("bold", id)} (${type})`;
+  out.line(before === undefined ? `Joined ${who}.` : `This machine has already joined ${who}.`);
+  if (reached !== undefined) out.line(`Other nodes reach it at ${reached}.`);
+  if (type === "sclerotia" && before === undefined) {
+    out.line(
+      "To issue and renew certificates, it still needs an intermediate CA. It gets one from a\n" +
+        "running node that has ca.key. If that key is offline, run `mycnet certs request` here.",
+    );
+  }
+  out.line("Next:");
+  if (service === undefined) out.line(`  mycnet ${command.join(" ")}`);
+  else out.line(`  systemctl ${service.own ? "--user " : ""}enable --now ${service.name}`);
+  return exitCodes.ok;
+}
+
+/** Converts a setting to options of `mycnet node`. */
+function asOption([path, value]: JoinOutcome["settings"][number]): readonly string[] {
+  if (path === "plugins.static.seeds") {
+    return (value as readonly string[]).flatMap((it) => ["--seed", it]);
+  }
+  if (path === "node.bindAddress") return ["--bind", String(value)];
+  return path === "plugins.admin.bindAddress" ? ["--admin", String(value)] : [];
+}
+
+export const join: Command = defineCommand({
+  summary: "Join this machine to a cluster with a join token.",
+  usage: ["join <token> [module] [options]", "join [module] --service --json"],
+  details:
+    "Pass the token from `mycnet invite` as an argument or in MYCNET_JOIN_TOKEN. It is sent only to a\n" +
+    "verified full node of its cluster. After a failure, run the same command again: the token is\n" +
+    "bound to this machine from its first use. On a machine that has already joined the command\n" +
+    "changes nothing, so it is safe in a boot script.\n\n" +
+    "Keys are written to the state folder. The seeds, and the advertised address if the machine is\n" +
+    "behind NAT, are written to the `mycnet` key of deno.json. The admitting node tries to connect\n" +
+    "back, and a warning is printed if it cannot.",
+  maxPositionals: 2,
+  options: specs,
+  run,
+});

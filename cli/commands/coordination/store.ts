@@ -1,0 +1,217 @@
+/** `mycnet store`: reads and changes shared stores through a running node. */
+import { textOf } from "@mycnet/protocols/text";
+import { parseJson } from "../../../plugins/shared/http/json_values.ts";
+import type { ClusterView } from "../../../core/contracts/views.ts";
+import { maxPageRecords, type WriteReceipt } from "../../../plugins/data/stores/routes/messages.ts";
+import type { JsonRecord, RecordPage } from "../../../plugins/shared/views/store_views.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
+import {
+  type Command,
+  type CommandContext,
+  defineCommand,
+  type OptionSpecs,
+} from "../../command.ts";
+import { readStdin } from "../../io.ts";
+import { exitCodes, printableJson } from "../../output.ts";
+import { watchStore } from "./store_watch.ts";
+
+/** The longest value that is read from standard input, in bytes. */
+const maxInputBytes = 8 << 20;
+
+const storeOptions = {
+  latent: {
+    type: "boolean",
+    description: "Use the latent tier (eventually consistent) instead of consensus.",
+  },
+  prefix: { type: "string", value: "P", description: "list, watch: only keys with this prefix." },
+  values: { type: "boolean", description: "list: show the values too." },
+  limit: { type: "string", value: "N", description: "list: keys per page. Default: 100." },
+  after: { type: "string", value: "KEY", description: "list: start after this key." },
+  all: { type: "boolean", description: "list: print every page." },
+  string: { type: "boolean", description: "set: the value is a plain string, not JSON." },
+  force: { type: "boolean", description: "set: skip the check against the store's schema." },
+  ttl: {
+    type: "string",
+    value: "TIME",
+    description: "set: delete the key after this time, such as 30m.",
+  },
+  expect: {
+    type: "string",
+    value: "REV",
+    description: "set, delete: only if the key is at this revision; 0: absent.",
+  },
+} as const satisfies OptionSpecs;
+const options = { ...storeOptions, ...adminOptions };
+
+type Context = CommandContext<typeof options>;
+
+/** A subcommand. */
+interface Operation {
+  /** Its arguments, as in the usage line. */
+  readonly takes: readonly string[];
+  /** Its options, besides `--latent`. */
+  readonly options: readonly string[];
+  run(context: Context, ...args: string[]): Promise<void>;
+}
+
+/** The path of a route. Parameters that are undefined or false are left out. */
+function pathOf(
+  { options: { latent } }: Context,
+  route: string,
+  query: Readonly<Record<string, string | boolean | undefined>>,
+): string {
+  const given = Object.entries(query).filter(([, it]) => it !== undefined && it !== false);
+  const search = new URLSearchParams(given.map(([name, it]) => [name, `${it}`]));
+  return `/api/v1/stores/${latent ? "latent" : "primary"}/${route}?${search}`;
+}
+
+async function listStores(context: Context): Promise<void> {
+  const { out, options } = context;
+  const extra = Object.keys(storeOptions).find((it) => options[it as keyof typeof storeOptions]);
+  if (extra) throw new MycnetError("usage", `store list --${extra}: name the store`);
+  const client = await AdminClient.open(context);
+  const { seenFrom } = await client.get<ClusterView>("/api/v1/cluster");
+  const view = await client.get<{ stores: { name: string; size: number }[] }>(
+    `/api/v1/cluster/nodes/${encodeURIComponent(seenFrom)}/stores`,
+  );
+  const stores = view.stores.map(({ name, size }) => ({ name, keys: size }));
+  if (out.json) out.value({ stores });
+  else if (stores.length === 0) {
+    out.note("No stores. Only non-empty stores that a running node has opened are listed.");
+  } else out.table(["STORE", "KEYS"], stores.map((it) => [it.name, `${it.keys}`]));
+}
+
+async function list(context: Context, store?: string): Promise<void> {
+  if (store === undefined) return await listStores(context);
+  const { io, out, options: { prefix, values, all, limit = all ? "1000" : undefined } } = context;
+  if (limit !== undefined && !(/^[1-9]\d*$/.test(limit) && Number(limit) <= maxPageRecords)) {
+    throw new MycnetError("usage", `--limit ${limit}: give a number from 1 to ${maxPageRecords}`);
+  }
+  const client = await AdminClient.open(context);
+  const shown = (it: JsonRecord) => it.error ? `(${it.error})` : printableJson(it.value);
+  let { after } = context.options;
+  do {
+    const query = { store, prefix, after, limit, values };
+    const page = await client.get<RecordPage>(pathOf(context, "records", query));
+    if (out.json) out.value(page);
+    else if (page.records.length === 0) out.note(`No keys found in store ${printableJson(store)}.`);
+    else {
+      out.table(
+        ["KEY", "REVISION", "BYTES", ...values ? ["VALUE"] : []],
+        page.records.map((
+          it,
+        ) => [it.key, `${it.revision}`, `${it.bytes}`, ...values ? [shown(it)] : []]),
+      );
+    }
+    after = page.next;
+  } while (all && after !== undefined && !io.stdout.broken);
+  if (after === undefined || all || out.json) return;
+  out.note(`More keys follow. Add --all, or --after ${printableJson(after)}.`);
+}
+
+async function get(context: Context, store: string, key: string): Promise<void> {
+  const client = await AdminClient.open(context);
+  const record = await client.get<JsonRecord>(pathOf(context, "record", { store, key }));
+  context.out.value(context.out.json ? record : record.value);
+}
+
+/** The JSON text of the value that the command line gives. */
+async function valueText({ io, options }: Context, given: string): Promise<string> {
+  const text = given === "-" ? await readStdin(io, maxInputBytes) : given;
+  if (options.string) return JSON.stringify(text);
+  try {
+    parseJson(text);
+    return text;
+  } catch (error) {
+    throw new MycnetError("usage", `value: not valid JSON: ${textOf(error)}`, {
+      remedy: `Write JSON, such as '{"limit": 10}', or add --string for a plain string.`,
+    });
+  }
+}
+
+async function set(context: Context, store: string, key: string, value: string): Promise<void> {
+  const { out, options: { expect, force, ttl } } = context;
+  const body = await valueText(context, value);
+  const client = await AdminClient.open(context);
+  const response = await client.ask(pathOf(context, "record", { store, key, expect, force, ttl }), {
+    method: "PUT",
+    body,
+    headers: { "content-type": "application/json" },
+  });
+  const receipt: WriteReceipt = await response.json();
+  if (out.json) return out.value(receipt);
+  out.line(`Set ${printableJson(key)} at revision ${receipt.revision}.`);
+  if (receipt.validated || force) return;
+  out.note("The value was not checked against a schema: this node has not opened the store.");
+}
+
+async function remove(context: Context, store: string, key: string): Promise<void> {
+  const { out, options: { expect } } = context;
+  const client = await AdminClient.open(context);
+  const path = pathOf(context, "record", { store, key, expect });
+  const result: { existed: boolean } = await (await client.ask(path, { method: "DELETE" })).json();
+  if (out.json) out.value(result);
+  else if (result.existed) out.line(`Deleted ${printableJson(key)}.`);
+  else out.line(`${printableJson(key)} did not exist.`);
+}
+
+async function watch(context: Context, store: string, key?: string): Promise<void> {
+  const { prefix, latent } = context.options;
+  await watchStore(context, pathOf(context, "watch", { store, key, prefix }), latent);
+}
+
+const operations = new Map<string, Operation>([
+  ["list", {
+    takes: ["[store]"],
+    options: ["prefix", "values", "limit", "after", "all"],
+    run: list,
+  }],
+  ["get", { takes: ["<store>", "<key>"], options: [], run: get }],
+  ["set", {
+    takes: ["<store>", "<key>", "<value>"],
+    options: ["string", "force", "expect", "ttl"],
+    run: set,
+  }],
+  ["delete", { takes: ["<store>", "<key>"], options: ["expect"], run: remove }],
+  ["watch", { takes: ["<store>", "[key]"], options: ["prefix"], run: watch }],
+]);
+
+/** The subcommand of a command line. @throws `usage` if its arguments or options do not fit. */
+function operationOf({ positionals: [name = "", ...args], options }: Context): Operation {
+  const operation = operations.get(name);
+  if (operation === undefined) {
+    const hint = name && didYouMean(name, [...operations.keys()]);
+    throw new MycnetError("usage", `store: use list, get, set, delete or watch${hint}`);
+  }
+  const { takes } = operation;
+  if (args.length > takes.length || takes[args.length]?.startsWith("<")) {
+    throw new MycnetError("usage", `store ${name} takes ${takes.join(" ")}`);
+  }
+  for (const option of Object.keys(storeOptions) as (keyof typeof storeOptions)[]) {
+    const isGiven = options[option] !== undefined && options[option] !== false;
+    if (!isGiven || option === "latent" || operation.options.includes(option)) continue;
+    throw new MycnetError("usage", `store ${name} does not take --${option}`);
+  }
+  return operation;
+}
+
+export const store: Command = defineCommand({
+  summary: "List, read, write, delete and watch the values of shared stores.",
+  usage: Array.from(operations, ([name, { takes }]) => `store ${name} ${takes.join(" ")}`),
+  details:
+    'A value is JSON; `-` reads it from standard input. Write {"$bytes": "aGk="}, {"$bigint": "1"},\n' +
+    '{"$date": "2030-01-01T00:00:00Z"}, {"$map": [[key, value]]} and {"$set": [value]} for the types\n' +
+    "that JSON lacks. Put `--` before a key or value that starts with a dash.\n\n" +
+    "`set` checks the value if the node's program has opened the store with a schema. A token with\n" +
+    "the scope read can list keys; values and changes need the scope operate.\n\n" +
+    "Without a store, `list` shows the non-empty stores that running nodes have opened.",
+  maxPositionals: 4,
+  options,
+  async run(context) {
+    await operationOf(context).run(context, ...context.positionals.slice(1))
+      .catch(explainMissingRoute("mycnet store"));
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,146 @@
+/** Changes many jobs or runs: counts them, asks for confirmation, and shows the progress. */
+import { parseDuration } from "../../../core/kernel/config.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { type BulkCounts, isoTime } from "../../../plugins/shared/http/bulk_routes.ts";
+import type { CommandContext } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
+import { progressBar } from "../backup/display.ts";
+import type { listOptions, Subcommands } from "../subcommands.ts";
+
+export const bulkOptions = {
+  state: {
+    type: "string",
+    value: "STATE",
+    description: "Change all in this state, and not one id.",
+  },
+  since: {
+    type: "string",
+    value: "TIME",
+    description: "With --state: only from this time on, such as 2h (ago) or 2030-01-31T12:00Z.",
+  },
+  until: { type: "string", value: "TIME", description: "With --state: only before this time." },
+  yes: { type: "boolean", short: "y", description: "Do not ask for confirmation." },
+} as const;
+
+type Context = CommandContext<typeof listOptions & typeof bulkOptions>;
+type Noun = "jobs" | "runs";
+
+const wordings = {
+  retry: { question: "Retry", done: "Retried" },
+  cancel: { question: "Cancel", done: "Cancelled" },
+  delete: { question: "Delete", done: "Deleted" },
+} as const;
+
+/** A change of all that the options select. */
+export interface BulkChange {
+  readonly action: keyof typeof wordings;
+  readonly noun: Noun;
+  /** The states to which the action applies. */
+  readonly states: readonly string[];
+  readonly key?: string | undefined;
+  readonly version?: string | undefined;
+}
+
+/** True if an option selects by state or time. */
+export function hasFilter({ options: { state, since, until } }: Context): boolean {
+  return (state ?? since ?? until) !== undefined;
+}
+
+/** Formats a number of jobs or runs, such as `1 failed job`. */
+export function countOf(count: number, plural: string): string {
+  return `${count.toLocaleString("en")} ${count === 1 ? plural.slice(0, -1) : plural}`;
+}
+
+/** Applies a change through the routes `count` and `bulk`. */
+export async function changeMany(
+  context: Context,
+  command: Subcommands,
+  { action, noun, states, key, version }: BulkChange,
+): Promise<void> {
+  const { out, options, positionals: [, name] } = context;
+  const state = checkState(options.state, action, states);
+  const since = timeOf(context, "since");
+  const until = timeOf(context, "until");
+  const filter = { state, key, version, since, until };
+  const total = await count(context, command, filter);
+  const describe = (count: number): string =>
+    [
+      `${countOf(count, `${state} ${noun}`)} of ${name}`,
+      key !== undefined && `with the key ${JSON.stringify(key)}`,
+      version !== undefined && `on version ${version}`,
+      since && `since ${since}`,
+      until && `until ${until}`,
+    ].filter(Boolean).join(" ");
+  let changed = 0;
+  if (total > 0) {
+    await confirm(context, `${wordings[action].question} ${describe(total)}`);
+    let after: string | undefined;
+    changed = await withProgress(context, total, noun, async () => {
+      const query = { action, ...filter, after };
+      const page = await command.ask<BulkCounts>(context, "POST", "bulk", query);
+      after = page.next;
+      return { changed: page.changed, isDone: after === undefined };
+    });
+  }
+  if (out.json) out.value({ matched: total, changed });
+  else out.note(`${wordings[action].done} ${describe(changed)}.`);
+}
+
+/** Repeats a request until it is done, with a progress bar. Returns how many it has changed. */
+export async function withProgress(
+  context: Context,
+  total: number,
+  noun: Noun,
+  step: () => Promise<{ readonly changed: number; readonly isDone: boolean }>,
+): Promise<number> {
+  let changed = 0;
+  try {
+    using bar = progressBar(context, "", noun);
+    while (true) {
+      bar.onProgress(changed, Math.max(changed, total));
+      const page = await step();
+      changed += page.changed;
+      if (page.isDone) return changed;
+    }
+  } catch (error) {
+    if (changed > 0 && !context.out.json) {
+      context.out.note(`Stopped after at least ${countOf(changed, noun)}. Repeat it for the rest.`);
+    }
+    throw error;
+  }
+}
+
+async function count(context: Context, command: Subcommands, filter: object): Promise<number> {
+  using _bar = progressBar(context, "Counting…");
+  let total = 0;
+  let after: string | undefined;
+  do {
+    const page = await command.ask<BulkCounts>(context, "GET", "count", { ...filter, after });
+    total += page.matched;
+    after = page.next;
+  } while (after !== undefined);
+  return total;
+}
+
+function checkState(state: string | undefined, action: string, states: readonly string[]): string {
+  if (state !== undefined && states.includes(state)) return state;
+  const problem = state === undefined
+    ? `${action}: expected an id, or --state with one of ${states.join(", ")}`
+    : `--state ${JSON.stringify(state)}: ${action} applies only to ${states.join(", ")}` +
+      didYouMean(state, states);
+  throw new MycnetError("usage", problem);
+}
+
+/** Returns an option's time in ISO 8601. A duration counts back from now. */
+function timeOf({ options, runtime }: Context, name: "since" | "until"): string | undefined {
+  const text = options[name];
+  if (text === undefined) return undefined;
+  try {
+    if (isoTime.test(text)) return new Date(text).toISOString();
+    return new Date(runtime.host.wallTime() - parseDuration(text)).toISOString();
+  } catch {
+    const expected = "expected a duration such as 2h, or a time such as 2030-01-31T12:00Z";
+    throw new MycnetError("usage", `--${name} ${JSON.stringify(text)}: ${expected}`);
+  }
+}

@@ -1,0 +1,210 @@
+/** `mycnet queues`: shows job queues, and manages their jobs. */
+import type { AddedJob, JobInfo, QueueStatus } from "../../../core/contracts/queues.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { bulkStates, jobStates } from "../../../plugins/data/queues/wire.ts";
+import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
+import { readStdin } from "../../io.ts";
+import { type Cell, printable, printableJson } from "../../output.ts";
+import { bulkOptions, changeMany, countOf, hasFilter, withProgress } from "./bulk_change.ts";
+import { checkJson } from "../services/call.ts";
+import { showKey } from "../sessions/session_data.ts";
+import { listOptions, refuseOtherOptions, Subcommands, type Verbs } from "../subcommands.ts";
+
+const options = {
+  ...listOptions,
+  id: { type: "string", value: "ID", description: "With add: the job's id, which deduplicates." },
+  key: {
+    type: "string",
+    value: "KEY",
+    description: "With add: the job's key. With --state: only the jobs of this key.",
+  },
+  delay: {
+    type: "string",
+    value: "TIME",
+    description: "With add: a duration such as 1h, or a time in ISO 8601.",
+  },
+  priority: { type: "string", value: "P", description: "With add: critical, high, normal or low." },
+  replace: { type: "boolean", description: "With add: replace the job that has this --id." },
+  ...bulkOptions,
+} as const;
+
+type Context = CommandContext<typeof options>;
+
+/** The endpoint's size limit for a request, in bytes. */
+const maxInputBytes = 1024 * 1024;
+
+const command = new Subcommands("queues");
+
+function noteOf({ paused, heldUntil, unreadable }: QueueStatus): string {
+  return [
+    paused && "paused",
+    heldUntil !== undefined && `held until ${new Date(heldUntil).toISOString()}`,
+    unreadable > 0 && `${unreadable} unreadable`,
+  ].filter(Boolean).join(", ");
+}
+
+async function overview(context: Context): Promise<void> {
+  const { out } = context;
+  const all = await command.ask<{ queues: QueueStatus[] }>(context, "GET");
+  if (out.json) return out.value(all);
+  if (all.queues.length === 0) return out.note("There are no queues.");
+  const head = [
+    "QUEUE",
+    ...jobStates.map((it) => it.toUpperCase()),
+    "OLDEST WAIT",
+    "WORKERS",
+    "NOTE",
+  ];
+  out.table(
+    head,
+    all.queues.map((queue): Cell[] => [
+      queue.name,
+      ...jobStates.map((it) => `${queue.counts[it]}`),
+      queue.counts.waiting === 0 ? "-" : `${Math.round(queue.oldestWaitingMs / 1000)} s`,
+      `${queue.workers.length}`,
+      ["yellow", noteOf(queue)],
+    ]),
+  );
+}
+
+function showJobs({ out }: Pick<Context, "out">, jobs: readonly JobInfo[]): void {
+  const time = jobs[0].state === "delayed" ? "DUE" : "SINCE";
+  out.table(
+    ["ID", "KEY", "STATE", time, "ATTEMPTS", "NODE", "PROBLEM"],
+    jobs.map((it) => [
+      showKey(it.id),
+      showKey(it.key ?? ""),
+      it.state,
+      `${it.at}`,
+      `${it.attempts}`,
+      it.node ?? "",
+      showKey((it.unreadable ?? it.failures.at(-1)?.reason ?? "").slice(0, 100)),
+    ]),
+  );
+}
+
+async function get(context: Context, id: string): Promise<void> {
+  const { out } = context;
+  const job = await command.ask<JobInfo>(context, "GET", "job", { id });
+  if (out.json) return out.value(job);
+  showJobs(context, [job]);
+  const { input, progress, result, unreadable, failures } = job;
+  out.line(`\n${printableJson({ input, progress, result, unreadable }, 2)}`);
+  if (failures.length === 0) return;
+  out.line();
+  out.table(
+    ["FAILED AT", "NODE", "REASON"],
+    failures.flatMap(({ at, node, reason, causes = [] }) => [
+      [`${at}`, node, showKey(reason)],
+      ...causes.map((it) => ["", "", `caused by: ${showKey(it)}`]),
+    ]),
+  );
+  const stack = failures.findLast((it) => it.stack !== undefined)?.stack;
+  if (stack !== undefined) out.line(`\n${stack.split("\n").map(printable).join("\n")}`);
+}
+
+async function add(context: Context, json: string): Promise<void> {
+  const { io, out, options: { id, key, delay, priority, replace } } = context;
+  const body = json === "-"
+    ? checkJson(await readStdin(io, maxInputBytes), "standard input")
+    : checkJson(json, "the job's input");
+  const query = { id, key, delay, priority, replace };
+  const added = await command.ask<AddedJob>(context, "POST", "add", query, body);
+  if (out.json) return out.value(added);
+  out.line(printable(added.id));
+  if (added.duplicate) out.note("Nothing was added: the queue already knows this id.");
+}
+
+async function deleteOne(context: Context, id: string): Promise<void> {
+  await confirm(context, `Delete the job ${showKey(id)} for good`);
+  await command.change(context, { id }, [
+    "Deleted the job.",
+    "Nothing was deleted: the job is running. Cancel it first.",
+  ]);
+}
+
+async function destroy(context: Context): Promise<void> {
+  const { out, positionals: [, name] } = context;
+  const { counts } = await command.ask<QueueStatus>(context, "GET", "");
+  const total = Object.values(counts).reduce((sum, it) => sum + it, 0);
+  await confirm(context, `Delete the queue ${name} and its ${countOf(total, "jobs")} for good`);
+  const deleted = await withProgress(context, total, "jobs", async () => {
+    const page = await command.ask<{ deleted: number; isDone: boolean }>(
+      context,
+      "POST",
+      "destroy",
+    );
+    return { changed: page.deleted, isDone: page.isDone };
+  });
+  if (out.json) out.value({ deleted });
+  else out.note(`Deleted the queue ${name} and its ${countOf(deleted, "jobs")}.`);
+}
+
+/** Returns a subcommand that changes the job with an id, or those that `--state` selects. */
+function oneOrMany(
+  action: "retry" | "cancel" | "delete",
+  changeOne: (context: Context, id: string) => Promise<void>,
+): Verbs<Context>[string] {
+  const run = (context: Context, id?: string): Promise<void> => {
+    const { key } = context.options;
+    if (id === undefined) {
+      return changeMany(context, command, {
+        action,
+        noun: "jobs",
+        states: bulkStates[action],
+        key,
+      });
+    }
+    if (key === undefined && !hasFilter(context)) return changeOne(context, id);
+    throw new MycnetError("usage", `queues ${action}: give an id or a filter, but not both`);
+  };
+  return ["<queue> [id] [--state=STATE]", run];
+}
+
+/** Returns a subcommand that changes a queue or a job, and then says one of two things. */
+function change(...notes: string[]): (context: Context, id?: string) => Promise<void> {
+  return (context, id) => command.change(context, id === undefined ? {} : { id }, notes);
+}
+
+const verbs: Verbs<Context> = {
+  list: ["<queue> <state>", (context, state) => command.list(context, "jobs", state, showJobs)],
+  get: ["<queue> <id>", get],
+  add: ["<queue> <json>", add],
+  retry: oneOrMany(
+    "retry",
+    change("The job is waiting again.", "Nothing to do: the job is waiting, running or completed."),
+  ),
+  cancel: oneOrMany("cancel", change("Cancelled the job.", "Nothing to do: the job has finished.")),
+  delete: oneOrMany("delete", deleteOne),
+  destroy: ["<queue>", destroy],
+  pause: ["<queue>", change("Paused. Running jobs finish, and no others start.")],
+  resume: ["<queue>", change("Resumed.")],
+};
+
+const bulkVerbs = ["retry", "cancel", "delete"];
+
+export const queues: Command = defineCommand({
+  summary: "Show job queues, and add, list, retry or delete their jobs.",
+  usage: command.usage(verbs),
+  details: `The states are ${jobStates.join(", ")}.\n\n` +
+    "add reads the JSON from standard input if it is -. Only the workers check it against the schema.\n\n" +
+    "With --state instead of an id, retry, cancel and delete change all selected jobs. They count\n" +
+    "them first, and ask for confirmation. destroy deletes a queue with all its jobs.",
+  maxPositionals: 3,
+  options,
+  run(context) {
+    refuseOtherOptions(context, {
+      id: ["add"],
+      delay: ["add"],
+      priority: ["add"],
+      replace: ["add"],
+      key: ["add", ...bulkVerbs],
+      state: bulkVerbs,
+      since: bulkVerbs,
+      until: bulkVerbs,
+      yes: [...bulkVerbs, "destroy"],
+    });
+    return command.run(context, verbs, overview);
+  },
+});

@@ -1,0 +1,206 @@
+/** `mycnet workflows`: shows workflows, and manages their runs. */
+import type { RunSummary, StepInfo, StepProgress } from "../../../core/contracts/workflows.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { RunPage, WorkflowListing } from "../../../plugins/shared/views/workflow_views.ts";
+import { bulkStates } from "../../../plugins/data/workflows/bulk_wire.ts";
+import { runStates } from "../../../plugins/data/workflows/records.ts";
+import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
+import { type Cell, printableJson } from "../../output.ts";
+import { bulkOptions, changeMany, hasFilter } from "./bulk_change.ts";
+import { checkJson } from "../services/call.ts";
+import { showKey } from "../sessions/session_data.ts";
+import {
+  type ListContext,
+  listOptions,
+  refuseOtherOptions,
+  Subcommands,
+  type Verbs,
+} from "../subcommands.ts";
+
+const options = {
+  ...listOptions,
+  force: { type: "boolean", description: "With cancel: end the run at once, and undo nothing." },
+  ...bulkOptions,
+  "run-version": {
+    type: "string",
+    value: "N",
+    description: "With --state: only the runs on this version of the workflow.",
+  },
+} as const;
+
+type Context = CommandContext<typeof options>;
+
+const command = new Subcommands("workflows");
+
+async function overview(context: Context): Promise<void> {
+  const { out } = context;
+  const all = await command.ask<{ workflows: WorkflowListing[] }>(context, "GET");
+  if (out.json) return out.value(all);
+  if (all.workflows.length === 0) return out.note("No node hosts a workflow.");
+  out.table(
+    ["WORKFLOW", ...runStates.map((it) => it.toUpperCase()), "HOSTS", "UNFINISHED", "PROBLEM"],
+    all.workflows.map(({ name, counts, hosts, versions = {}, problem = "" }): Cell[] => [
+      name,
+      ...runStates.map((it) => `${counts?.[it] ?? "-"}`),
+      `${hosts.length}`,
+      Object.entries(versions).map(([version, runs]) => `v${version}: ${runs}`).join(", ") || "-",
+      ["yellow", problem],
+    ]),
+  );
+}
+
+function showRuns({ out }: ListContext, runs: readonly RunSummary[]): void {
+  out.table(
+    ["ID", "VERSION", "STATE", "SINCE", "WAKES", "REASON"],
+    runs.map((it) => [
+      showKey(it.id),
+      `${it.version}`,
+      it.state,
+      `${it.changedAt}`,
+      `${it.wakesAt ?? "-"}`,
+      showKey(it.reason ?? ""),
+    ]),
+  );
+}
+
+/** Reads a run with all its steps. */
+async function readRun(context: Context, id: string): Promise<RunPage> {
+  const steps: StepInfo[] = [];
+  for (let [from, first]: [number, RunPage?] = [0];;) {
+    const page: RunPage = await command.ask(context, "GET", "run", { id, from });
+    if (page.incarnation !== (first ??= page).incarnation) return readRun(context, id);
+    steps.push(...page.steps);
+    if (page.next === undefined) return { ...page, steps };
+    from = page.next;
+  }
+}
+
+/** Names a wait by its signal, and not by its generated name. */
+function stepLabel(name: string): string {
+  const [, signal] = /^@signal:(.*)#\d+$/.exec(name) ?? [];
+  return signal === undefined ? showKey(name) : `wait for ${showKey(signal)}`;
+}
+
+function stateCell({ state, timedOut }: StepProgress & Partial<StepInfo>): Cell {
+  if (timedOut) return ["yellow", "timed out"];
+  return state === "failed" || state === "stuck" ? ["red", state] : state;
+}
+
+/** Returns the row of a step or an undo, and one for each of its failed attempts. */
+function timelineRows(step: StepProgress & Partial<StepInfo>): Cell[][] {
+  const { name, kind = "", attempts, endedAt, dueAt, error, target, undo } = step;
+  const outcome = [
+    target && `${target.name}/${showKey(target.id)}`,
+    dueAt && `until ${dueAt}`,
+    error && showKey(error),
+    printableJson(step.result),
+  ];
+  return [
+    [
+      `${step.startedAt ?? endedAt ?? ""}`,
+      name === undefined ? "  undo" : stepLabel(name),
+      kind,
+      stateCell(step),
+      `${attempts || ""}`,
+      outcome.filter(Boolean).join(" "),
+    ],
+    ...step.failures.map(({ at, node, reason }): Cell[] =>
+      [`${at}`, "  attempt", "", "failed", "", `on ${node}: ${showKey(reason)}`].map((
+        it,
+      ) => ["dim", it])
+    ),
+    ...(undo ? timelineRows(undo) : []),
+  ];
+}
+
+async function show(context: Context, id: string): Promise<void> {
+  const { out } = context;
+  const run = await readRun(context, id);
+  if (out.json) return out.value(run);
+  const { startedAt, input, status, result, parent, signals, steps } = run;
+  const pendingSignals = signals.length > 0 ? signals : undefined;
+  showRuns(context, [run]);
+  out.line(`\n${printableJson({ startedAt, input, status, result, parent, pendingSignals }, 2)}`);
+  if (steps.length === 0) return;
+  out.line();
+  out.table(["TIME", "STEP", "KIND", "STATE", "ATTEMPTS", "OUTCOME"], steps.flatMap(timelineRows));
+}
+
+function signal(context: Context, id: string, name: string, json?: string): Promise<void> {
+  const body = json === undefined ? undefined : checkJson(json, "the signal's value");
+  return command.change(context, { id, name }, ["Sent the signal."], body);
+}
+
+function cancel(context: Context, id: string): Promise<void> {
+  const { force = false } = context.options;
+  return command.change(context, { id, force }, [
+    force ? "Cancelled the run, without undoing its steps." : "The run is being cancelled.",
+    "Nothing to do: the run has ended, or is already being undone.",
+  ]);
+}
+
+function resume(states: string): typeof show {
+  const notes = ["Resumed the run.", `Nothing to do: the run is not ${states}.`];
+  return (context, id) => command.change(context, { id }, notes);
+}
+
+async function deleteOne(context: Context, id: string): Promise<void> {
+  await confirm(context, `Delete the run ${showKey(id)} for good`);
+  await command.change(context, { id }, [
+    "Deleted the run.",
+    "Nothing to do: there is no such run.",
+  ]);
+}
+
+/** Returns a subcommand that changes the run with an id, or those that `--state` selects. */
+function oneOrMany(
+  action: typeof bulkVerbs[number],
+  changeOne: typeof show,
+): Verbs<Context>[string] {
+  const run = (context: Context, id?: string): Promise<void> => {
+    const { force, "run-version": version } = context.options;
+    if (id === undefined) {
+      if (force) throw new MycnetError("usage", "--force: applies only to one run; give its id");
+      const states = bulkStates[action];
+      return changeMany(context, command, { action, noun: "runs", states, version });
+    }
+    if (version === undefined && !hasFilter(context)) return changeOne(context, id);
+    throw new MycnetError("usage", `workflows ${action}: give an id or a filter, but not both`);
+  };
+  return [`<workflow> [id] [--state=STATE]${action === "cancel" ? " [--force]" : ""}`, run];
+}
+
+const bulkVerbs = ["retry", "cancel", "delete"] as const;
+
+const verbs: Verbs<Context> = {
+  list: ["<workflow> <state>", (context, state) => command.list(context, "runs", state, showRuns)],
+  show: ["<workflow> <id>", show],
+  signal: ["<workflow> <id> <name> [json]", signal],
+  cancel: oneOrMany("cancel", cancel),
+  retry: oneOrMany("retry", resume("failed, cancelled, stuck or blocked")),
+  delete: oneOrMany("delete", deleteOne),
+  skip: ["<workflow> <id>", resume("stuck")],
+};
+
+export const workflows: Command = defineCommand({
+  summary: "Show workflows, and list, signal, cancel, retry or delete their runs.",
+  usage: command.usage(verbs),
+  details: `The states are ${runStates.join(", ")}.\n\n` +
+    "With --state instead of an id, retry, cancel and delete change all selected runs. They count\n" +
+    "them first, and ask for confirmation. Only finished runs can be deleted.\n\n" +
+    "skip gives up a stuck undo, or counts a step of unknown outcome as failed. Reverse its effect\n" +
+    "by hand first.",
+  maxPositionals: 5,
+  options,
+  run(context) {
+    refuseOtherOptions(context, {
+      force: ["cancel"],
+      state: bulkVerbs,
+      since: bulkVerbs,
+      until: bulkVerbs,
+      "run-version": bulkVerbs,
+    });
+    return command.run(context, verbs, overview);
+  },
+});

@@ -1,0 +1,176 @@
+/**
+ * `mycnet rolling-restart`. The restart is driven by this process, so it continues while the
+ * connected node restarts or is killed.
+ */
+import type { NodeType } from "@mycnet/protocols/identity";
+import type { NodeReport, RollingRestartProgress } from "../../../core/contracts/node.ts";
+import type { ServiceListing } from "../../../core/contracts/services.ts";
+import { parseDuration } from "../../../core/kernel/config.ts";
+import {
+  mayBeRetired,
+  type RestartChannel,
+  RollingRestart,
+} from "../../../plugins/operations/admin/maintenance/rolling_restart.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
+import { type Output, printable } from "../../output.ts";
+import { maintenancePath } from "./drain.ts";
+import { askRelease } from "../../releases.ts";
+import { currentRelease } from "../../../plugins/shared/node/release.ts";
+import { isOutdated, type UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
+import { upgradePath } from "./upgrade.ts";
+
+const options = {
+  ...adminOptions,
+  only: {
+    type: "string",
+    value: "NODE,...",
+    description: "Only these nodes. Default: all except hyphae.",
+  },
+  type: { type: "string", value: "TYPE", description: "Only nodes of this type." },
+  retired: {
+    type: "string",
+    value: "SERVICE,...",
+    description: "Services and session types that the deploy removes, so no node must offer them.",
+  },
+  delay: {
+    type: "string",
+    value: "TIME",
+    description: "How long a node must stay healthy before the next one restarts. Default: 5s.",
+  },
+  timeout: {
+    type: "string",
+    value: "TIME",
+    description: "How long to wait for a node to come back. Default: 2m.",
+  },
+} as const;
+
+type Context = CommandContext<typeof options>;
+
+/** A node's release before and after its restart. Undefined if the node did not answer. */
+interface ReleaseChange {
+  before?: number | undefined;
+  after?: number | undefined;
+}
+
+/** Whether an older node waits for copies of shards, which a finalized cluster never gives it. */
+async function awaitsUnobtainableCopies(
+  client: AdminClient,
+  { owes }: NodeReport,
+  release: number | undefined,
+): Promise<boolean> {
+  if (!owes?.startsWith("to bring the copies") || !isOutdated(release, currentRelease)) {
+    return false;
+  }
+  return await client.get<UpgradeStatus>(upgradePath).then(
+    (it) => isOutdated(release, it.format),
+    () => false,
+  );
+}
+
+/** Creates a channel over a full node's admin endpoint, which also records the nodes' releases. */
+async function adminChannel(
+  context: Context,
+  releases: Map<string, ReleaseChange>,
+): Promise<RestartChannel> {
+  let client = await AdminClient.open(context, { actsOnNode: true });
+  const firstGenerations = new Map<string, number>();
+  return {
+    async nodes() {
+      const found = await client.get<Awaited<ReturnType<RestartChannel["nodes"]>>>(maintenancePath);
+      for (const { id, generation } of found.nodes) firstGenerations.set(id, generation);
+      return found;
+    },
+    async report(id) {
+      const report = await client.get<NodeReport>(`${maintenancePath}/${encodeURIComponent(id)}`);
+      const isFirst = firstGenerations.get(id) === report.generation;
+      // An older node would drop a new field from the reports that it relays.
+      const release = releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??=
+        await askRelease(client, id);
+      return await awaitsUnobtainableCopies(client, report, release)
+        ? { ...report, owes: undefined }
+        : report;
+    },
+    restart: async (id, turn) => void await client.post(`${maintenancePath}/restart`, { id, turn }),
+    hold: async (turn, ms) => void await client.post(`${maintenancePath}/hold`, { turn, ms }),
+    services: async () =>
+      (await client.get<{ services: readonly ServiceListing[] }>("/api/v1/services")).services,
+    async reconnect(node) {
+      // An explicit endpoint does not move, and its token can be found only while the node runs.
+      if (context.options.admin ?? context.io.env("MYCNET_ADMIN")) return;
+      const options = { ...context.options, node };
+      client = await AdminClient.open({ ...context, options }).catch(() => client);
+    },
+  };
+}
+
+function releaseText({ before, after }: ReleaseChange): string {
+  if (before !== undefined && before === after) return `release ${before}, unchanged`;
+  return `release ${before ?? "?"} -> ${after ?? "?"}`;
+}
+
+function printProgress(
+  out: Output,
+  progress: RollingRestartProgress,
+  release: ReleaseChange = {},
+): void {
+  const { id, waitingFor, tookMs } = progress;
+  if (waitingFor !== undefined) {
+    if (out.json) out.value({ event: "waiting", id, waitingFor, tookMs });
+    else {
+      const hint = mayBeRetired(waitingFor) ? " (unless named by --retired)" : "";
+      out.line(`      ${id} still has ${printable(waitingFor)}${hint}`);
+    }
+  } else if (out.json) out.value({ event: "back", id, tookMs, release });
+  else {
+    const seconds = (tookMs / 1000).toFixed(1);
+    out.line(`${out.style("green", "back")}  ${id}, after ${seconds} s (${releaseText(release)})`);
+  }
+}
+
+function namesIn(list: string | undefined): string[] | undefined {
+  return list?.split(",").map((it) => it.trim()).filter((it) => it !== "");
+}
+
+async function run(context: Context): Promise<number> {
+  const { out, signal, runtime, options: { only, type, retired, delay, timeout } } = context;
+  const releases = new Map<string, ReleaseChange>();
+  const restart = new RollingRestart(await adminChannel(context, releases), runtime.host, {
+    only: namesIn(only),
+    retired: namesIn(retired),
+    type: type as NodeType | undefined, // An unknown type matches no node, which is reported.
+    delay: parseDuration(delay ?? "5s", "--delay"),
+    timeout: parseDuration(timeout ?? "2m", "--timeout"),
+    signal,
+    onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
+  });
+  await restart.prepare();
+  const { restarted } = await restart.run();
+  if (out.json) out.value({ event: "done", nodes: restarted });
+  else out.line(`Rolling restart complete. Restarted: ${restarted.map(printable).join(", ")}`);
+  const behind = restarted.filter((id) => (releases.get(id)?.after ?? Infinity) < currentRelease);
+  if (behind.length > 0) {
+    out.note(
+      `Still older than this command's release ${currentRelease}: ${
+        behind.map(printable).join(", ")
+      }. ` +
+        "Unless you are rolling back, check which files their supervisors start.",
+    );
+  }
+  return exitCodes.ok;
+}
+
+export const rollingRestart: Command = defineCommand({
+  summary: "Restart nodes one at a time, without failed calls.",
+  usage: [
+    "rolling-restart [--delay 10s]",
+    "rolling-restart --only web-1,web-2",
+    "rolling-restart --retired old-search",
+  ],
+  details:
+    "Each node drains, exits and is restarted by its supervisor, with any new code and configuration.\n" +
+    "The next one follows when it is as healthy as before and serves the same services. Stops at the\n" +
+    "first node that does not come back. If the deploy removes a service, name it with --retired.",
+  options,
+  run,
+});

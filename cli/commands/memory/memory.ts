@@ -1,0 +1,110 @@
+/** `mycnet memory`: shows, fails over and removes replicated memory regions. */
+import type { MemoryStatus } from "../../../core/contracts/memory.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { type Command, defineCommand } from "../../command.ts";
+import { type Cell, exitCodes, type Output } from "../../output.ts";
+import { formatBytes } from "../cp/progress.ts";
+
+const path = "/api/v1/memory";
+const operations = ["show", "failover", "remove"];
+const ms = (value: number) => `${value.toFixed(1)} ms`;
+const percent = (part: number) => `${Math.floor(part * 100)}%`;
+
+function backupOf({ backup, status }: MemoryStatus): Cell {
+  const channel = status?.channel;
+  if (channel === undefined || channel.node === backup) return backup ?? ["red", "none"];
+  const filling = `syncing ${channel.node}: ${percent(channel.filled)}`;
+  return ["yellow", backup === undefined ? filling : `${backup}, ${filling}`];
+}
+
+function showAll(out: Output, memories: readonly MemoryStatus[]): void {
+  out.table(
+    ["NAME", "KIND", "SIZE", "EPOCH", "PRIMARY", "BACKUP", "CHECKPOINTS", "LAG", "PAUSE P99"],
+    memories.map((memory): Cell[] => {
+      const { name, kind, bytes, epoch, primary, status: it } = memory;
+      const figures = it && [`${it.checkpointsPerSecond}/s`, ms(it.lagMs), ms(it.pauseMs.p99)];
+      const leader: Cell = it ? primary : ["red", `${primary} (missing)`];
+      const roles = [`${epoch}`, leader, backupOf(memory)];
+      return [name, kind, formatBytes(bytes), ...roles, ...figures ?? ["", "", ""]];
+    }),
+  );
+}
+
+function showOne(out: Output, memory: MemoryStatus): void {
+  showAll(out, [memory]);
+  const { channel, problem } = memory.status ?? {};
+  out.line("");
+  if (problem !== undefined) out.table(["NO BACKUP BECAUSE"], [[problem]]);
+  if (channel === undefined) return;
+  out.table(
+    ["PATH", "LINKS", "HEALTH", "SHARE", "LATENCY", "RATE", "TOTAL", ""],
+    channel.ways.map((it): Cell[] => [
+      it.address,
+      `${it.links}`,
+      [it.health === "healthy" ? "green" : "yellow", it.health],
+      percent(it.share),
+      ms(it.latencyMs),
+      `${formatBytes(Math.round(it.throughput))}/s`,
+      formatBytes(it.bytes),
+      it.problem ?? "",
+    ]),
+  );
+  out.line(
+    `Sent ${formatBytes(channel.pageBytes)} of pages as ${formatBytes(channel.wireBytes)} on the ` +
+      "wire.",
+  );
+}
+
+function list(client: AdminClient): Promise<{ memories: MemoryStatus[] }> {
+  const remedy = 'Add "replication": {} to mycnet.plugins.';
+  return client.getFromPlugin(path, "memory replication is not enabled on this node", remedy);
+}
+
+export const memory: Command = defineCommand({
+  summary: "Show replicated memory regions, with their primary, backup and lag.",
+  usage: ["memory", "memory show <name>", "memory failover <name>", "memory remove <name> --yes"],
+  details:
+    "`show` adds the network paths to the backup. `failover` promotes the backup, as if the primary\n" +
+    "had failed. `remove` deletes a region and its contents on all nodes.",
+  maxPositionals: 2,
+  options: {
+    ...adminOptions,
+    yes: { type: "boolean", short: "y", description: "Confirm the removal." },
+  },
+  async run(context) {
+    const { out, options: { yes }, positionals: [operation, name] } = context;
+    if (operation !== undefined && (!operations.includes(operation) || name === undefined)) {
+      throw new MycnetError(
+        "usage",
+        `memory ${operation}: expected show, failover or remove, and a region name`,
+      );
+    }
+    const client = await AdminClient.open(context);
+    const { memories } = await list(client);
+    if (operation === undefined) {
+      if (out.json) out.value({ memories });
+      else if (memories.length === 0) out.line("There are no replicated memory regions.");
+      else showAll(out, memories);
+      return exitCodes.ok;
+    }
+    const found = memories.find((it) => it.name === name);
+    if (found === undefined) {
+      const hint = didYouMean(name, memories.map((it) => it.name));
+      throw new MycnetError("not_found", `there is no memory region "${name}"${hint}`, {
+        remedy: "`mycnet memory` lists the regions.",
+      });
+    }
+    if (operation === "remove" && !yes) {
+      throw new MycnetError("usage", "confirmation required; nothing was changed", {
+        remedy: `The contents of "${name}" would be deleted permanently. To proceed, add --yes.`,
+      });
+    }
+    if (operation !== "show") await client.post(`${path}/${operation}`, { name });
+    if (out.json) out.value(operation === "show" ? found : { name });
+    else if (operation === "show") showOne(out, found);
+    else out.note(`"${name}" was ${operation === "remove" ? "removed" : "failed over"}.`);
+    return exitCodes.ok;
+  },
+});

@@ -1,0 +1,280 @@
+/**
+ * `mycnet status`, `peers`, `services` and `version`: the state of a node, its links and services.
+ */
+import type { NodeCapacity } from "@mycnet/protocols/identity";
+import type { NetworkHealth } from "../../../plugins/operations/admin/summaries.ts";
+import type { StallSummary } from "../../../plugins/shared/node/loop_stalls.ts";
+import type { NodeReport } from "../../../core/contracts/node.ts";
+import type { PeerInfo } from "../../../core/contracts/peers.ts";
+import type { MethodDescription, Services } from "../../../core/contracts/services.ts";
+import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
+import { codeOf } from "../../../core/kernel/errors.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { type Command, defineCommand } from "../../command.ts";
+import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
+import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
+import { currentRelease, releaseOfStats } from "../../../plugins/shared/node/release.ts";
+import { upgradePath } from "../maintenance/upgrade.ts";
+import type { ApplicationStatus } from "../../../plugins/shared/views/application_status.ts";
+import { applicationRows } from "./status_application.ts";
+import { formatTimeSpan } from "../../time_span.ts";
+
+/** The fields of the statistics route that this command reads. */
+interface Stats {
+  readonly node: string;
+  readonly type: string;
+  readonly cluster: string;
+  readonly version: string;
+  /** Absent from releases 1 to 3. */
+  readonly release?: number;
+  readonly uptimeMs: number;
+  readonly addresses: readonly string[];
+  /** Measured. Absent from earlier releases. */
+  readonly resources?: NodeCapacity;
+  /** Configured. */
+  readonly capacity?: NodeCapacity;
+  readonly encryptedAtRest: boolean;
+  /** Whether Raft files and spores are encrypted too. Absent from earlier releases. */
+  readonly recordsEncrypted?: boolean;
+  /** Absent from earlier releases, and from nodes that do not gossip. */
+  readonly eventLoop?: StallSummary;
+  readonly links: {
+    readonly up: number;
+    readonly messagesSent: number;
+    readonly messagesReceived: number;
+    readonly averageRoundTripMs: number | null;
+  };
+}
+
+/** The colour of a status. */
+export function healthStyle(status: HealthStatus): Style {
+  return status === "healthy" ? "green" : status === "degraded" ? "yellow" : "red";
+}
+
+/** Says that the node's own event loop has stalled, unless that was for less than a second. */
+function stallReason({ stalledMs, longestMs }: StallSummary): string | undefined {
+  if (stalledMs < 1000) return undefined;
+  const [sum, longest] = [stalledMs, longestMs].map((ms) => (ms / 1000).toFixed(1));
+  return `this node's own event loop stalled for ${sum} s within the last minute (longest stall ` +
+    `${longest} s), so other nodes and disks may only seem slow: look for a handler that blocks, ` +
+    "a CPU limit or a paused process";
+}
+
+function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined | null): string {
+  const release = releaseOfStats(stats);
+  if (upgrade === null) return `${release} (finalization unknown: no answer from a quorum)`;
+  if (upgrade?.finalized !== false) return release > 2 ? `${release}` : "1 or 2";
+  return `${release}, not finalized: when \`mycnet upgrade\` shows all nodes done, ` +
+    "run `mycnet upgrade finalize`";
+}
+
+/** Stopping the next node while this one catches up would pause calls, so it is not shown healthy. */
+function statusText(out: Output, status: HealthStatus, waitingFor: string | undefined): string {
+  if (status !== "healthy" || waitingFor === undefined) {
+    return out.style(healthStyle(status), status);
+  }
+  return `${out.style("yellow", "catching up")}: it has yet ${printable(waitingFor)}`;
+}
+
+function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): string {
+  const size = (bytes: number): string =>
+    bytes < 2 ** 30 ? `${Math.round(bytes / 2 ** 20)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
+  return [
+    cpus && `${Number(cpus.toFixed(3))} ${cpus === 1 ? "CPU" : "CPUs"}`,
+    memoryBytes && `${size(memoryBytes)} memory`,
+    diskBytes && `${size(diskBytes)} disk`,
+  ].filter(Boolean).join(", ");
+}
+
+/** The row for a leave in progress, or else for what depends on the node. */
+function holdingRows(report: NodeReport | undefined): [string, string][] {
+  if (report?.leaveProgress !== undefined) return [["leaving", printable(report.leaveProgress)]];
+  return report?.holdings === undefined ? [] : [["holds", printable(report.holdings)]];
+}
+
+function pendingRows(keys: readonly string[] | undefined): [string, string][] {
+  if (keys === undefined) return [];
+  return [["config", `waits for a restart: ${printable(keys.join(", "))}`]];
+}
+
+export const status: Command = defineCommand({
+  summary: "Show the status of a running node and its cluster.",
+  usage: ["status [options]"],
+  details: "Exits with 1 if the cluster is unhealthy from this node's view.",
+  options: adminOptions,
+  async run(context) {
+    const { out } = context;
+    const client = await AdminClient.open(context);
+    const [health, stats, upgrade, application] = await Promise.all([
+      client.get<NetworkHealth>("/api/v1/network/health"),
+      client.get<Stats>("/api/v1/network/stats"),
+      // Older nodes and those without coordination lack the route. Without a quorum it times out.
+      client.get<UpgradeStatus>(upgradePath, 2000)
+        .catch((error) => codeOf(error) === "not_found" ? undefined : null),
+      // Older nodes lack the route. It answers within 2 s, and names what it could not read.
+      client.get<ApplicationStatus>("/api/v1/cluster/application", 3000)
+        .catch((error) => codeOf(error) === "not_found" ? undefined : null),
+    ]);
+    // Older nodes lack the route.
+    const report = await client.get<NodeReport>(`/api/v1/network/upkeep/${stats.node}`, 2000)
+      .catch(() => undefined);
+    const { owes: waitingFor, holdings, leaveProgress } = report ?? {};
+    const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
+    if (out.json) {
+      const maintenance = { waitingFor, holdings, leaveProgress };
+      out.value({ admin: client.address, health, stats, upgrade, ...maintenance, application });
+      return code;
+    }
+    const { links } = stats;
+    const trip = links.averageRoundTripMs;
+    const { healthy, degraded, unhealthy } = health.members;
+    const rows: readonly (readonly [string, string])[] = [
+      ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
+      ["status", statusText(out, health.status, waitingFor)],
+      ...pendingRows(health.node.pendingRestart),
+      ["ready", health.node.ready ? "yes" : "no"],
+      ...holdingRows(report),
+      ["uptime", formatTimeSpan(stats.uptimeMs)],
+      ["version", stats.version],
+      ["release", releaseText(stats, upgrade)],
+      ["addresses", stats.addresses.join(", ") || "none (outbound links only)"],
+      ["admin", client.address],
+      ["resources", capacityText(stats.resources)],
+      ["capacity", capacityText(stats.capacity)],
+      [
+        "on disk",
+        stats.recordsEncrypted
+          ? "secrets, messages, sessions, Raft files and spores are encrypted"
+          : stats.encryptedAtRest
+          ? "only secrets and messages are encrypted"
+          : "not encrypted; readable only by the file owner",
+      ],
+      ["members", `${healthy} healthy, ${degraded} degraded, ${unhealthy} unhealthy`],
+      ["links", `${links.up} up${trip === null ? "" : `, ${trip.toFixed(2)} ms round trip`}`],
+      [
+        "messages",
+        `${links.messagesSent} sent, ${links.messagesReceived} received over these links`,
+      ],
+      ...applicationRows(out, application, context.runtime.host.wallTime()),
+    ];
+    for (const [name, value] of rows) {
+      if (value !== "") out.line(`${out.style("dim", name.padEnd(9))}  ${value}`);
+    }
+    const stalled = stats.eventLoop && stallReason(stats.eventLoop);
+    if (stalled) out.line(`  - ${stalled}`);
+    for (const reason of health.reasons) out.line(`  - ${printable(reason)}`);
+    return code;
+  },
+});
+
+function row(peer: PeerInfo): readonly Cell[] {
+  const up = peer.links.filter((it) => it.state === "up");
+  const trips = up.flatMap((it) => it.roundTripMs ?? []);
+  return [
+    peer.id,
+    peer.type,
+    peer.state,
+    [healthStyle(peer.health), peer.health],
+    `${up.length}`,
+    trips.length === 0 ? "-" : `${Math.min(...trips).toFixed(2)} ms`,
+    up[0]?.profile.wanted.name ?? "-",
+    up[0]?.profile.inForce.encryption ?? "-",
+    [...new Set(up.map((it) => it.transport))].join(", ") || "-",
+    peer.addresses[0]?.replace(/^[^:]+:\/\//, "") ?? "-",
+  ];
+}
+
+export const peers: Command = defineCommand({
+  summary: "List a running node's peers and its links to them.",
+  usage: ["peers [id] [options]"],
+  details: "With an id, shows the details of that peer.",
+  maxPositionals: 1,
+  options: adminOptions,
+  async run(context) {
+    const { out, positionals: [id] } = context;
+    const client = await AdminClient.open(context);
+    if (id !== undefined) {
+      out.value(await client.get(`/api/v1/network/peers/${encodeURIComponent(id)}`));
+      return exitCodes.ok;
+    }
+    const found = await client.get<{ peers: readonly PeerInfo[] }>("/api/v1/network/peers");
+    if (out.json) out.value(found);
+    else if (found.peers.length === 0) {
+      out.note("No peers are known; `mycnet invite` adds a machine.");
+    } else {
+      out.table(
+        [
+          "NODE",
+          "TYPE",
+          "STATE",
+          "HEALTH",
+          "LINKS",
+          "RTT",
+          "PROFILE",
+          "ENCRYPTION",
+          "TRANSPORT",
+          "ADDRESS",
+        ],
+        found.peers.map((it) => row(it)),
+      );
+    }
+    return exitCodes.ok;
+  },
+});
+
+function methodText({ name, kind, idempotent }: MethodDescription): string {
+  return `${name}${kind === "unary" ? "" : ` (${kind})`}${idempotent ? "" : "!"}`;
+}
+
+export const services: Command = defineCommand({
+  summary: "List the cluster's services and the nodes that serve them.",
+  usage: ["services [name] [options]"],
+  details:
+    "With a name, shows the service's methods and their JSON Schemas. A method marked with ! is not\n" +
+    "idempotent: a call that may have run is not retried.",
+  maxPositionals: 1,
+  options: adminOptions,
+  async run(context) {
+    const { out, positionals: [name] } = context;
+    const client = await AdminClient.open(context);
+    if (name !== undefined) {
+      out.value(await client.get(`/services/${encodeURIComponent(name)}`));
+      return exitCodes.ok;
+    }
+    type Found = { readonly services: ReturnType<Services["list"]> };
+    const found = await client.get<Found>("/api/v1/services");
+    if (out.json) out.value(found);
+    else if (found.services.length === 0) out.note("No node offers a service.");
+    else {
+      out.table(
+        ["SERVICE", "VERSION", "NODES", "METHODS"],
+        found.services.map(({ service, nodes, older }) => [
+          service.session ? `${service.name} (session)` : service.name,
+          `${service.version}`,
+          nodes.map((it) => older.includes(it) ? `${it} (older)` : it).join(", "),
+          // A session deduplicates retries, so none of its methods needs the mark.
+          service.methods.map((it) =>
+            methodText(service.session ? { ...it, idempotent: true } : it)
+          ).join(", "),
+        ]),
+      );
+      out.note("! marks a method that is not idempotent: a call that may have run is not retried.");
+    }
+    return exitCodes.ok;
+  },
+});
+
+/** `mycnet version`, also `--version` and `-V`. */
+export const version: Command = defineCommand({
+  summary: "Print the version and the release.",
+  usage: ["version [options]"],
+  options: {},
+  run({ out, runtime }) {
+    const { os, arch } = Deno.build;
+    const { version } = runtime;
+    const { deno } = Deno.version;
+    if (out.json) out.value({ version, release: currentRelease, deno, os, arch });
+    else out.line(`mycnet ${version} (deno ${deno}, ${os} ${arch}), release ${currentRelease}`);
+    return Promise.resolve(exitCodes.ok);
+  },
+});

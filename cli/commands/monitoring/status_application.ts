@@ -1,0 +1,83 @@
+/** The rows of `mycnet status` about jobs, runs and backups, each with the command to run next. */
+import type {
+  ApplicationSource,
+  ApplicationStatus,
+} from "../../../plugins/shared/views/application_status.ts";
+import { type Output, printable, type Style } from "../../output.ts";
+import { formatTimeSpan } from "../../time_span.ts";
+
+/** The most queues or workflows that get a row of one kind. */
+const maxRows = 5;
+
+type Row = readonly [name: string, value: string];
+
+/** @param status undefined if the node has no such route, and null if it has not answered. */
+export function applicationRows(
+  out: Output,
+  status: ApplicationStatus | undefined | null,
+  now: number,
+): Row[] {
+  if (status === undefined) return [];
+  if (status === null) {
+    return [["jobs", "unknown, as are runs and backups: the node did not answer"]];
+  }
+  const unknown = (part: ApplicationSource["part"]): string[] =>
+    capped(
+      status.unavailable.filter((it) => it.part === part).map(({ name, reason }) =>
+        `${out.style("yellow", "unknown")}${printable(`${name ? ` in ${name}` : ""}: ${reason}`)}`
+      ),
+      `mycnet ${part}`,
+    );
+  return [
+    ...titled("jobs", [...jobLines(out, status), ...unknown("queues")]),
+    ...titled("runs", [...runLines(out, status), ...unknown("workflows")]),
+    ...titled("backup", [...backupLines(status, now), ...unknown("backups")]),
+  ];
+}
+
+function jobLines(out: Output, { failedJobs, oldestWaitingJob }: ApplicationStatus): string[] {
+  if (failedJobs === undefined) return [];
+  const failed = failedJobs.map(({ queue, count }) =>
+    finding(out, "red", `${count} failed in ${queue}`, `mycnet queues list ${queue} failed`)
+  );
+  const lines = failed.length === 0 ? ["none failed"] : capped(failed, "mycnet queues");
+  if (!oldestWaitingJob) return lines;
+  const { queue, waitingMs } = oldestWaitingJob;
+  const wait = `the oldest has waited ${formatTimeSpan(waitingMs)} in ${queue}`;
+  return [...lines, finding(out, "bold", wait, `mycnet queues list ${queue} waiting`)];
+}
+
+function runLines(out: Output, { troubledRuns }: ApplicationStatus): string[] {
+  if (troubledRuns === undefined) return [];
+  if (troubledRuns.length === 0) return ["none failed, stuck or blocked"];
+  const lines = troubledRuns.map(({ workflow, state, count }) =>
+    finding(
+      out,
+      "red",
+      `${count} ${state} in ${workflow}`,
+      `mycnet workflows list ${workflow} ${state}`,
+    )
+  );
+  return capped(lines, "mycnet workflows");
+}
+
+function backupLines({ lastBackup }: ApplicationStatus, now: number): string[] {
+  if (lastBackup === undefined) return [];
+  if (lastBackup === null) return ["none recorded: `mycnet backup <file>` takes one"];
+  const { takenAt, isScheduled } = lastBackup;
+  const age = formatTimeSpan(Math.max(0, now - takenAt));
+  return [`${age} ago (${new Date(takenAt).toJSON()}, ${isScheduled ? "scheduled" : "manual"})`];
+}
+
+function finding(out: Output, style: Style, text: string, command: string): string {
+  return `${out.style(style, printable(text))}: \`${printable(command)}\``;
+}
+
+function capped(lines: string[], command: string): string[] {
+  if (lines.length <= maxRows) return lines;
+  return [...lines.slice(0, maxRows), `and ${lines.length - maxRows} more: \`${command}\``];
+}
+
+function titled(title: string, lines: readonly string[]): Row[] {
+  return lines.map((line, index) => [index === 0 ? title : "", line]);
+}

@@ -1,0 +1,202 @@
+/** The subcommands of `mycnet sessions` that list, show and delete the sessions of a type. */
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type {
+  SessionDetails,
+  SessionPage,
+  TimerJson,
+} from "../../../plugins/shared/backup/json.ts";
+import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
+import type { CommandContext } from "../../command.ts";
+import { type Cell, printable, printableJson } from "../../output.ts";
+import { formatBytes } from "../cp/progress.ts";
+
+/** The options of these subcommands. */
+export const dataOptions = {
+  ...adminOptions,
+  prefix: { type: "string", value: "P", description: "With list, timers: keys that start so." },
+  after: {
+    type: "string",
+    value: "KEY",
+    description: "With list, timers: keys after this one. With query: its cursor.",
+  },
+  limit: {
+    type: "string",
+    value: "N",
+    description: "With list, timers, query: the most keys. Default: 1000, or all with --json.",
+  },
+  states: { type: "boolean", description: "With list, query: also show the states." },
+  yes: {
+    type: "boolean",
+    short: "y",
+    description: "Confirm delete, drop, drop-index or accept-loss.",
+  },
+} as const;
+
+type Context = CommandContext<typeof dataOptions>;
+type Listed = SessionPage["sessions"][number];
+
+const pageKeys = 10_000;
+const defaultLimit = 1000;
+const shownEvents = 10;
+/** A search for timers reads all sessions. */
+const limitMs = 5 * 60_000;
+
+/** A subcommand, with the options that apply to it. */
+export interface DataCommand {
+  readonly options: readonly string[];
+  readonly takesKey?: true;
+  run(context: Context, type: string, key: string): Promise<void>;
+}
+
+/** The subcommands, by name. */
+export const dataCommands: Readonly<Record<string, DataCommand>> = {
+  list: { options: ["prefix", "after", "limit", "states"], run: list },
+  timers: { options: ["prefix", "after", "limit"], run: timers },
+  count: { options: [], run: count },
+  get: { options: [], takesKey: true, run: get },
+  retry: { options: [], takesKey: true, run: retry },
+  delete: { options: ["yes"], takesKey: true, run: remove },
+  drop: { options: ["yes"], run: drop },
+};
+
+/** Sends a request about the type that the subcommand names. */
+export async function ask<T>(
+  context: Context,
+  method: "GET" | "POST" | "DELETE",
+  path: string,
+): Promise<T> {
+  const [verb, type] = context.positionals;
+  const client = await AdminClient.open(context);
+  const response = await client
+    .ask(`/api/v1/sessions/${encodeURIComponent(type)}${path}`, { method, limitMs })
+    .catch(explainMissingRoute(`mycnet sessions ${verb}`));
+  return response.status === 204 ? undefined as T : await response.json();
+}
+
+/** A key that could be mistaken for another is shown as a JSON string. */
+export function showKey(key: string): string {
+  return printable(key) === key && !/^["\s]|\s$/.test(key) ? key : printableJson(key);
+}
+
+/** Returns the value of `--limit`, or its default. */
+export function limitOf(
+  { out, options: { limit: text } }: CommandContext<
+    { limit: { type: "string"; value: string; description: string } }
+  >,
+): number {
+  if (text !== undefined && !/^[1-9]\d{0,14}$/.test(text)) {
+    throw new MycnetError("usage", `--limit: expected a number above 0, not "${text}"`);
+  }
+  return Number(text ?? (out.json ? Infinity : defaultLimit));
+}
+
+/** Prints a listing page by page, as tables or as one JSON object for each session. */
+async function printPages(
+  context: Context,
+  more: Record<string, string>,
+  head: readonly string[],
+  rowsOf: (session: Listed) => Cell[][],
+): Promise<void> {
+  const { io, out, options: { prefix = "" } } = context;
+  let left = limitOf(context);
+  let after: string | undefined = context.options.after ?? "";
+  while (after !== undefined && left > 0 && !io.stdout.broken) {
+    const limit = `${Math.min(left, pageKeys)}`;
+    const query: URLSearchParams = new URLSearchParams({ prefix, after, limit, ...more });
+    const { sessions, next }: SessionPage = await ask(context, "GET", `/keys?${query}`);
+    if (out.json) sessions.forEach((it) => out.value(it));
+    else if (sessions.length === 0) out.note("None were found.");
+    else out.table(head, sessions.flatMap(rowsOf));
+    left -= sessions.length;
+    after = next;
+  }
+  if (after !== undefined && left === 0) {
+    out.note("There are more. Raise --limit, or pass the last key as --after.");
+  }
+}
+
+function list(context: Context): Promise<void> {
+  const { states } = context.options;
+  const head = ["KEY", "SIZE", "LAST CHANGE", "TIMERS", ...states ? ["STATE"] : []];
+  return printPages(context, { states: `${states}` }, head, (it) => [[
+    showKey(it.key),
+    formatBytes(it.bytes),
+    it.changedAt ?? "-",
+    `${it.timers.length}`,
+    ...states ? [printableJson(it.state)] : [],
+  ]]);
+}
+
+const timerHead = ["TIMER", "METHOD", "DUE", "FAILURES"];
+
+function timerRow({ name, method, dueAt = "-", failures, parked }: TimerJson): Cell[] {
+  const due: Cell = parked ? ["red", "parked"] : dueAt;
+  return [showKey(name), method, due, failures > 0 ? ["red", `${failures}`] : "0"];
+}
+
+function timers(context: Context): Promise<void> {
+  const rowsOf = ({ key, timers }: Listed) => timers.map((it) => [showKey(key), ...timerRow(it)]);
+  return printPages(context, { timers: "late" }, ["KEY", ...timerHead], rowsOf);
+}
+
+async function count(context: Context, type: string): Promise<void> {
+  const { out } = context;
+  const size = await ask<{ count: number; bytes: number }>(context, "GET", "/size");
+  if (out.json) out.value(size);
+  else out.table(["TYPE", "SESSIONS", "SIZE"], [[type, `${size.count}`, formatBytes(size.bytes)]]);
+}
+
+async function get(context: Context, type: string, key: string): Promise<void> {
+  const { out } = context;
+  const it = await ask<SessionDetails>(context, "GET", `/session?${new URLSearchParams({ key })}`);
+  if (out.json) return out.value(it);
+  const [size, owner] = [formatBytes(it.bytes), `${it.owner} (shard ${it.shard})`];
+  out.table(["TYPE", "KEY", "OWNER", "SIZE", "STATE VERSION", "LAST CHANGE"], [
+    [type, showKey(key), owner, size, `${it.stateVersion}`, it.changedAt ?? "-"],
+  ]);
+  out.line(`\n${printableJson(it.state, 2)}`);
+  if (it.timers.length > 0) {
+    out.line();
+    const rows = it.timers.map((it) => [...timerRow(it), printableJson(it.input)]);
+    out.table([...timerHead, "INPUT"], rows);
+  }
+  if (it.events.length === 0) return;
+  out.line();
+  const last = it.events.slice(-shownEvents);
+  out.table(["EVENT", "VALUE"], last.map((it) => [`${it.sequence}`, printableJson(it.value)]));
+}
+
+async function retry(context: Context, type: string, key: string): Promise<void> {
+  const { out } = context;
+  const path = `/session/retry?${new URLSearchParams({ key })}`;
+  const { timers } = await ask<{ timers: string[] }>(context, "POST", path);
+  if (timers.length === 0) {
+    const message = `the session ${printableJson(key)} of "${type}" has no parked timer`;
+    throw new MycnetError("not_found", message, {
+      remedy: `\`mycnet sessions timers ${type}\` lists them.`,
+    });
+  }
+  if (out.json) out.value({ type, key, timers });
+  else out.note(`These timers run again: ${timers.map(showKey).join(", ")}.`);
+}
+
+async function deleteConfirmed(context: Context, path: string, what: string): Promise<void> {
+  const { out, options, positionals: [, type, key] } = context;
+  if (!options.yes) {
+    throw new MycnetError("usage", "confirmation required; nothing was changed", {
+      remedy: `This deletes ${what} for good. To proceed, add --yes.`,
+    });
+  }
+  await ask(context, "DELETE", path);
+  if (out.json) out.value({ type, key, deleted: true });
+  else out.note(printable(`Deleted ${what}.`));
+}
+
+function remove(context: Context, type: string, key: string): Promise<void> {
+  const what = `the session ${printableJson(key)} of "${type}" with its timers and events`;
+  return deleteConfirmed(context, `/session?${new URLSearchParams({ key })}`, what);
+}
+
+function drop(context: Context, type: string): Promise<void> {
+  return deleteConfirmed(context, "", `"${type}" with all its sessions on every node`);
+}

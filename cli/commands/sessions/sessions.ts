@@ -1,0 +1,287 @@
+/** `mycnet sessions`: the shards of session types and other replication logs. */
+import type { ShardStatus } from "../../../core/contracts/replication_log.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { didYouMean } from "../../../core/kernel/nearest.ts";
+import type { ClusterLog, ClusterSessions } from "../../../plugins/shared/views/failover_views.ts";
+import type { IndexView } from "../../../plugins/shared/views/index_views.ts";
+import { AdminClient } from "../../admin_client.ts";
+import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import { type Cell, exitCodes, type Output, printable, printableJson } from "../../output.ts";
+import { dataCommands } from "./session_data.ts";
+import {
+  indexCommands,
+  indexOptions,
+  readAvailableIndexes,
+  showIndexes,
+  showUnready,
+} from "./session_indexes.ts";
+import { awaitLosses, readLosses, showLosses } from "./session_losses.ts";
+import { migrate, migrationOptions } from "./session_migration.ts";
+
+const options = {
+  ...indexOptions,
+  ...migrationOptions,
+  shard: {
+    type: "string",
+    value: "N",
+    description: "With accept-loss or losses: only this shard.",
+  },
+} as const;
+
+/** The options that apply only to some subcommands. */
+const subcommandOptions = [
+  "prefix",
+  "after",
+  "limit",
+  "states",
+  "order",
+  "count",
+  "shard",
+  "yes",
+  "dry-run",
+] as const;
+
+function lagOf(shards: readonly ShardStatus[]): string {
+  const lags = shards.flatMap((it) => it.copies.flatMap(({ lag }) => lag ?? []));
+  return lags.length === 0 ? "-" : `${Math.max(...lags)}`;
+}
+
+function showAll(out: Output, logs: readonly ClusterLog[]): void {
+  out.table(
+    ["NAME", "DURABILITY", "SHARDS", "UNAVAILABLE", "MAX LAG", "IN MEMORY", "OWNERS"],
+    logs.map(({ name, durability, shards, isSessionType, sessionsInMemory }): Cell[] => {
+      const unavailable = shards.filter((it) => it.problem !== undefined).length;
+      const owners = Map.groupBy(shards.flatMap((it) => it.copies.slice(0, 1)), (it) => it.node);
+      return [
+        name,
+        durability,
+        `${shards.length}`,
+        unavailable > 0 ? ["red", `${unavailable}`] : "0",
+        lagOf(shards),
+        isSessionType ? `${sessionsInMemory}` : "-",
+        [...owners].map(([node, { length }]) => `${node}: ${length}`).sort().join(", "),
+      ];
+    }),
+  );
+}
+
+function showShards(out: Output, shards: readonly ShardStatus[]): void {
+  out.table(
+    ["SHARD", "EPOCH", "OWNER", "BACKUPS", "LAG", "PROBLEM"],
+    shards.map((it): Cell[] => {
+      const [owner = "-", ...backups] = it.copies.map(({ node, role }) =>
+        role === "primary" || role === "backup" ? node : `${node} (${role})`
+      );
+      const problem: Cell = it.problem === undefined ? "" : ["red", it.problem];
+      return [`${it.shard}`, `${it.epoch}`, owner, backups.join(", ") || "-", lagOf([it]), problem];
+    }),
+  );
+}
+
+function showOne(out: Output, log: ClusterLog, indexes: readonly IndexView[] = []): void {
+  showAll(out, [log]);
+  out.line();
+  if (indexes.length > 0) {
+    showIndexes(out, indexes);
+    showUnready(out, log.name, indexes);
+    out.line();
+  }
+  showShards(out, log.shards);
+  if (log.hotKeys.length === 0) return;
+  out.line();
+  out.table(
+    ["HOT KEY", "CALLS/S", "OWNER"],
+    log.hotKeys.map((it) => [printableJson(it.key), it.callsPerSecond.toFixed(1), it.node]),
+  );
+}
+
+function list(client: AdminClient): Promise<ClusterSessions> {
+  const missing = "this node runs a release without sessions";
+  return client.getFromPlugin("/api/v1/cluster/sessions", missing, "Connect to an upgraded node.");
+}
+
+function find({ logs }: ClusterSessions, name: string): ClusterLog {
+  const found = logs.find((it) => it.name === name);
+  if (found !== undefined) return found;
+  const hint = didYouMean(name, logs.map((it) => it.name));
+  throw new MycnetError("not_found", `no session type or log is named "${name}"${hint}`, {
+    remedy: Object.hasOwn({ ...dataCommands, ...indexCommands }, name)
+      ? `Name the type: \`mycnet sessions ${name} <type>\`.`
+      : "`mycnet sessions` lists the names.",
+  });
+}
+
+/** Shows the shards that may be given up, and throws. */
+function refuseUnconfirmed(out: Output, log: ClusterLog, only: number | undefined): never {
+  const asked = log.shards.filter((it) => only === undefined || it.shard === only);
+  if (asked.length === 0) {
+    const message = `"${log.name}" has no shard ${only}; it has 0 to ${log.shards.length - 1}`;
+    throw new MycnetError("not_found", message, { remedy: "Choose one of those." });
+  }
+  // Only a shard's running copy can report that it has too few others.
+  const shards = asked.filter((it) =>
+    it.problem !== undefined && !it.problem.includes("minCopies")
+  );
+  if (out.json) out.value({ name: log.name, shards });
+  else if (shards.length === 0) {
+    out.line("No shard has lost all its copies, so none would be given up.");
+  } else {
+    showShards(out, shards);
+    out.line();
+    out.line("Each of these shards that has no in-sync copy on a running node will be given up.");
+    out.line("It restarts from the most recent older copy, or empty if there is none.");
+    out.line("Acknowledged changes will be lost permanently, even if its nodes return later.");
+    out.line("To lose nothing, start those nodes instead.");
+  }
+  throw new MycnetError("usage", "confirmation required; nothing was changed", {
+    remedy: "To proceed, add --yes.",
+  });
+}
+
+function shardOption(
+  { options: { shard: text } }: CommandContext<typeof options>,
+): number | undefined {
+  if (text !== undefined && !/^\d{1,9}$/.test(text)) {
+    throw new MycnetError("usage", `--shard: expected a shard number, not "${text}"`);
+  }
+  return text === undefined ? undefined : Number(text);
+}
+
+async function listLosses(context: CommandContext<typeof options>, name: string): Promise<void> {
+  const { out } = context;
+  const shard = shardOption(context);
+  const all = await readLosses(await AdminClient.open(context), name, shard);
+  const losses = all.filter((it) => it.state !== "none");
+  if (out.json) out.value({ name, losses });
+  else if (losses.length === 0) out.note("No shard has a report of a loss.");
+  else showLosses(out, name, losses);
+}
+
+async function acceptLoss(context: CommandContext<typeof options>, name: string): Promise<void> {
+  const { out, options: { yes } } = context;
+  const shard = shardOption(context);
+  const client = await AdminClient.open(context);
+  if (!yes) refuseUnconfirmed(out, find(await list(client), name), shard);
+  const { shards } = await client.post<{ shards: number[] }>("/api/v1/shards/accept-loss", {
+    name,
+    shard,
+  });
+  if (shards.length === 0) {
+    if (out.json) out.value({ name, shards });
+    else out.note("Nothing was given up: no shard has lost all its copies.");
+    return;
+  }
+  if (!out.json) {
+    out.note(`Accepted the loss of these shards of "${name}": ${printable(shards.join(", "))}.`);
+  }
+  const losses = await awaitLosses(context.runtime.host, client, name, shards);
+  if (out.json) out.value({ name, shards, losses });
+  else showLosses(out, name, losses);
+}
+
+async function overview(context: CommandContext<typeof options>, name?: string): Promise<void> {
+  const { out } = context;
+  const client = await AdminClient.open(context);
+  const view = await list(client);
+  const { silent } = view;
+  const logs = name === undefined ? view.logs : [find(view, name)];
+  const indexes = await readAvailableIndexes(context, client, logs);
+  if (out.json) {
+    const described = logs.map((it) => ({ ...it, indexes: indexes.get(it.name) }));
+    out.value(name === undefined ? { ...view, logs: described } : { ...described[0], silent });
+    return;
+  }
+  if (name !== undefined) showOne(out, logs[0], indexes.get(name));
+  else if (logs.length === 0) out.line("There are no session types. Create one with node.host().");
+  else {
+    showAll(out, logs);
+    for (const it of logs) showUnready(out, it.name, indexes.get(it.name) ?? []);
+  }
+  for (const { node, reason } of silent) out.note(printable(`No data from ${node}: ${reason}`));
+}
+
+/** The arguments after its type, and the options, that a subcommand takes. */
+interface Usage {
+  readonly options: readonly string[];
+  readonly takesKey?: true;
+  readonly takesIndex?: true;
+  readonly takesConditions?: true;
+}
+
+/** @throws `usage` for an argument or option that a subcommand does not take. */
+function checkUsage(context: CommandContext<typeof options>): void {
+  const [verb, type, third, ...conditions] = context.positionals;
+  const verbs: Record<string, Usage> = {
+    ...dataCommands,
+    ...indexCommands,
+    "accept-loss": { options: ["shard", "yes"] },
+    "losses": { options: ["shard"] },
+    "migrate": { options: ["dry-run"] },
+  };
+  // A single argument is a type, even if a subcommand has its name.
+  const isView = type === undefined && verb !== "accept-loss";
+  const [, command] = Object.entries(verbs).find(([it]) => it === verb && type !== undefined) ?? [];
+  if (!isView && command === undefined) {
+    const names = Object.keys(verbs).join(", ");
+    throw new MycnetError("usage", `sessions: expected a type, or one of ${names} and a type`);
+  }
+  const operand = (command?.takesKey && "a key") ?? (command?.takesIndex && "an index");
+  const expected = operand === undefined ? "a type" : `a type and ${operand}`;
+  if (operand !== undefined && third === undefined) {
+    throw new MycnetError("usage", `sessions ${verb}: expected ${expected}`);
+  }
+  const surplus = operand === undefined ? third : conditions[0];
+  if (surplus !== undefined && !command?.takesConditions) {
+    throw new MycnetError("usage", `sessions ${verb}: expected only ${expected}`);
+  }
+  const stray = subcommandOptions
+    .find((it) => (context.options[it] ?? false) !== false && !command?.options.includes(it));
+  if (stray === undefined) return;
+  throw new MycnetError("usage", `--${stray}: does not apply to sessions ${verb ?? "alone"}`);
+}
+
+export const sessions: Command = defineCommand({
+  summary: "Show session types and their shards, and list, find, show or delete sessions.",
+  usage: [
+    "sessions",
+    "sessions <type>",
+    "sessions list <type> [--prefix P] [--states]",
+    "sessions count <type>",
+    "sessions timers <type>",
+    "sessions get <type> <key>",
+    "sessions retry <type> <key>",
+    "sessions delete <type> <key> --yes",
+    "sessions drop <type> --yes",
+    "sessions migrate <type> [--dry-run]",
+    "sessions indexes <type>",
+    "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count]",
+    "sessions check-index <type> <index>",
+    "sessions rebuild-index <type> <index>",
+    "sessions drop-index <type> <index> --yes",
+    "sessions accept-loss <type> [--shard N] --yes",
+    "sessions losses <type> [--shard N]",
+  ],
+  details:
+    "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
+    "`timers` lists the timers that are due, failing or parked, and `retry` runs a session's parked ones again.\n" +
+    "`drop` deletes a type that no node hosts any more.\n" +
+    "`migrate` stores all states in the hosts' stateVersion, which older code cannot read, and counts each version.\n" +
+    "`query` takes a value for each field of the index, and bounds of its ordered field such as rank:gte=3\n" +
+    "(gt, gte, lt, lte). A value is a number (30), bigint (30n), date (2026-01-31, 2026-01-31T09:30:00Z), true,\n" +
+    "false or null. Anything else is a string, and so is text in double quotes: zip='\"30\"'.\n" +
+    "`check-index` compares an index with the sessions, and fails if it finds faults.\n" +
+    "`accept-loss` restarts shards whose in-sync copies are all gone, which loses acknowledged changes.\n" +
+    "Without --yes, it only shows the affected shards. `losses` shows again what it has named as lost.",
+  maxPositionals: Infinity,
+  options,
+  async run(context) {
+    const [name, type, operand] = context.positionals;
+    checkUsage(context);
+    if (type === undefined) await overview(context, name);
+    else if (name === "accept-loss") await acceptLoss(context, type);
+    else if (name === "losses") await listLosses(context, type);
+    else if (name === "migrate") await migrate(context, type);
+    else await (indexCommands[name] ?? dataCommands[name]).run(context, type, operand);
+    return exitCodes.ok;
+  },
+});

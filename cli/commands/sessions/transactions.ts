@@ -1,0 +1,68 @@
+/** `mycnet transactions`: lists unfinished transactions, and resolves those in doubt. */
+import type { PendingTransaction } from "../../../core/contracts/transactions.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { type Command, defineCommand } from "../../command.ts";
+import { type Cell, exitCodes, type Output } from "../../output.ts";
+
+const path = "/api/v1/transactions";
+
+function list(client: AdminClient): Promise<{ transactions: PendingTransaction[] }> {
+  const remedy = 'Add "transactions": {} to mycnet.plugins, or upgrade the node.';
+  return client.getFromPlugin(path, "transactions are not enabled on this node", remedy);
+}
+
+function age(ms: number): string {
+  if (ms < 120_000) return `${(ms / 1000).toFixed(1)} s`;
+  return ms < 7_200_000 ? `${Math.floor(ms / 60_000)} min` : `${Math.floor(ms / 3_600_000)} h`;
+}
+
+function show(out: Output, pending: readonly PendingTransaction[]): void {
+  if (out.json) return out.value({ transactions: pending });
+  if (pending.length === 0) return out.line("There are no unfinished transactions.");
+  out.table(
+    ["ID", "STATE", "AGE", "COORDINATOR", "PARTICIPANTS", "REASON"],
+    pending.map((it): Cell[] => [
+      it.id,
+      it.state === "in doubt" ? ["red", it.state] : it.state,
+      age(it.ageMs),
+      it.coordinator,
+      it.participants.join(", "),
+      it.reason,
+    ]),
+  );
+}
+
+export const transactions: Command = defineCommand({
+  summary: "List unfinished transactions, and resolve those in doubt.",
+  usage: ["transactions", "transactions commit <id> --yes", "transactions abort <id> --yes"],
+  details:
+    "A transaction is in doubt only after the coordination store was restored or replaced. It keeps\n" +
+    "its locks until you commit or abort it. First check whether any participant has its changes.",
+  maxPositionals: 2,
+  options: {
+    ...adminOptions,
+    yes: { type: "boolean", short: "y", description: "Confirm the decision." },
+  },
+  async run(context) {
+    const { out, options: { yes }, positionals: [outcome, id] } = context;
+    if (outcome !== undefined && (!["commit", "abort"].includes(outcome) || id === undefined)) {
+      const message = `transactions ${outcome}: expected commit or abort, and a transaction id`;
+      throw new MycnetError("usage", message);
+    }
+    if (outcome !== undefined && !yes) {
+      throw new MycnetError("usage", "confirmation required; nothing was changed", {
+        remedy: "A wrong decision leaves the transaction partly applied. To proceed, add --yes.",
+      });
+    }
+    const client = await AdminClient.open(context);
+    const { transactions: pending } = await list(client);
+    if (outcome === undefined) show(out, pending);
+    else {
+      await client.post(`${path}/resolve`, { id, outcome });
+      if (out.json) out.value({ id, outcome });
+      else out.note(`The decision is stored. The participants of ${id} will ${outcome}.`);
+    }
+    return exitCodes.ok;
+  },
+});
