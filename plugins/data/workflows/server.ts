@@ -20,6 +20,7 @@ import { Connection } from "./connection.ts";
 import { runCacheBytes } from "./host/run_cache_size.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";
 import { workflowRoutes } from "./routes.ts";
+import { hideBodyRejections } from "./run/rejections.ts";
 import { CommitComparison } from "./run_comparison.ts";
 import type { NodeParts } from "./run/task.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
@@ -64,11 +65,13 @@ export function startServer(
   contribute(healthSources, () => hosting.health());
   for (const family of hosting.metrics()) contribute(metricFamilies, family);
   contribute(restoreComparisons, () => new CommitComparison());
+  let hiding: Disposable | undefined;
   let following: AsyncDisposable | undefined;
   const followRestores = (engine: Coordination): Disposable =>
     followKey(host, engine, undonePeriods, (it) => parts.undonePeriods = decodePeriods(it));
   return {
     host(definition, body, options = {}) {
+      hiding ??= own(hideBodyRejections());
       following ??= needs.engines.each(followRestores);
       return hosting.host(definition, body as never, options);
     },

@@ -9,6 +9,7 @@ import { isSetAside, needsUndo, type StepRecord } from "../records.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";
 import { anyValue, DryRun, type Pause } from "../run/dry_run.ts";
 import { endingOf } from "../run/ending.ts";
+import { hideBodyRejections } from "../run/rejections.ts";
 import { RenameGuard } from "../run/renames.ts";
 import type { Version } from "../run/task.ts";
 import { type BackupRun, unfinishedRuns } from "./backup_runs.ts";
@@ -27,6 +28,7 @@ export async function* checkRuns(
   backup: BackupSource,
   code: readonly WorkflowCode[],
 ): AsyncGenerator<WorkflowFinding> {
+  using _hiding = hideBodyRejections();
   const workflows = versionsOf(code);
   const file = backupFileOf(host, "checkWorkflows", backup);
   for await (const run of unfinishedRuns(host, file, new Set(workflows.keys()))) {

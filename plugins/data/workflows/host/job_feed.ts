@@ -1,4 +1,13 @@
-/** Fetches the outcomes of one shard's jobs from one queue (plugins/shared/shards/watched_jobs.ts). */
+/**
+ * Fetches the outcomes of one shard's jobs from one queue (plugins/shared/shards/watched_jobs.ts).
+ *
+ * Requests follow each other, and each acknowledges the outcomes that the shard has committed. The
+ * queue holds a request until a job ends (a long poll).
+ *
+ * Before a run lets a timeout win against a job, it must know that the job did not end earlier. It
+ * then has the feed _catch up_: the long poll is cancelled, and requests are answered at once until
+ * the queue has nothing left. If the queue is down, runs stop waiting for it after a while.
+ */
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
@@ -26,15 +35,18 @@ export class JobFeed {
   readonly #apply: (page: OutcomePage) => void;
   readonly #answered = new Condition();
   /** The shard has the outcomes of all jobs that ended before this wall-clock time. */
-  #completeAt = -Infinity;
-  #requests = 0;
-  /** The latest request after which the queue had no further outcomes. */
-  #completeRequest = 0;
-  /** No request may be held until this one is complete. */
-  #wantedRequest = 1;
-  #heldRequest: AbortController | undefined;
+  #knownUntil = -Infinity;
+  /** The number of the latest request that was sent. */
+  #lastSent = 0;
+  /** The number of the latest request that left no outcome in the queue. */
+  #lastEmptied = 0;
+  /** The feed catches up until this request, or a later one, has emptied the queue. */
+  #catchUpTarget = 1;
+  /** Cancels the request in flight, if that is a long poll. */
+  #longPoll: AbortController | undefined;
+  /** The queue's history at its last answer. A restore changes it, and ends a long poll. */
   #history: string | undefined;
-  #failure = "it does not answer";
+  #lastFailure = "it does not answer";
 
   /** @param apply stores the outcomes of a page. */
   constructor(
@@ -48,30 +60,36 @@ export class JobFeed {
     void this.#run();
   }
 
-  /** True if no job has ended before a time without the shard knowing, or if it cannot find out. */
-  isCompleteAt(time: number): boolean {
-    return time <= this.#completeAt || this.problem !== undefined;
+  /** True if a run must call {@linkcode catchUp} before it acts on something at this time. */
+  needsCatchUp(time: number): boolean {
+    const hasGivenUp = this.problem !== undefined;
+    return time > this.#knownUntil && !hasGivenUp;
   }
 
-  /** Resolves once that holds for the present. */
+  /** Fetches the outcomes of all jobs that have ended so far. It gives up after `patienceMs`. */
   async catchUp(): Promise<void> {
     const { shard, workflow } = this.#owner;
-    const wanted = this.#requests + 1;
-    this.#wantedRequest = wanted;
-    this.#heldRequest?.abort();
-    const isDone = () => this.#completeRequest >= wanted || this.problem !== undefined;
+    const target = this.#startCatchingUp();
+    const isDone = () => this.#lastEmptied >= target || this.problem !== undefined;
     const answered = this.#answered.until(isDone, shard.signal).catch(() => {});
     await raceTimeout(workflow.parts.host, patienceMs, answered, () => {
-      this.giveUp(this.#failure);
+      this.giveUp(this.#lastFailure);
     });
   }
 
   /** Keeps runs from waiting for the queue until it answers again. */
   giveUp(reason: string): void {
     this.problem = reason;
-    this.#wantedRequest = this.#requests + 1;
-    this.#heldRequest?.abort();
+    // A long poll would not show that the queue is back.
+    this.#startCatchingUp();
     this.#answered.changed();
+  }
+
+  /** Returns the number of the next request. The one in flight was sent too early to count. */
+  #startCatchingUp(): number {
+    this.#catchUpTarget = this.#lastSent + 1;
+    this.#longPoll?.abort();
+    return this.#catchUpTarget;
   }
 
   async #run(): Promise<void> {
@@ -89,7 +107,7 @@ export class JobFeed {
         failures = 0;
       } catch (error) {
         if (abort.signal.aborted) continue;
-        this.#failure = textOf(error);
+        this.#lastFailure = textOf(error);
         await backOff(host, retries, failures++, abort.signal);
       }
     }
@@ -98,21 +116,21 @@ export class JobFeed {
   /** Applies the next page, and returns its positions. */
   async #fetch(acknowledged: readonly string[], abort: AbortController): Promise<string[]> {
     const { shard, store, workflow } = this.#owner;
-    const number = ++this.#requests;
+    const number = ++this.#lastSent;
     const sentAt = store.time;
-    const waits = this.#completeRequest >= this.#wantedRequest;
-    const waitsIn = waits ? this.#history : undefined;
-    this.#heldRequest = waits ? abort : undefined;
+    const isLongPoll = this.#lastEmptied >= this.#catchUpTarget;
+    const waitsIn = isLongPoll ? this.#history : undefined;
+    this.#longPoll = isLongPoll ? abort : undefined;
     const request = { type: workflow.name, shard: shard.number, acknowledged, waitsIn };
     const page = await watchedJobsOf(workflow.parts).outcomes(this.#queue, request, abort.signal);
-    this.#heldRequest = undefined;
+    this.#longPoll = undefined;
     shard.signal.throwIfAborted();
     this.#apply(page);
     this.problem = undefined;
     this.#history = page.history;
     if (!page.hasMore) {
-      this.#completeAt = sentAt;
-      this.#completeRequest = number;
+      this.#knownUntil = sentAt;
+      this.#lastEmptied = number;
       this.#answered.changed();
     }
     return page.outcomes.map(([position]) => position);

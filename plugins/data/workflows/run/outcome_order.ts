@@ -47,7 +47,7 @@ export class OutcomeOrder {
     if (this.#cleared?.has(task)) return false;
     // One queue reports its outcomes in order.
     const own = task.spec.kind === "job" ? task.step.target!.name : undefined;
-    return queues.values().some((it) => it !== own && !this.#jobs.feedOf(it).isCompleteAt(at));
+    return queues.values().some((it) => it !== own && this.#jobs.feedOf(it).needsCatchUp(at));
   }
 
   async #catchUp(queues: ReadonlySet<string>, held: ReadonlySet<Task>): Promise<void> {

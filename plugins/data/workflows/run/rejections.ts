@@ -2,9 +2,11 @@
  * Keeps the rejections of a body's promises from the program's error reporters.
  *
  * A branch that is awaited later may fail first. That is an unhandled rejection, which would end
- * each host that replays the run. A listener cannot hide it: Deno calls the global listeners in the
- * order of their registration, even those that capture. So the event is taken out before that, in
- * `globalThis.dispatchEvent`.
+ * each host that replays the run. A listener prevents that.
+ *
+ * But Deno calls the global listeners in the order of their registration, even those that capture,
+ * so a reporter that was set up first would still see the event. While workflows are hosted,
+ * {@linkcode hideBodyRejections} therefore takes it out before any listener.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import {
@@ -21,7 +23,7 @@ import {
 const bodies = new AsyncLocalStorage<BodyRejections | undefined>();
 /** The promises whose rejection was hidden. Their `rejectionhandled` event is hidden too. */
 const hidden = new WeakMap<Promise<unknown>, BodyRejections>();
-let isIntercepting = false;
+let isListening = false;
 
 /** The rejected promises of one execution of a body that nothing awaits. */
 export class BodyRejections {
@@ -46,7 +48,7 @@ export class BodyRejections {
   }
 
   #inside<T>(body: () => T): T {
-    if (!isIntercepting) interceptEvents();
+    if (!isListening) listen();
     return bodies.run(this, body);
   }
 
@@ -74,18 +76,44 @@ export class BodyRejections {
   }
 }
 
-/** It is never undone, because a dropped body may still reject. */
-function interceptEvents(): void {
-  isIntercepting = true;
-  const dispatch = globalThis.dispatchEvent;
-  Object.defineProperty(globalThis, "dispatchEvent", {
-    value(this: EventTarget, event: Event): boolean {
-      if (event instanceof PromiseRejectionEvent && takeBodyEvent(event)) return false;
-      return dispatch.call(this, event);
-    },
-    writable: true,
-    configurable: true,
+/** The listeners stay, because a dropped body may still reject. */
+function listen(): void {
+  isListening = true;
+  for (const type of ["unhandledrejection", "rejectionhandled"] as const) {
+    globalThis.addEventListener(type, (event) => {
+      if (takeBodyEvent(event)) event.stopImmediatePropagation();
+    });
+  }
+}
+
+let wrapperUsers = 0;
+let wrapper: Disposable | undefined;
+
+/** Hides the events of bodies from all other listeners, until every caller has disposed of it. */
+export function hideBodyRejections(): Disposable {
+  wrapperUsers++;
+  if (wrapperUsers === 1) wrapper = wrapDispatch();
+  const use = new DisposableStack();
+  use.defer(() => {
+    wrapperUsers--;
+    if (wrapperUsers === 0) wrapper![Symbol.dispose]();
   });
+  return use;
+}
+
+function wrapDispatch(): Disposable {
+  const original = globalThis.dispatchEvent;
+  function dispatch(this: EventTarget, event: Event): boolean {
+    if (event instanceof PromiseRejectionEvent && takeBodyEvent(event)) return false;
+    return original.call(this, event);
+  }
+  globalThis.dispatchEvent = dispatch;
+  return {
+    [Symbol.dispose]() {
+      // Another library may have wrapped it since.
+      if (globalThis.dispatchEvent === dispatch) globalThis.dispatchEvent = original;
+    },
+  };
 }
 
 /** Handles an event, and returns true, if it is about a body's promise. */

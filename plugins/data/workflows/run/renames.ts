@@ -1,34 +1,27 @@
 /**
  * Tells a renamed step from an added one before it runs, since its effect would repeat.
  *
- * Both are a new name at a place that the run has been past. But only behind an added step does the
- * body still reach all stored steps. A trial finds that out: a dry run in which each step without
- * an outcome gets a placeholder.
+ * Suppose a run has stored "charge" and "ship", and after a deploy its body starts with "pay":
+ *
+ * - If "pay" was added, the body goes on to "charge". So "pay" may run.
+ * - If "charge" was renamed, the body never reaches it. The run blocks instead of paying twice.
+ *
+ * Here "pay" is a _suspect_, and "charge" is _missing_: it has had an effect, and is not reached yet.
+ * A step whose name is still in the body's source is not missing. For the others, a trial decides
+ * (trial.ts).
  */
 import { mayHaveEffect, needsUndo, type StepRecord } from "../records.ts";
 import { describeLostUndo, hasEffects } from "./changes.ts";
-import { anyValue, DryRun, type Pause, type StoredRun } from "./dry_run.ts";
+import { DryRun, type Pause, type StoredRun } from "./dry_run.ts";
 import type { Replay } from "./replay.ts";
 import type { Task } from "./task.ts";
-
-/** One trial each, so that a condition on a new step's result goes both ways. */
-const placeholders: readonly (() => unknown)[] = [anyValue, () => undefined];
-/** A trial gives out this many placeholders, and ten more for each stored step. */
-const minPlaceholders = 1000;
-
-/** The outcome of a trial. */
-interface Trial {
-  /** The first of the wanted steps that the body did not reach. */
-  readonly missed: StepRecord | undefined;
-  /** The names of the steps that got placeholders. */
-  readonly assumed: ReadonlySet<string>;
-}
+import { tryToReach } from "./trial.ts";
 
 /** Guards one execution of a body. It sets the replay's `mismatch` if the run must block. */
 export class RenameGuard {
   readonly #run: StoredRun;
   readonly #replay: Replay;
-  readonly #pause: Pause;
+  readonly #newDryRun: () => DryRun;
   /** The added steps that may run without another trial. */
   #cleared: ReadonlySet<string> = new Set();
   /** True once a trial has reached all steps that have an undo. */
@@ -37,7 +30,7 @@ export class RenameGuard {
   constructor(run: StoredRun, replay: Replay, pause: Pause) {
     this.#run = run;
     this.#replay = replay;
-    this.#pause = pause;
+    this.#newDryRun = () => new DryRun(run, replay.version, pause);
   }
 
   /**
@@ -46,34 +39,47 @@ export class RenameGuard {
    */
   review(): Promise<void> | undefined {
     const replay = this.#replay;
-    if (replay.unreached.size === 0) return undefined;
-    // A run that is ending starts a new step only on its way to an undo.
-    if (this.#run.record.ending && !replay.unreached.values().some(needsUndo)) return undefined;
-    if (!replay.isCatchingUp && replay.end === undefined) this.#markSkipped();
-    const starting = replay.opened.filter(({ step }) => step.index < 0 && hasEffects(step));
+    if (!this.#hasStepsAtRisk) return undefined;
+    const hasPassedStoredSteps = !replay.isCatchingUp && replay.end === undefined;
+    if (hasPassedStoredSteps) this.#markSkipped();
+
+    const starting = replay.opened.filter(({ step }) => isUnstored(step) && hasEffects(step));
     if (starting.length === 0) return undefined;
+
     const rename = this.#describeRenameAfterRetry(starting);
     if (rename !== undefined) {
       replay.mismatch ??= rename;
       return Promise.resolve();
     }
-    const suspects = starting.filter(({ step, spec }) =>
-      step.change === "added" && !spec.options?.isNew && !this.#cleared.has(step.name)
-    );
+
+    const suspects = starting.filter((it) => this.#isSuspect(it));
     if (suspects.length > 0) {
       const missing = this.#missingSteps(suspects);
       return missing.length > 0 ? this.#tryAdditions(suspects, missing) : undefined;
     }
-    // The author vouches for an addition, and the steps behind it get their own review.
-    const isAddition = starting.every(({ step }) => step.change === "added");
-    return isAddition ? undefined : this.reviewUndos();
+
+    // These have `isNew` or have passed a trial. The steps behind them get their own review.
+    const areAllAdded = starting.every(({ step }) => step.change === "added");
+    return areAllAdded ? undefined : this.reviewUndos();
+  }
+
+  /** True if the body has not reached a stored step that a new one could replace. */
+  get #hasStepsAtRisk(): boolean {
+    const { unreached } = this.#replay;
+    // A run that is ending starts a new step only on its way to an undo.
+    return this.#run.record.ending ? unreached.values().some(needsUndo) : unreached.size > 0;
+  }
+
+  /** True for a new step at a place that the run has passed, unless it is known to be an addition. */
+  #isSuspect({ step, spec }: Task): boolean {
+    return step.change === "added" && !spec.options?.isNew && !this.#cleared.has(step.name);
   }
 
   /** Like `review`, for whether the body can still reach each step that has an undo. */
   reviewUndos(): Promise<void> | undefined {
     const missing = this.#reachesUndos ? [] : this.#missingSteps([]).filter(needsUndo);
     if (missing.length === 0) return undefined;
-    return this.#tryToReach(missing).then(({ missed }) => {
+    return tryToReach(this.#newDryRun, missing).then(({ missed }) => {
       if (missed === undefined) this.#reachesUndos = true;
       else this.#replay.mismatch ??= describeLostUndo(missed);
     });
@@ -121,46 +127,14 @@ export class RenameGuard {
 
   async #tryAdditions(suspects: readonly Task[], missing: readonly StepRecord[]): Promise<void> {
     const names = suspects.map((it) => it.step.name);
-    const { missed, assumed } = await this.#tryToReach(missing);
+    const { missed, assumed } = await tryToReach(this.#newDryRun, missing);
     if (missed === undefined) this.#cleared = new Set([...names, ...assumed]);
     else this.#replay.mismatch ??= describeRename(missed, names[0]);
   }
-
-  /** Returns the first trial that reaches all these steps, or else the first trial. */
-  async #tryToReach(wanted: readonly StepRecord[]): Promise<Trial> {
-    let first: Trial | undefined;
-    for (const placeholder of placeholders) {
-      const trial = await this.#runTrial(wanted, placeholder);
-      if (trial.missed === undefined) return trial;
-      first ??= trial;
-    }
-    return first!;
-  }
-
-  async #runTrial(wanted: readonly StepRecord[], placeholder: () => unknown): Promise<Trial> {
-    const dry = new DryRun(this.#run, this.#replay.version, this.#pause);
-    const { replay } = dry;
-    const limit = minPlaceholders + 10 * dry.steps.length;
-    const left = wanted.toReversed();
-    const assumed = new Set<string>();
-    const open: StepRecord[] = [];
-    await dry.start();
-    while (true) {
-      while (left.length > 0 && !replay.unreached.has(left.at(-1)!.name)) left.pop();
-      open.push(...dry.takeOpenedSteps());
-      const isOver = replay.end !== undefined || open.length === 0 || assumed.size >= limit;
-      if (left.length === 0 || isOver) return { missed: left.at(-1), assumed };
-      const step = takeNext(open);
-      assumed.add(step.name);
-      await dry.assume(step, placeholder());
-    }
-  }
 }
 
-/** Steps with effects end first, so that no timeout wins a race against them. */
-function takeNext(open: StepRecord[]): StepRecord {
-  const at = Math.max(0, open.findIndex(hasEffects));
-  return open.splice(at, 1)[0];
+function isUnstored(step: StepRecord): boolean {
+  return step.index < 0;
 }
 
 /** True if a step has had an effect, or may have. A repair's stand-in for a lost row has not. */

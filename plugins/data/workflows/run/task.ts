@@ -65,7 +65,7 @@ export interface Task {
 /** The outcomes of one queue's jobs, as a run sees them. See host/job_feed.ts. */
 export interface QueueFeed {
   readonly problem: string | undefined;
-  isCompleteAt(time: number): boolean;
+  needsCatchUp(time: number): boolean;
   catchUp(): Promise<void>;
   giveUp(reason: string): void;
 }

@@ -1,0 +1,62 @@
+/**
+ * A trial finds out whether a body still reaches some stored steps. It is a dry run in which each step
+ * without an outcome gets a placeholder as its result.
+ */
+import type { StepRecord } from "../records.ts";
+import { hasEffects } from "./changes.ts";
+import { anyValue, DryRun } from "./dry_run.ts";
+
+/** One trial each, so that a condition on a new step's result goes both ways. */
+const placeholders: readonly (() => unknown)[] = [anyValue, () => undefined];
+/** A trial gives out this many placeholders, and ten more for each stored step. */
+const minPlaceholders = 1000;
+
+/** The outcome of a trial. */
+export interface Trial {
+  /** The first of the wanted steps that the body did not reach. */
+  readonly missed: StepRecord | undefined;
+  /** The names of the steps that got placeholders. */
+  readonly assumed: ReadonlySet<string>;
+}
+
+/** Returns the first trial that reaches all these steps, or else the first trial. */
+export async function tryToReach(
+  newDryRun: () => DryRun,
+  wanted: readonly StepRecord[],
+): Promise<Trial> {
+  let first: Trial | undefined;
+  for (const placeholder of placeholders) {
+    const trial = await runTrial(newDryRun(), wanted, placeholder);
+    if (trial.missed === undefined) return trial;
+    first ??= trial;
+  }
+  return first!;
+}
+
+async function runTrial(
+  dry: DryRun,
+  wanted: readonly StepRecord[],
+  placeholder: () => unknown,
+): Promise<Trial> {
+  const { replay } = dry;
+  const limit = minPlaceholders + 10 * dry.steps.length;
+  const left = wanted.toReversed();
+  const assumed = new Set<string>();
+  const open: StepRecord[] = [];
+  await dry.start();
+  while (true) {
+    while (left.length > 0 && !replay.unreached.has(left.at(-1)!.name)) left.pop();
+    open.push(...dry.takeOpenedSteps());
+    const isOver = replay.end !== undefined || open.length === 0 || assumed.size >= limit;
+    if (left.length === 0 || isOver) return { missed: left.at(-1), assumed };
+    const step = takeNext(open);
+    assumed.add(step.name);
+    await dry.assume(step, placeholder());
+  }
+}
+
+/** Steps with effects end first, so that no timeout wins a race against them. */
+function takeNext(open: StepRecord[]): StepRecord {
+  const at = Math.max(0, open.findIndex(hasEffects));
+  return open.splice(at, 1)[0];
+}
