@@ -12,6 +12,7 @@ import {
   readGreeting,
   readReachAnswer,
 } from "@mycnet/protocols/joining";
+import { hasTrait } from "../../core/kernel/error_traits.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { JoinConversation } from "../../plugins/cluster/identity/join_conversation.ts";
 import { authorityHash, parsePem } from "../../plugins/shared/certificates/credentials.ts";
@@ -73,14 +74,7 @@ export async function askToJoin(
 
 /** Whether an error may not recur at another address or on a retry. */
 export function isTransient(error: unknown): boolean {
-  const codes: readonly unknown[] = [
-    "unreachable",
-    "timeout",
-    "link_lost",
-    "overloaded",
-    "unavailable",
-  ];
-  return codes.includes((error as { readonly code?: unknown } | undefined)?.code);
+  return hasTrait(error, "transient");
 }
 
 async function askAt(

@@ -140,7 +140,7 @@ export interface ShardPrimary {
   hold?(): Disposable;
   /**
    * Asks to move the shard to a host with a higher `version`, for work that this one cannot do.
-   * @returns false if there is no such host, or a host of release 3 prevents the move.
+   * @returns false if there is no such host.
    */
   requestNewerHost?(): boolean;
 }

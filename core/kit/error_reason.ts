@@ -10,16 +10,17 @@ const reasons = [
   "memory_short",
   "newer_state",
   "type_retired",
+  "not_hosted",
+  "awaits_newer_host",
 ] as const;
 
 /** The value of an error's `details.reason`. */
 export type ErrorReason = (typeof reasons)[number];
 
-/** Nodes of release 3 and earlier send no reason, and are recognized by code and message. */
+/** Release 5 does not send these reasons, so they are recognized by code and message. */
 const olderMessages: readonly (readonly [ErrorReason, code: string, message: RegExp])[] = [
-  ["no_route", "not_found", /^nothing is served/],
-  ["leave_blocked", "unavailable", /cannot leave/],
-  ["unknown_method", "not_found", / has no method /],
+  ["not_hosted", "unavailable", /that node does not host the type$/],
+  ["awaits_newer_host", "unavailable", /the shard moves to a newer host/],
 ];
 
 /**
@@ -31,7 +32,7 @@ export function statedReason(error: unknown): ErrorReason | undefined {
   return reasons.find((it) => it === reason);
 }
 
-/** Returns the reason of an error from this node or from a node of any release. */
+/** Returns the reason of an error from this node or from a node of the previous release. */
 export function errorReason(error: unknown): ErrorReason | undefined {
   const { message } = partsOf(error, "message");
   return statedReason(error) ??

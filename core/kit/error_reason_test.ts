@@ -16,6 +16,12 @@ Deno.test("an application's details are no reason, and are not passed on", () =>
 });
 
 Deno.test("an older node's error is recognized by its code and message", () => {
-  assert.equal(errorReason(new MycnetError("not_found", "nothing is served at /x")), "no_route");
-  assert.equal(errorReason(new MycnetError("internal", "nothing is served at /x")), undefined);
+  assert.equal(
+    errorReason(new MycnetError("unavailable", "that node does not host the type")),
+    "not_hosted",
+  );
+  assert.equal(
+    errorReason(new MycnetError("internal", "that node does not host the type")),
+    undefined,
+  );
 });

@@ -3,6 +3,7 @@ import type { CallContext, CallOptions, ServiceDefinition } from "../contracts/s
 import { sessionLimits } from "../contracts/sessions.ts";
 import type { ParentCall } from "./call_context.ts";
 import { isSessionType } from "./define_service.ts";
+import type { ErrorReason } from "./error_reason.ts";
 import { CallError } from "./failure.ts";
 
 /** The session fields of a call. A retry has the same `client` and `sequence`. */
@@ -62,8 +63,9 @@ export function isFeedInterrupted(details: unknown): boolean {
 export const controlMethod = "mycnetTransaction";
 
 /** The error with which a host has the caller look up the key's owner again and retry. */
-export function notOwner(message: string, mayHaveRun: boolean): CallError {
-  return new CallError("unavailable", message, { mayHaveRun, details: { notOwner: true } });
+export function notOwner(message: string, mayHaveRun: boolean, reason?: ErrorReason): CallError {
+  const details = { notOwner: true, ...reason && { reason } };
+  return new CallError("unavailable", message, { mayHaveRun, details });
 }
 
 /** Returns true for the `details` of a {@linkcode notOwner} error. */

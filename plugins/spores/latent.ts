@@ -32,7 +32,6 @@ import {
   spores,
   sporesCaughtUp,
 } from "../../core/contracts/spores.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
 import { transport } from "../../core/contracts/transport.ts";
 import { duration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
@@ -47,7 +46,6 @@ import { BootGate } from "../shared/node/readiness.ts";
 import { ownNames } from "../shared/node/removed_nodes.ts";
 import { Announcements } from "./announcements.ts";
 import type { NodeEntry } from "./kinds.ts";
-import { OldDirectoryPeers } from "./old_directory.ts";
 import { LatentHolder } from "./latent_holder.ts";
 
 /**
@@ -91,7 +89,6 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     const exchange = own(
       new LinkExchange({ id, self, type, host, spores, peers, isAlive, config, booting }),
     );
-    scope.contribute(healthSources, () => exchange.oldPeers.health());
     scope.contribute(sporeExchange, exchange);
     const { signal } = scope;
     const { synchronize } = exchange;
@@ -162,7 +159,6 @@ export class LinkExchange implements LatentExchange, Disposable {
 
   readonly id: string;
   readonly tier = "latent";
-  readonly oldPeers: OldDirectoryPeers;
   readonly #dependencies: LinkExchangeDependencies;
   readonly #gossip: SporeGossip<PeerLink>;
   readonly #sending = new Set<PeerLink>();
@@ -177,7 +173,6 @@ export class LinkExchange implements LatentExchange, Disposable {
     const { id, self, type, host, spores, peers, isAlive, config } = this.#dependencies =
       dependencies;
     this.id = id;
-    this.oldPeers = this.#stop.use(new OldDirectoryPeers(host));
     const boot = this.#stop.use(
       new BootGate(host, dependencies.booting, () => {
         for (const kind of ["node", "services"]) gossip.spread(`${kind}/${self}`);
@@ -215,7 +210,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     });
     this.#stop.use(peers.handle(frameType, {
       message: (link, _fields, body) => {
-        if (!this.oldPeers.takes(link, body)) gossip.handleMessage(link, body, spores.now);
+        gossip.handleMessage(link, body, spores.now);
       },
     }));
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {

@@ -2,6 +2,7 @@
 import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join } from "node:path";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { backoffMs } from "../../../core/kit/time.ts";
@@ -84,24 +85,12 @@ export interface CopiedTree {
  * progress count towards the limit: an attempt that moved bytes resets the count.
  */
 
-/** The codes of transient errors. */
-const transientCodes = new Set([
-  "closed",
-  "deadline_exceeded",
-  "link_lost",
-  "node_unreachable",
-  "overloaded",
-  "timeout",
-  "unavailable",
-  "undelivered",
-  "unreachable",
-]);
 /** Half of each delay is random, so that many copies to one node do not retry at once. */
 const backoff = { initial: 100, cap: 5000, least: 0.5 };
 
 /** Whether an error is transient. */
 export function isTransient(error: unknown): boolean {
-  return transientCodes.has(codeOf(error) ?? "");
+  return hasTrait(error, "transient", "closed");
 }
 
 /**

@@ -1,6 +1,7 @@
 /** `mycnet leave`: takes a node out of the cluster without losing the quorum or shards. */
 import { textOf } from "@mycnet/protocols/text";
 import type { NodeReport } from "../../../core/contracts/node.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
@@ -10,8 +11,6 @@ import { errorReason } from "../../../core/kit/error_reason.ts";
 
 /** How long the node has to drain and stop after its handover, in ms. */
 const stopMs = 120_000;
-/** The error codes of a report request to a node that has stopped. */
-const goneCodes = ["unknown_peer", "unreachable", "undelivered", "timeout", "deadline_exceeded"];
 
 /** How long a node may be silent during its handover, in ms. */
 const silenceMs = 15_000;
@@ -123,7 +122,7 @@ export const leave: Command = defineCommand({
     }
     const path = `${maintenancePath}/${encodeURIComponent(id)}`;
     const { generation } = await client.get<NodeReport>(path).catch((cause) => {
-      if (codeOf(cause) === "unknown_peer" || !goneCodes.includes(codeOf(cause) ?? "")) throw cause;
+      if (!hasTrait(cause, "silent")) throw cause;
       throw new MycnetError(
         "unreachable",
         `"${id}" does not respond, so it cannot hand over its vote`,
@@ -148,7 +147,9 @@ export const leave: Command = defineCommand({
       } catch (error) {
         context.signal.throwIfAborted();
         const code = codeOf(error) ?? "";
-        const isGone = id === self ? code === "node_unreachable" : goneCodes.includes(code);
+        const isGone = id === self
+          ? code === "node_unreachable"
+          : hasTrait(error, "silent", "unknown_peer");
         if (isGone) return undefined;
         if (code === "node_unreachable") throw error;
         return {};

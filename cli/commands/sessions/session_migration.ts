@@ -1,13 +1,9 @@
 /** `mycnet sessions migrate`. */
 import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import {
-  addCounts,
-  emptyCounts,
-  type MigrationCounts,
-  type MigrationStep,
-} from "../../../plugins/shared/views/migration_views.ts";
+import { addCounts, emptyCounts, type MigrationCounts, type MigrationStep } from "../../../plugins/shared/views/migration_views.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
 import { ask, dataOptions, showKey } from "./session_data.ts";
@@ -23,13 +19,6 @@ type Context = CommandContext<typeof migrationOptions>;
 /** How long a migration that has begun waits for the cluster, in ms. */
 const outageMs = 120_000;
 const retries = { initial: 500, cap: 5000, least: 0.5 };
-const transientCodes: readonly unknown[] = [
-  "unavailable",
-  "no_quorum",
-  "closed",
-  "timeout",
-  "node_unreachable",
-];
 
 /** Stores all sessions of a type in the version of its hosts. @throws `conflict` if any has failed. */
 export async function migrate(context: Context, type: string): Promise<void> {
@@ -67,7 +56,7 @@ async function retryStep(context: Context, after: string): Promise<MigrationStep
     try {
       return await requestStep(context, after);
     } catch (error) {
-      const isTransient = transientCodes.includes(codeOf(error));
+      const isTransient = hasTrait(error, "transient", "closed");
       if (!isTransient || signal.aborted || host.now() >= untilMs) throw error;
       if (!out.json) out.note(printable(`Retrying: ${textOf(error)}`));
       await backOff(host, retries, failures, signal);

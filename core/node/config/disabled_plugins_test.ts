@@ -8,12 +8,12 @@ Deno.test("false for an unknown plugin gets one warning with its remedy", () => 
   const remedies: unknown[] = [];
   const disabled = new DisabledPlugins(catalog, { warn: (_, it) => remedies.push(it?.remedy) });
   disabled.check({ plugins: { lan: { use: "tcp" } } });
-  const names = ["cron", "queues", "promethues", "nothing-alike", "quic", "lan"];
+  const names = ["suspects", "queues", "promethues", "nothing-alike", "quic", "lan"];
   const plugins = Object.fromEntries(names.map((it) => [it, false]));
   disabled.check({ plugins });
   disabled.check({ plugins });
   assert.deepEqual(remedies, [
-    'Remove the entry: "mycnet.cron" cannot be disabled.',
+    'Remove the entry: "mycnet.suspects" cannot be disabled.',
     'Did you mean "mycnet.queues"?',
     'Did you mean "prometheus"?',
     "Remove the entry, or correct it: `mycnet schema` lists the names.",
@@ -23,7 +23,7 @@ Deno.test("false for an unknown plugin gets one warning with its remedy", () => 
 Deno.test("false for a built-in plugin's short name is not called unknown", () => {
   const messages: string[] = [];
   const disabled = new DisabledPlugins(catalog, { warn: (it) => messages.push(it) });
-  disabled.check({ plugins: { cron: false, queues: false, promethues: false } });
+  disabled.check({ plugins: { suspects: false, queues: false, promethues: false } });
   assert.deepEqual(messages, [
     "Ignoring false for a plugin that is always on",
     'Ignoring false for a plugin whose name lacks "mycnet."',
@@ -43,10 +43,10 @@ Deno.test("a node starts with the warning, and has none for an instance of its f
     const keys: unknown[] = [];
     await using _node = await createNode({
       config,
-      plugins: { lan: false, cron: false },
+      plugins: { lan: false, suspects: false },
       log: (_, message, fields) => void (/^Ignoring false/.test(message) && keys.push(fields.key)),
     });
-    assert.deepEqual(keys, ["mycnet.plugins.cron"]);
+    assert.deepEqual(keys, ["mycnet.plugins.suspects"]);
   } finally {
     await Deno.remove(folder, { recursive: true });
   }

@@ -30,6 +30,7 @@ import {
 } from "../../../core/contracts/coordination.ts";
 import { settings } from "../../../core/contracts/node.ts";
 import { healthSources } from "../../../core/contracts/telemetry.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
 import { LocalLease } from "./lease.ts";
 import { coordinationRoutes } from "./routes.ts";
@@ -364,7 +365,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     } catch (error) {
       ends.throwIfAborted();
       this.#setup.space.note(error);
-      if (!["timeout", "unavailable", "unreachable", "link_lost"].includes(codeOf(error) ?? "")) {
+      if (!hasTrait(error, "silent", "nodeFailure")) {
         throw error;
       }
       const { message } = error as Error;

@@ -11,6 +11,7 @@ import type {
   MethodDescription,
   Selection,
 } from "../../../core/contracts/services.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { codeOf, type ErrorCode } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { CallError, codeOfReset, type Failure } from "../../../core/kit/failure.ts";
@@ -188,15 +189,6 @@ export interface AttemptFailure extends Failure {
   readonly cause?: unknown;
 }
 
-/** Failures of the node rather than of the call, so another node may succeed. */
-const nodeFailureCodes: ReadonlySet<string> = new Set([
-  "link_lost",
-  "unavailable",
-  "overloaded",
-]);
-/** Failures that would recur on any node, even though nothing was sent. */
-const permanentFailureCodes: ReadonlySet<string> = new Set(["too_large", "invalid_argument"]);
-
 const longestDeadlineMs = 2 ** 32 - 1;
 
 /** Converts a timeout to the frame's deadline field. Returns undefined for no deadline. */
@@ -325,12 +317,12 @@ export class Retries {
     server: NodeRef | undefined,
   ): boolean {
     this.pauseMs = 0;
-    if (!sent) return !permanentFailureCodes.has(code);
+    if (!sent) return !hasTrait({ code }, "badRequest");
     if (code === "unavailable" && !mayHaveRun) return true;
     const { target, idempotencyKey } = this.#plan;
     // With an idempotency key, the same node recognizes the retry.
     const again = target.idempotent
-      ? nodeFailureCodes.has(code)
+      ? hasTrait({ code }, "nodeFailure")
       : code === "overloaded"
       ? !mayHaveRun
       : idempotencyKey !== undefined && code === lost;

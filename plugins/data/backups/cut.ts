@@ -14,7 +14,8 @@
 import { textOf } from "@mycnet/protocols/text";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { transactionsTable } from "../../shared/backup/records.ts";
 import type { Cut, TypeShards } from "../../shared/backup/shard_requests.ts";
@@ -28,7 +29,6 @@ const holdsMs = [90, 90, 90, 250, 250, 500, 500, 1000, 1000, 2000, 2000, 2000];
 const retries = { initial: 100, cap: 2000, least: 0.5 };
 /** How long the stores may take to read, in ms. Writes do not wait for that. */
 const storesMs = 60_000;
-const finalCodes: readonly unknown[] = ["plugin_missing", "permission_denied"];
 
 /** The cluster at one point in time. */
 export interface ClusterCut {
@@ -53,7 +53,7 @@ export async function takeCut(run: BackupRun): Promise<ClusterCut> {
       return await tryCut(run, { run: runId, attempt }, plan);
     } catch (cause) {
       run.signal.throwIfAborted();
-      if (finalCodes.includes(codeOf(cause))) throw cause;
+      if (hasTrait(cause, "needsOperator", "plugin_missing")) throw cause;
       if (attempt === holdsMs.length - 1) {
         const message = `no point in time was found in ${attempt + 1} attempts: ${textOf(cause)}`;
         const remedy = "Check `mycnet status`, and take the backup again.";

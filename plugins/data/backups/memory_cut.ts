@@ -10,7 +10,6 @@
  */
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
 import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
 import type { ResultOf, TypeShards } from "../../shared/backup/shard_requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import { type BackupRun, findTypes } from "./run.ts";
@@ -45,14 +44,7 @@ export async function planCut(run: BackupRun): Promise<CutPlan> {
 }
 
 async function takesWrites(shards: TypeShards): Promise<boolean> {
-  try {
-    return (await shards.askAll("takesWrites", null)).every(Boolean);
-  } catch (error) {
-    // A host of release 4 knows neither that request nor a cut in memory.
-    if (codeOf(error) !== "internal") throw error;
-    await shards.askAll("isEmpty", null);
-    return true;
-  }
+  return (await shards.askAll("takesWrites", null)).every(Boolean);
 }
 
 /** Throws unless the shards of a type were held by the primaries that their records name. */

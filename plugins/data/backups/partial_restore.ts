@@ -151,13 +151,6 @@ export class Precautions {
       const warning = this.#plan.comparisons.get(type)?.warning(type);
       if (warning !== undefined) warnings.push(warning);
     }
-    if (
-      this.#scope.targets.some((it) => it.hosts.some(({ isRunning, facts }) => isRunning && !facts))
-    ) {
-      warnings.push(
-        "Hosts of release 4 do not stop runs, so those may repeat a transaction or its undo.",
-      );
-    }
     if (this.#undoesEffects && this.#others.includes(keyTypeName)) {
       warnings.push(
         "Transactions since the backup are undone only here, and their idempotency keys still count as used.",

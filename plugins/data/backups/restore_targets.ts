@@ -71,10 +71,7 @@ export function lostShards({ status, hosts }: Target): number[] {
 
 async function askHost(run: BackupRun, shards: TypeShards, node: string): Promise<TargetHost> {
   try {
-    const facts = await shards.inspect(node);
-    return facts === undefined
-      ? { node, isRunning: true, facts, problem: "it runs release 4" }
-      : { node, isRunning: true, facts };
+    return { node, isRunning: true, facts: await shards.inspect(node) };
   } catch (error) {
     run.signal.throwIfAborted();
     if (codeOf(error) === "permission_denied") throw error;

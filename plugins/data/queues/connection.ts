@@ -4,7 +4,8 @@ import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { QueueStatus } from "../../../core/contracts/queues.ts";
 import type { SessionCallOptions, Sessions } from "../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import type { LiveList } from "../../../core/kernel/plugin.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
@@ -36,13 +37,6 @@ const operations: Readonly<Record<string, string>> = {
   outcomes: "result",
 };
 const anyQueue: RequiredFormat = { format: queuesFormat, feature: "A queue" };
-/** The errors of `enable` that another try would only repeat. */
-const finalErrors: readonly unknown[] = [
-  "not_finalized",
-  "permission_denied",
-  "plugin_missing",
-  "closed",
-];
 const enableRetries = { initial: 50, cap: 1000, least: 0.5 };
 
 /** The plugins that requests go through. A reload may replace them while jobs run. */
@@ -175,7 +169,7 @@ export class Connection implements Disposable {
         return { ...options, timeout: Math.max(1, Math.ceil(untilMs - host.now())) };
       } catch (error) {
         if (signal.aborted) break;
-        if (finalErrors.includes(codeOf(error))) throw error;
+        if (hasTrait(error, "needsOperator", "plugin_missing", "closed")) throw error;
         problem = textOf(error);
         await backOff(host, enableRetries, failures, signal);
       }

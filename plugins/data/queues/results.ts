@@ -1,5 +1,6 @@
 /** Waits for the jobs of one queue to finish, with few requests for all of them. */
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { abortedError, anySignal, onAbort } from "../../../core/kit/timeout.ts";
 import type { Connection } from "./connection.ts";
 import { arrivalMs, type JobEnd, maxAwaited } from "./wire.ts";
@@ -8,7 +9,6 @@ import { arrivalMs, type JobEnd, maxAwaited } from "./wire.ts";
 const maxRequests = 64;
 const maxTimerMs = 2 ** 31 - 1;
 const retryMs = 500;
-const finalErrors: readonly unknown[] = ["permission_denied", "not_finalized", "state_lost"];
 
 interface Request {
   readonly abort: AbortController;
@@ -91,7 +91,7 @@ export class Results {
         if (end !== undefined) resolve(end);
       }
     } catch (error) {
-      if (finalErrors.includes(codeOf(error))) waiters.forEach((it) => it.reject(error));
+      if (hasTrait(error, "needsOperator")) waiters.forEach((it) => it.reject(error));
       else await host.sleep(retryMs, anySignal(signal, stopped)).catch(() => {});
     }
     this.#requests.delete(request);

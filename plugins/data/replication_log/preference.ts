@@ -2,14 +2,12 @@
  * Moves a shard to a host with newer code when its work needs that, and back afterwards.
  *
  * The primary names that host in the shard's record, which puts it first in every host's ranking.
- * Ordinary placement does the rest. Release 3 ignores the name and would move the shard back, so
- * no host is preferred while one of that release has or should have a copy.
+ * Ordinary placement does the rest.
  */
 import { type PlacementView, type ShardRecord, wantedHosts } from "@mycnet/protocols/replication";
-import { baseFormat } from "../../shared/node/cluster_format.ts";
 import type { PlacementContext } from "./placement_context.ts";
 
-type Hosts = Pick<PlacementContext, "versionOf" | "releaseOf">;
+type Hosts = Pick<PlacementContext, "versionOf">;
 
 /** Returns the view with the record's preferred host first. */
 export function withPreference(view: PlacementView, record?: ShardRecord): PlacementView {
@@ -26,7 +24,6 @@ export function newerHost(
   record: ShardRecord,
   hosts: Hosts,
 ): string | undefined {
-  if (hasOldRelease(view, record, hosts)) return undefined;
   let best = view.self;
   for (const { node } of [...record.members, ...view.ranked]) {
     if (view.stateOf(node) === "up" && hosts.versionOf(node) > hosts.versionOf(best)) best = node;
@@ -40,11 +37,6 @@ export function keepsPreference(view: PlacementView, record: ShardRecord, hosts:
   const state = view.stateOf(preferred);
   if (state === "unknown") return true;
   const [usual] = wantedHosts(view);
-  if (state !== "up" || usual === preferred || hasOldRelease(view, record, hosts)) return false;
+  if (state !== "up" || usual === preferred) return false;
   return view.stateOf(usual) !== "up" || hosts.versionOf(usual) < hosts.versionOf(preferred);
-}
-
-function hasOldRelease(view: PlacementView, { members }: ShardRecord, hosts: Hosts): boolean {
-  return [...members.map((it) => it.node), ...wantedHosts(view)]
-    .some((node) => (hosts.releaseOf(node) ?? Infinity) <= baseFormat);
 }

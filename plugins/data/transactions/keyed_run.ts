@@ -7,6 +7,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { BackgroundCall, type ParentCall, runIn } from "../../../core/kit/call_context.ts";
 import { backOff } from "../../../core/kit/time.ts";
@@ -17,14 +18,6 @@ import { keyTypeName } from "../../shared/shards/internal_types.ts";
 import { keyClient, type KeyRow, maxResultBytes } from "./key_rows.ts";
 
 const polls = { initial: 20, cap: 500, least: 0.5 };
-/** The errors of a wait for the key that say nothing about an earlier transaction's outcome. */
-const inconclusive: readonly unknown[] = [
-  "deadline_exceeded",
-  "link_lost",
-  "overloaded",
-  "transaction_aborted",
-  "unavailable",
-];
 
 /** The dependencies of a keyed transaction. */
 export interface KeyedSetup extends AttemptSetup, CommitSetup {
@@ -80,7 +73,9 @@ export class KeyedRun {
 
   /** Returns the error to report for one that ended the transaction in `attempt`. */
   explain(error: unknown, attempt: Attempt | undefined): unknown {
-    if (attempt === this.#holder || !inconclusive.includes(codeOf(error))) return error;
+    if (
+      attempt === this.#holder || !hasTrait(error, "silent", "nodeFailure", "transaction_aborted")
+    ) return error;
     const message =
       `the outcome for the idempotency key ${JSON.stringify(this.#key)} is unknown, ` +
       `because the key could not be locked: ${textOf(error)}`;

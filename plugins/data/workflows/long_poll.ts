@@ -1,21 +1,13 @@
 /** Repeats a request that a host holds until it has news. */
 import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { currentCall } from "../../../core/kit/call_context.ts";
 import { abortedError, anySignal } from "../../../core/kit/timeout.ts";
 import type { Connection } from "./connection.ts";
 import { longPollMs } from "./wire.ts";
 
 const retryMs = 250;
-/** The errors through which it keeps waiting. */
-const transientCodes: readonly unknown[] = [
-  "unavailable",
-  "overloaded",
-  "link_lost",
-  "no_quorum",
-  "deadline_exceeded",
-  "answer_gone",
-];
 
 /** Returns the first answer other than undefined, through any outage, or undefined at the timeout. */
 export async function longPoll<T>(
@@ -31,7 +23,7 @@ export async function longPoll<T>(
       const answer = await ask({ timeout, signal });
       if (answer !== undefined) return answer;
     } catch (error) {
-      if (!signal?.aborted && !transientCodes.includes(codeOf(error))) throw error;
+      if (!signal?.aborted && !hasTrait(error, "transient", "answer_gone")) throw error;
       const waitMs = Math.max(0, Math.min(retryMs, untilMs - host.now()));
       await host.sleep(waitMs, anySignal(signal, stopped)).catch(() => {});
     }

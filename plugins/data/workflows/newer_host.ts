@@ -4,14 +4,12 @@
  * Its shard must first move to a host with that code. The move waits for the running steps, which
  * may take longer than a request is tried.
  */
-import { textOf } from "@mycnet/protocols/text";
 import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
 import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
 import { codeOf, partsOf } from "../../../core/kernel/errors.ts";
+import { errorReason } from "../../../core/kit/error_reason.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 
-/** A host adds this to its refusal. Only the text of a refusal reaches a caller that times out. */
-export const movingNote = "the shard moves to a newer host when its running steps have ended";
 /** Longer than running steps can put off a move, in ms. */
 const moveMs = 6 * 60_000;
 /** Longer than the move itself, during which the refusals have other reasons, in ms. */
@@ -38,7 +36,9 @@ export async function outlastMove<T>(
   } catch (first) {
     const isRepeatable = idempotencyKey !== undefined || !partsOf(first, "mayHaveRun").mayHaveRun;
     if (!isTimeout(first) || !isRepeatable) throw first;
-    if (textOf(first).includes(movingNote)) return await send({ idempotencyKey, timeout: moveMs });
+    if (errorReason(first) === "awaits_newer_host") {
+      return await send({ idempotencyKey, timeout: moveMs });
+    }
     return await send({ idempotencyKey, timeout: handoverMs }).catch((error) => {
       throw isTimeout(error) ? first : error;
     });

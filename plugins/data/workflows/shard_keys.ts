@@ -52,6 +52,6 @@ export function checkWholeShardKey(workflow: string, key: string, shards: number
   if (expected === shards) return;
   const message = `"${workflow}" has ${shards} shards, but the calling node expects ${expected}`;
   throw new CallError("conflict", message, {
-    remedy: "If that node runs release 4, upgrade it or use another. Otherwise try again.",
+    remedy: "Try again.",
   });
 }

@@ -15,6 +15,7 @@ import type {
   Replica,
 } from "../../../core/contracts/memory.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { anySignal, orAborted, untilAborted } from "../../../core/kit/timeout.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
@@ -30,8 +31,6 @@ const maxBytes = 2 ** 32;
 const askEveryMs = 250;
 /** The minimum time that opening waits for a takeover. */
 const answerTimeoutMs = 30_000;
-/** Error codes that are not retried. */
-const final = ["invalid_argument", "memory_lost", "overloaded", "permission_denied"];
 
 /** The region settings of `plugins.replication`. */
 export interface RegionsConfig {
@@ -186,7 +185,10 @@ export class Regions {
         const limitMs = code === "lock_held"
           ? untilMs
           : Math.max(untilMs, answeredMs + answerTimeoutMs);
-        if (!over.aborted && (final.includes(code) || host.now() >= limitMs)) throw error;
+        if (
+          !over.aborted &&
+          (hasTrait(error, "badRequest", "needsOperator", "overloaded") || host.now() >= limitMs)
+        ) throw error;
       }
       await host.sleep(askEveryMs, over).catch(() => {});
     }

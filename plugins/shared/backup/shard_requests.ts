@@ -172,8 +172,8 @@ export interface TypeShards {
     request: R,
     input: InputOf<R>,
   ): Promise<ResultOf<R>>;
-  /** Asks one host, once. Returns undefined for a host of release 4. @throws `unavailable`. */
-  inspect(node: string): Promise<HostFacts | undefined>;
+  /** Asks one host, once. @throws `unavailable`. */
+  inspect(node: string): Promise<HostFacts>;
   /** Like `ask`, for every shard. */
   askAll<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
   /** Asks all shards at the same moment, without retries. */

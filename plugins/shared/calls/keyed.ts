@@ -13,6 +13,7 @@
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
 import { decodeFailure } from "../../../core/kit/failure.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
@@ -39,17 +40,6 @@ export interface Refusal {
   readonly message: string;
   readonly mayHaveRun: boolean;
 }
-
-/** Failures that say something about the moment rather than the request. */
-const transient: ReadonlySet<string> = new Set([
-  "overloaded",
-  "unavailable",
-  "cancelled",
-  "aborted",
-  "deadline_exceeded",
-  "closed",
-  "link_lost",
-]);
 
 /** The idempotency cache of one layer of a node. */
 export class KeyedRequests {
@@ -190,7 +180,10 @@ export class KeyedRequest {
   record(ok: boolean, body: Uint8Array): void {
     if (this.#claim.kind !== "first") return;
     const head = ok ? undefined : this.#headOf(body);
-    if (head !== undefined && (!head.mayHaveRun || transient.has(head.code))) this.release();
+    if (
+      head !== undefined &&
+      (!head.mayHaveRun || hasTrait(head, "silent", "nodeFailure", "interrupted"))
+    ) this.release();
     else this.#results.keep(this.#claim.entry, { ok, body: copyOf(body) }, this.#now());
   }
 

@@ -162,7 +162,7 @@ Deno.test("after a reconnect a watch prints only what changed meanwhile", () => 
 });
 
 Deno.test("a node without the routes is named as the cause", async () => {
-  const missing = { code: "not_found", detail: "nothing is served there" };
+  const missing = { code: "not_found", reason: "no_route", detail: "nothing is served there" };
   await using node = Deno.serve(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
     () => Response.json(missing, { status: 404 }),

@@ -193,8 +193,7 @@ export class GroupClient implements Coordination, AsyncDisposable {
     const pinned = (): void => void (++pins === 1 && onPinned());
     const view = await this.#within(options, (signal) => this.#collect(input, signal, pinned));
     if (pins === 1 && view.isPinned) return view;
-    const why = view.isPinned ? "changed during the read" : "runs release 3; upgrade it first";
-    throw new MycnetError("no_quorum", `the Raft leader ${why}`);
+    throw new MycnetError("no_quorum", "the Raft leader changed during the read");
   }
 
   async raiseRevision(floor: number, options: CoordinationOptions = {}): Promise<void> {

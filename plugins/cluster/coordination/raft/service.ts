@@ -19,7 +19,7 @@ import { isNodeId } from "@mycnet/protocols/identity";
 import type { RaftMember } from "@mycnet/protocols/raft";
 import { z } from "zod";
 import type { TableView } from "../../../../core/contracts/coordination.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { defineService } from "../../../../core/kit/define_service.ts";
 
 /** The highest floor of revisions. It leaves room for them to stay safe integers. */
@@ -49,23 +49,18 @@ const query = range.extend({
 /** The backoff of clients while there is no leader. */
 export const pauses = { initial: 20, cap: 500, least: 0.5 };
 
-const transientCodes = new Set([
-  "unavailable",
-  "link_lost",
-  "unreachable",
-  "timeout",
-  "deadline_exceeded",
-  "cancelled",
-  "closed",
-  "unhandled",
-  "not_found",
-  "unknown_peer",
-  "overloaded",
-]);
-
 /** Whether a call failed for a transient reason, and may be retried. */
 export function isTransient(error: unknown): boolean {
-  return transientCodes.has(codeOf(error) ?? "");
+  return hasTrait(
+    error,
+    "silent",
+    "nodeFailure",
+    "cancelled",
+    "closed",
+    "unhandled",
+    "not_found",
+    "unknown_peer",
+  );
 }
 
 /** A schema for a list of pairs. A Zod schema for each pair would cost as much as serving it. */

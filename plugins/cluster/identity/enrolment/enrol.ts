@@ -13,6 +13,7 @@ import { Removals } from "@mycnet/protocols/removals";
 import { textOf } from "@mycnet/protocols/text";
 import { join } from "node:path";
 import { parseDuration } from "../../../../core/kernel/config.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { onAbort } from "../../../../core/kit/timeout.ts";
@@ -44,8 +45,6 @@ import type { TrustSource } from "./trust_source.ts";
 
 /** The backoff between attempts. */
 const backoff = { initial: 100, cap: 3000, least: 0.5 };
-/** Error codes that are not retried. */
-const fatalCodes: readonly unknown[] = ["permission_denied", "config_invalid", "format_too_new"];
 
 /** Options of {@linkcode enrol}. */
 export interface EnrolOptions {
@@ -182,7 +181,7 @@ async function persist<T>(
     try {
       return await attempt(deadline.signal);
     } catch (error) {
-      if (fatalCodes.includes(codeOf(error))) throw error;
+      if (hasTrait(error, "needsOperator")) throw error;
       if (deadline.signal.aborted) break;
       last = { reason: textOf(error), remedy: String(partsOf(error, "remedy").remedy ?? "") };
       // A few failures are normal while a cluster starts.

@@ -16,6 +16,7 @@
  */
 import type { Services } from "../../../../core/contracts/services.ts";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { isFeedInterrupted } from "../../../../core/kit/session_call.ts";
@@ -39,8 +40,6 @@ const detachBytes = 8 * 1024 * 1024;
 const retryMs = 200;
 /** The pauses after other failures, which may last as long as the outage of a database. */
 const failureBackoff = { initial: 2 * retryMs, cap: 15_000, least: 0.5 };
-/** The errors of a subscription that has not reached an owner in time. */
-const transientCodes: readonly unknown[] = ["unavailable", "deadline_exceeded", "overloaded"];
 /** The errors of an owner that could not decide whether to admit a client. */
 const failureCodes: readonly unknown[] = ["internal", "rate_limited", "no_quorum", "lock_held"];
 
@@ -208,7 +207,7 @@ class Feed implements FollowedFeed {
       first.failedResumes++;
       return backoffMs(failureBackoff, first.failedResumes - 1, random);
     }
-    return transientCodes.includes(code) ? retryMs * (1 + random) : undefined;
+    return hasTrait({ code }, "transient") ? retryMs * (1 + random) : undefined;
   }
 
   async #failed(error: unknown, pauseMs: number | undefined): Promise<void> {

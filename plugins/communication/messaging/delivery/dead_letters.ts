@@ -23,6 +23,7 @@ import type {
   RetriedLetter,
 } from "../../../../core/contracts/messenger.ts";
 import type { SqlDatabase, SqlRow } from "../../../../core/contracts/store.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { statedReason } from "../../../../core/kit/error_reason.ts";
@@ -409,18 +410,6 @@ function queueOf(node: string, type: number, route: string | null): string {
 
 /** The delay before the first retry of a handler. */
 export const firstRetryMs = 100;
-/** Error codes of transient conditions, which say nothing about the message itself. */
-const codes: ReadonlySet<string | undefined> = new Set([
-  "unavailable",
-  "overloaded",
-  "timeout",
-  "deadline_exceeded",
-  "unreachable",
-  "link_lost",
-  "cancelled",
-  "aborted",
-  "closed",
-]);
 
 /** Returns true for the error of a call that was given up because it keeps killing its hosts. */
 export function hasKilledOthers(error: unknown): boolean {
@@ -429,5 +418,5 @@ export function hasKilledOthers(error: unknown): boolean {
 
 /** Returns true if the error is transient. Such failures do not count as attempts. */
 export function isTransient(error: unknown): boolean {
-  return codes.has(codeOf(error)) || isMemoryRefusal(error);
+  return hasTrait(error, "transient", "interrupted") || isMemoryRefusal(error);
 }

@@ -17,6 +17,7 @@ import { sessionLimits } from "../../../../core/contracts/sessions.ts";
 import type { Span } from "../../../../core/contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
 import type { NestedCall } from "../../../../core/kit/call_context.ts";
+import { errorReason } from "../../../../core/kit/error_reason.ts";
 import { type CallError, decodeFailure, type Failure } from "../../../../core/kit/failure.ts";
 import { storedKeyOf } from "../../../../core/kit/marked_keys.ts";
 import { controlMethod, isNotOwner, type SessionCall } from "../../../../core/kit/session_call.ts";
@@ -91,6 +92,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #isAhead = false;
   /** Why the latest attempt failed or could not be made. */
   #problem: string | undefined;
+  /** True if the owner has said that the shard moves. A timeout passes that on. */
+  #awaitsNewerHost = false;
   #lostSinceMs: number | undefined;
   #interruptions: Interruptions | undefined;
   #turn: Turn | undefined;
@@ -293,13 +296,13 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const host = this.#host = sessions.hostOn(link, service);
     const isOlder = (host.offer?.version ?? Infinity) < session!.version;
     if (this.#wouldGoUnchecked(link, host.offer)) return false;
-    if (!host.pipelines || host.refusal !== undefined || isOlder) return false;
+    if (host.refusal !== undefined || isOlder) return false;
     this.#isAhead = true;
     this.#send(link, withPredecessor(this.body()!, previous.sequence));
     return this.exchange !== undefined;
   }
 
-  #attempt(link: PeerLink, { offer, pipelines }: KnownHost): void {
+  #attempt(link: PeerLink, { offer }: KnownHost): void {
     this.#isAhead = false;
     const body = this.body();
     if (body === undefined) return;
@@ -307,7 +310,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { method, session } = this.plan.target;
     const { version, minVersion, schemas } = session!;
     if (offer === undefined || offer.version >= version || method === controlMethod) {
-      const isFollowed = pipelines && this.#type.lane(this.#lane)?.isOpen;
+      const isFollowed = this.#type.lane(this.#lane)?.isOpen;
       return this.#send(link, isFollowed ? withPredecessor(body, 0) : body);
     }
     // The body has the input as it was when the call was made.
@@ -418,13 +421,15 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#retrying({ code: "unavailable", message: problem, mayHaveRun: true });
   }
 
-  #retrying({ code, message, mayHaveRun }: Failure): void {
+  #retrying(failure: Failure): void {
+    const { code, message, mayHaveRun } = failure;
     const { service, method } = this.plan.target;
     const node = this.#node!;
     this.#type.lane(this.#lane)?.backOff();
     this.#endTurn();
     this.#mayHaveRun ||= mayHaveRun;
     this.#problem = message;
+    this.#awaitsNewerHost = errorReason(failure) === "awaits_newer_host";
     this.deps.counts.retried++;
     this.#span?.event("attempt failed", {
       "mycnet.peer.id": node,
@@ -539,7 +544,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** Fails the call from this side. */
   protected fail(code: ErrorCode, message: string, cause?: unknown): void {
-    this.reject({ code, message, mayHaveRun: this.exchange !== undefined }, cause);
+    const details = this.#awaitsNewerHost ? { reason: "awaits_newer_host" } : undefined;
+    this.reject({ code, message, mayHaveRun: this.exchange !== undefined, details }, cause);
   }
 
   /** Ends the call without an error, because the caller has stopped reading. */

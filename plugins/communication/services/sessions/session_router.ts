@@ -23,8 +23,6 @@ const maxEntries = 1024;
 const redialMs = 100;
 /** The minimum time between two requests to move one shard, in ms. */
 const askAgainMs = 500;
-/** The first release whose hosts understand `SessionCall.after`. */
-const pipeliningRelease = 4;
 
 /** A node as the host of one type. */
 export interface KnownHost {
@@ -36,8 +34,6 @@ export interface KnownHost {
   readonly offer: Offer | undefined;
   /** True if the directory lists that offer now. */
   readonly isListed: boolean;
-  /** True if it takes calls ahead of their turn. */
-  readonly pipelines: boolean;
 }
 
 /** The unfinished calls of this node to one session type. */
@@ -252,7 +248,7 @@ export class SessionRouter implements Disposable {
 
   /** Returns what is known of a link's peer as a host of a type. */
   hostOn(link: PeerLink, name: string): KnownHost {
-    const { peers, policy, directory, self } = this.#deps;
+    const { policy, directory, self } = this.#deps;
     const revision = policy.revision + directory.revision;
     let hosts = this.#hosts.get(link);
     if (hosts === undefined) this.#hosts.set(link, hosts = new Map());
@@ -264,8 +260,7 @@ export class SessionRouter implements Disposable {
       .find((it) => it.node === id && it.generation === generation);
     // A host that drains withdraws its offer before its shards have moved.
     const offer = listed ?? known?.offer;
-    const pipelines = id === self || (peers.get(id)?.release ?? 0) >= pipeliningRelease;
-    const host = { revision, refusal, offer, isListed: !!listed, pipelines };
+    const host = { revision, refusal, offer, isListed: !!listed };
     if (hosts.size >= maxEntries) hosts.clear();
     hosts.set(name, host);
     return host;

@@ -6,15 +6,15 @@ import type { Identity } from "../../../../core/contracts/identity.ts";
 import type { Messenger, RequestOptions } from "../../../../core/contracts/messenger.ts";
 import type { Peers } from "../../../../core/contracts/peers.ts";
 import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
-import { statedReason } from "../../../../core/kit/error_reason.ts";
+import { errorReason, statedReason } from "../../../../core/kit/error_reason.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort, orAborted } from "../../../../core/kit/timeout.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type {
   HostFacts,
   InputOf,
@@ -32,13 +32,9 @@ import type {
   IndexRequests,
   IndexResult,
 } from "../indexes/requests.ts";
-import { indexesFormat } from "../indexes/spec.ts";
-import { notHosted } from "./not_hosted.ts";
 import type { DataRequest, DataResponse } from "./server.ts";
 import { needsNewerCode } from "./state_conversion.ts";
 
-/** The first release whose hosts answer these requests. */
-const firstRelease = 4;
 const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
@@ -50,8 +46,6 @@ const inspectMs = 5000;
 const retries = { initial: 20, cap: 500, least: 0.5 };
 /** The number of shards that are asked at a time. */
 export const concurrentShards = 32;
-/** The codes with which a host asks for a retry. */
-const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed"];
 
 /** For each type: the host that has last converted states. */
 const lastConverters = new WeakMap<LogRoutes, string>();
@@ -145,8 +139,6 @@ class ShardClient implements TypeShards, IndexHosts {
     inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
   ): Promise<HostAnswer<IndexResult<R>>[]> {
     const requestFor = (shards: readonly number[], node: string): Request => {
-      const release = this.#dependencies.peers.get(node)?.release ?? indexesFormat;
-      if (release < indexesFormat) throw notFinalized(indexesFormat, "An index");
       return { request: "index", operation, input: inputFor(shards, node) };
     };
     return this.#askOwners(shards, requestFor, false) as Promise<HostAnswer<IndexResult<R>>[]>;
@@ -209,7 +201,7 @@ class ShardClient implements TypeShards, IndexHosts {
         answers.push({ node, shards, result });
       } catch (error) {
         this.#checkWanted();
-        if (!transientCodes.includes(codeOf(error)) || this.#options.isOnce) throw error;
+        if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
         if (statedReason(error) === "newer_state") throw error;
         if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
         await backOff(host, retries, failures, signal);
@@ -224,8 +216,8 @@ class ShardClient implements TypeShards, IndexHosts {
     return answers;
   }
 
-  async inspect(node: string): Promise<HostFacts | undefined> {
-    const { peers, signal } = this.#dependencies;
+  async inspect(node: string): Promise<HostFacts> {
+    const { signal } = this.#dependencies;
     const body = encode(
       { type: this.type, shards: [], request: "inspect", input: null } satisfies DataRequest,
     );
@@ -234,7 +226,6 @@ class ShardClient implements TypeShards, IndexHosts {
       await withoutCallContext(() => this.#deliver(node, body, options)),
     ) as DataResponse;
     if ("results" in response) return response.results[0] as HostFacts;
-    if ((peers.get(node)?.release ?? Infinity) <= firstRelease) return undefined;
     throw new MycnetError(response.code, `on "${node}": ${response.message}`, {
       remedy: response.remedy,
       details: response.reason && { reason: response.reason },
@@ -310,14 +301,6 @@ class ShardClient implements TypeShards, IndexHosts {
       );
     } catch (cause) {
       if (codeOf(cause) === "too_large") throw cause;
-      const release = this.#dependencies.peers.get(owner)?.release ?? firstRelease;
-      if (codeOf(cause) === "unhandled" && release < firstRelease) {
-        const message = `"${owner}" hosts "${this.type}" with release ${release}, which can ` +
-          "neither list nor back up sessions";
-        throw new MycnetError("conflict", message, {
-          remedy: "Upgrade the nodes that `mycnet upgrade` lists.",
-        });
-      }
       throw new MycnetError("unavailable", `on "${owner}": ${textOf(cause)}`, { cause });
     }
   }
@@ -340,7 +323,7 @@ class ShardClient implements TypeShards, IndexHosts {
     const message = `shard ${shard} of "${this.type}" did not answer within ${timeoutMs} ms ` +
       `(${textOf(cause)}); ${this.#routes.describe(shard)}`;
     return new MycnetError(this.#routes.isLost(shard) ? "state_lost" : "unavailable", message, {
-      remedy: textOf(cause).endsWith(notHosted)
+      remedy: errorReason(cause) === "not_hosted" || errorReason(cause) === "type_retired"
         ? "Host the type again. If its data is no longer needed, run `mycnet sessions drop`."
         : `Check \`mycnet status\` and \`mycnet sessions ${this.type}\`.`,
     });

@@ -2,7 +2,6 @@
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
 import type { OpenShards, ShardLoss, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { route, routeGroup } from "../../../shared/http/router.ts";
 
@@ -35,9 +34,6 @@ async function lossOf(shards: TypeShards, shard: number): Promise<ShardLoss> {
   try {
     return { shard, ...await shards.ask(shard, "lossReport", null) };
   } catch (error) {
-    // Release 4 fails to parse the request's name.
-    const isOlder = codeOf(error) === "internal" && textOf(error).includes("invalid_value");
-    const reason = isOlder ? "its owner runs release 4, which repairs nothing" : textOf(error);
-    return { shard, state: "unknown", reason, lost: [], hasMore: false };
+    return { shard, state: "unknown", reason: textOf(error), lost: [], hasMore: false };
   }
 }

@@ -16,7 +16,6 @@ import type { SessionHost } from "../host/session_host.ts";
 import type { IndexRequests, IndexWrites } from "../indexes/requests.ts";
 import { indexReads, indexWrites } from "../indexes/server.ts";
 import { shardMigration } from "../schema/shard_migration.ts";
-import { notHosted } from "./not_hosted.ts";
 import { shardBackup } from "./shard_backup.ts";
 import type { ShardHandlers } from "./shard_handlers.ts";
 import { shardReads } from "./shard_reads.ts";
@@ -192,8 +191,8 @@ function isWrite(operation: keyof IndexRequests): operation is keyof IndexWrites
 function findHosted({ hosting, log }: ServerDependencies, type: string): HostedType {
   const hosted = hosting.find(type);
   if (hosted !== undefined) return hosted;
-  const details = hosting.isSettled ? { reason: "type_retired" } : undefined;
+  const details = { reason: hosting.isSettled ? "type_retired" : "not_hosted" };
   throw log.hosts?.(type)
     ? new MycnetError("not_found", `"${type}" is a replication log, not a session type`)
-    : new MycnetError("unavailable", notHosted, { details });
+    : new MycnetError("unavailable", "that node does not host the type", { details });
 }

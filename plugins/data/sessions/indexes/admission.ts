@@ -1,5 +1,6 @@
 /** Decides whether the indexes allow a session's new state, before it is appended or staged. */
 import { textOf } from "@mycnet/protocols/text";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, type MycnetError } from "../../../../core/kernel/errors.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { backOff } from "../../../../core/kit/time.ts";
@@ -16,7 +17,6 @@ import type { ShardIndexes, StoredState } from "./shard_indexes.ts";
 import { indexesFormat, type IndexSpec, labelOf, levelIn, specsOf } from "./spec.ts";
 import { type Attempt, strongest, type UniqueTerms, type WantedTerm } from "./unique_terms.ts";
 
-const finalCodes: readonly unknown[] = ["unique_violation", "too_large", "invalid_argument"];
 const retries = { initial: 4, cap: 250, least: 0.5 };
 /** The time that a refusal gets to reach its caller before the deadline, in ms. */
 const answerMs = 150;
@@ -140,7 +140,7 @@ export class Admission {
         }
         obstacle = "another change of the same value is undecided";
       } catch (error) {
-        if (finalCodes.includes(codeOf(error))) throw error;
+        if (hasTrait(error, "badRequest")) throw error;
         if (!ended.signal.aborted) obstacle = textOf(error);
       }
       await backOff(host, retries, failures, ended.signal);

@@ -7,7 +7,8 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import type { LogRoutes } from "../../../../core/contracts/replication_log.ts";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { statedReason } from "../../../../core/kit/error_reason.ts";
@@ -23,9 +24,10 @@ import type { OpenHosts, PageInput } from "./requests.ts";
 const concurrentReads = 16;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
 /** A type is `not_found` until its first host has started. */
-const transientCodes: readonly unknown[] = ["unavailable", "overloaded", "closed", "not_found"];
+const mayStart = (error: unknown): boolean => hasTrait(error, "transient", "closed", "not_found");
 /** An operator can end these, so a watcher that has had a page waits for that. */
-const repairableCodes: readonly unknown[] = [...transientCodes, "conflict", "corrupted"];
+const mayRecover = (error: unknown): boolean =>
+  mayStart(error) || hasTrait(error, "conflict", "corrupted");
 
 /** The dependencies of {@linkcode LiveQueries}. */
 export interface LiveDependencies {
@@ -98,7 +100,7 @@ export class LiveQueries {
   ): AsyncGenerator<readonly ListedSession[]> {
     const query = this.#join(input);
     try {
-      const first = this.#latestPage(query, signal, transientCodes);
+      const first = this.#latestPage(query, signal, mayStart);
       let shown = await raceTimeout(this.#dependencies.host, timeoutMs, first, () => {
         throw query.problem ??
           new MycnetError(
@@ -109,7 +111,7 @@ export class LiveQueries {
       yield shown.sessions;
       for (;;) {
         await query.changed.until(() => query.version > shown.version, signal);
-        const page = await this.#latestPage(query, signal, repairableCodes);
+        const page = await this.#latestPage(query, signal, mayRecover);
         const hasChanged = !haveSameStates(shown.sessions, page.sessions);
         shown = page;
         if (hasChanged) yield page.sessions;
@@ -170,7 +172,7 @@ export class LiveQueries {
   async #latestPage(
     query: LiveQuery,
     signal: AbortSignal,
-    retried: readonly unknown[],
+    isRetried: (error: unknown) => boolean,
   ): Promise<VersionedPage> {
     const { version } = query;
     while (query.page === undefined || query.page.version < version) {
@@ -180,7 +182,7 @@ export class LiveQueries {
       await orAborted(query.reading, signal);
       query.ended.signal.throwIfAborted();
       if (statedReason(query.problem) === "newer_state") throw query.problem;
-      if (query.problem !== undefined && !retried.includes(codeOf(query.problem))) {
+      if (query.problem !== undefined && !isRetried(query.problem)) {
         throw query.problem;
       }
     }

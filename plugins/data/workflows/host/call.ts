@@ -4,7 +4,6 @@ import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts
 import { CallError } from "../../../../core/kit/failure.ts";
 import { notOwner, type SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
-import { movingNote } from "../newer_host.ts";
 import { runLabel, type RunRecord } from "../records.ts";
 import { noSuchRun } from "../wire.ts";
 import type { ShardRuns } from "./shard_runs.ts";
@@ -31,7 +30,7 @@ export function definitionOf(
   if (hosted !== undefined) return hosted.definition;
   const isMoving = workflow.versions.keys().every((it) => it < version) && shard.requestNewerHost();
   const problem = `"${workflow.parts.node}" does not host version ${version} of "${workflow.name}"`;
-  throw notOwner(isMoving ? `${problem}; ${movingNote}` : problem, false);
+  throw isMoving ? awaitsNewerHost(problem) : notOwner(problem, false);
 }
 
 /** Like {@linkcode definitionOf}, but also waits for a newer host that may know a signal or its reply. */
@@ -45,7 +44,13 @@ export function definitionWith(
   const definition = definitionOf(ref, version);
   const isKnown = Object.hasOwn(definition.workflow[part] ?? {}, signal);
   if (isKnown || !shard.requestNewerHost()) return definition;
-  throw notOwner(`"${workflow.parts.node}" lacks ${part}.${signal}; ${movingNote}`, false);
+  throw awaitsNewerHost(`"${workflow.parts.node}" lacks ${part}.${signal}`);
+}
+
+/** A caller of release 5 recognizes this error by its text. */
+function awaitsNewerHost(problem: string): CallError {
+  const message = `${problem}; the shard moves to a newer host when its running steps have ended`;
+  return notOwner(message, false, "awaits_newer_host");
 }
 
 /** @throws `not_found`. */

@@ -2,6 +2,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { QueueDefinition } from "../../../../core/contracts/queues.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import { inputError } from "../../../../core/kit/define_service.ts";
 import { parseValue } from "../../../../core/kit/parsing.ts";
@@ -16,9 +17,6 @@ import { completion } from "./running_attempt.ts";
 import { isAborted, isCancelled, needsCertainty } from "./cancellation.ts";
 import type { AttemptEnd } from "./failures.ts";
 import type { Task, TaskOwner } from "./task.ts";
-
-/** The errors of a request that got no answer from its queue. */
-const outages: readonly unknown[] = ["unavailable", "deadline_exceeded"];
 
 /** Names the step that waits for a job. */
 interface JobTag {
@@ -69,7 +67,7 @@ export async function askQueue(
       record.requestId,
     );
   } catch (error) {
-    if (outages.includes(codeOf(error))) feed.giveUp(textOf(error));
+    if (hasTrait(error, "silent", "unavailable")) feed.giveUp(textOf(error));
     throw error;
   }
   step.sent = stop === undefined ? "start" : "cancel";

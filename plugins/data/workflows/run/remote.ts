@@ -3,6 +3,7 @@ import { crc32 } from "node:zlib";
 import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf } from "../../../../core/kernel/errors.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
 import { requestFields } from "../../../../core/kit/request_id.ts";
@@ -18,8 +19,6 @@ import { type Task, taskLabel, type TaskOwner } from "./task.ts";
 
 const retries = { initial: 1000, cap: 10_000, least: 0.5 };
 const timeout = 10_000;
-/** The errors of a start that another try would only repeat. */
-const refusals: readonly unknown[] = ["invalid_argument", "too_large", "already_exists"];
 
 /** Sends a task's next request, and stores its effect. */
 export async function request(owner: TaskOwner, task: Task): Promise<void> {
@@ -44,7 +43,7 @@ export async function request(owner: TaskOwner, task: Task): Promise<void> {
     task,
     () =>
       (kind === "job" ? askQueue : askChild)(owner, task, signal).catch((error): AttemptEnd => {
-        const isRefused = step.sent === undefined && refusals.includes(codeOf(error));
+        const isRefused = step.sent === undefined && hasTrait(error, "badRequest");
         return { kind: isRefused ? "fatal" : "failed", error };
       }),
   );

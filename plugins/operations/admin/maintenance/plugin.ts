@@ -26,6 +26,7 @@ import {
   type NodeReport,
   rollingRestarts,
 } from "../../../../core/contracts/node.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { json } from "../../../shared/http/problem.ts";
 import { type AdminRoutes, adminRoutes } from "../../../../core/contracts/admin.ts";
@@ -65,7 +66,6 @@ const answerMs = 3000;
 const leaveAnswerMs = leaveHandoverMs + 1000;
 /** The maximum duration of a lease that is not renewed, in ms. */
 const longestTurnMs = 60_000;
-const goneCodes = ["unreachable", "undelivered", "timeout", "deadline_exceeded"];
 const rejoinRemedy = "A node that has left rejoins when it is started with a running seed.";
 
 const timeout = z.union([z.string().max(20), z.number()]).optional();
@@ -244,7 +244,7 @@ class NodeMaintenance implements Maintenance {
   /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
   async cancelLeave(id: string): Promise<void> {
     await this.#dispatch(id, { do: "stay" }).catch((cause) => {
-      if (goneCodes.includes(codeOf(cause) ?? "")) {
+      if (hasTrait(cause, "silent")) {
         const message = `"${id}" does not answer, so it may have left already`;
         throw new MycnetError("unreachable", message, { cause, remedy: rejoinRemedy });
       }

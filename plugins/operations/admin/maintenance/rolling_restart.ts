@@ -16,6 +16,7 @@ import type {
 } from "../../../../core/contracts/node.ts";
 import type { ServiceListing } from "../../../../core/contracts/services.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
+import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
@@ -38,8 +39,6 @@ const renewHoldMs = 10_000;
 /** The interval between polls of a restarting node, in ms. */
 const pollIntervalMs = 200;
 
-/** Errors that a retry does not fix. */
-const fatalCodes = ["unsupervised", "restart_running", "permission_denied", "unauthenticated"];
 const severity = ["healthy", "degraded", "unhealthy"];
 
 /** The start of `waitingFor` while a restarted node lacks services. */
@@ -343,7 +342,7 @@ export class RollingRestart {
     } catch (error) {
       this.#options.signal?.throwIfAborted();
       const code = codeOf(error) ?? "internal";
-      if (fatalCodes.includes(code)) throw error;
+      if (hasTrait(error, "needsOperator", "unauthenticated")) throw error;
       if (code === "node_unreachable") await this.#channel.reconnect?.(this.#self);
       return undefined;
     }
