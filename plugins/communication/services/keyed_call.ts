@@ -20,7 +20,7 @@ import {
   type Refusal,
   type Replay,
 } from "../../shared/calls/keyed.ts";
-import type { ServerExchange } from "./served_call.ts";
+import type { ServerExchange } from "./incoming_call.ts";
 import type { ServedMethod } from "./served_method.ts";
 import { decodeBody, responseQueueFull } from "./wire.ts";
 

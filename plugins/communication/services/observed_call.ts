@@ -19,7 +19,7 @@ import {
   type ExchangeEnd,
   failureOfReset,
 } from "./attempts.ts";
-import type { FirstAttempt } from "./outgoing_call.ts";
+import type { FirstAttempt } from "./candidates.ts";
 import { serverFailures } from "./server_node.ts";
 import { UnaryCall } from "./unary_call.ts";
 

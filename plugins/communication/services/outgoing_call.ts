@@ -20,22 +20,15 @@
  * instead wait for a failed node, or for related calls (failover.ts). Attempts follow the call's
  * route (call_route.ts), unless the call is pinned to a node.
  *
+ * candidates.ts has the nodes that are left, call_waits.ts the waits, and call_report.ts the metrics.
+ *
  * A stream's deadline covers its first item or, if the caller set no timeout, its acceptance by a
  * server. The stream then lasts until one side ends it or the link is lost.
  */
-import {
-  type MessageFields,
-  messageTypes,
-  type NodeRef,
-  type ResetCode,
-  type TraceContext,
-} from "@mycnet/protocols/frame";
+import { type MessageFields, messageTypes, type ResetCode } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
 import { AsyncLocalStorage } from "node:async_hooks";
-import { tookOver } from "../../../core/contracts/failover.ts";
 import type { Exchange, ExchangeHandlers, PeerLink } from "../../../core/contracts/peers.ts";
-import { callRetried } from "../../../core/contracts/services.ts";
-import type { Span } from "../../../core/contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../../core/kernel/errors.ts";
 import { statedReason } from "../../../core/kit/error_reason.ts";
 import { type CallError, decodeFailure } from "../../../core/kit/failure.ts";
@@ -54,25 +47,19 @@ import {
   failureOfReset,
   noServerMessage,
   type ParkedCall,
-  type PinnedNode,
   Retries,
   wireDeadline,
 } from "./attempts.ts";
 import type { NestedCall } from "../../../core/kit/call_context.ts";
 import { spreadCall } from "../../shared/network/spreading_link.ts";
-import { CallRoute } from "./call_route.ts";
+import { CallReport } from "./call_report.ts";
+import { CallWaits } from "./call_waits.ts";
+import { Candidates, type FirstAttempt } from "./candidates.ts";
 import { UploadSender } from "./items.ts";
 import type { Choice } from "./routing.ts";
 import type { Route } from "./rules/method_routes.ts";
 import type { ServerNode } from "./server_node.ts";
 import { lacksAuthorize } from "./authorization/call_check.ts";
-
-/** The state that a hedge inherits from the original call. */
-export interface FirstAttempt {
-  /** The servers that have been tried already. */
-  readonly asked: ReadonlySet<string>;
-  readonly route: Route | undefined;
-}
 
 const callType = messageTypes["service.call"];
 
@@ -95,31 +82,16 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** When the current attempt was sent. */
   #askedAt = 0;
   #attempts = 0;
-  #isCountedOpen = false;
   #mayHaveRun = false;
   #node: ServerNode | undefined;
   #link: PeerLink | undefined;
-  /** The only incarnation that may run the call, because only it knows the idempotency key. */
-  #bound: NodeRef | undefined;
-  /** For a non-idempotent call with an idempotency key: the node that the key is pinned to. */
-  #place: PinnedNode | undefined;
-  #excluded: Set<string> | undefined;
-  #callRoute: CallRoute | undefined;
+  readonly #candidates: Candidates;
   #lastFailure: AttemptFailure | undefined;
-  /** True while the call is in the parking lot, which fails it if the node stops. */
-  #parked = false;
-  /** True once the call has waited for anything, so that time has passed since its start. */
-  #waited = false;
-  /** Set while the call waits for a server. Runs at each change of the directory. */
-  #onDirectoryChange: (() => void) | undefined;
+  /** Undefined until the call waits for anything. */
+  #waits: CallWaits | undefined;
   #deadline: Deadline | undefined;
-  #pause: Deadline | undefined;
-  /** With `failover: { wait }`: the failed node that is being retried, and the end of that wait. */
-  #stay: string | undefined;
-  #stayOver: Deadline | undefined;
   /** True while the call is counted in `RelatedCalls`. */
   #isRelated = false;
-  #relatedOver: Disposable | undefined;
   #onAbort: Disposable | undefined;
   #upload: UploadSender | undefined;
   /**
@@ -127,9 +99,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * another.
    */
   #here: (<T>(run: () => T) => T) | undefined;
-  #span: Span | undefined;
-  /** Captured in the caller's async context, because attempts may start in another. */
-  #trace: TraceContext | undefined;
+  /** Undefined until the call begins. A stream may be abandoned before that. */
+  #report: CallReport | undefined;
 
   /** @param body The encoded input. */
   constructor(
@@ -139,10 +110,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     body: Uint8Array,
     first?: FirstAttempt,
   ) {
-    if (first !== undefined) {
-      this.#excluded = new Set(first.asked);
-      this.#callRoute = CallRoute.inherit(first.route, plan);
-    }
+    this.#candidates = new Candidates(deps, plan, first);
     this.deps = deps;
     this.plan = plan;
     this.args = args;
@@ -156,18 +124,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** Starts the call. Never throws. */
   protected begin(): void {
-    const { signal, ambient, timeoutMs, target, node, idempotencyKey } = this.plan;
-    const { tracing } = this.deps;
-    if (target.isCounted) {
-      this.deps.counts.made++;
-      this.deps.counts.open++;
-      this.#isCountedOpen = true;
-    }
-    if (tracing.active) {
-      const { service, method } = target;
-      this.#span = tracing.begin({ kind: "client", service, method, peer: node });
-    }
-    this.#trace = tracing.outgoing(this.#span);
+    const { signal, ambient, timeoutMs, target } = this.plan;
+    this.#report = new CallReport(this.deps, this.plan, target.isCounted);
     if (target.uploads) this.#here = AsyncLocalStorage.snapshot();
     this.#startedAt = this.deps.clock.now();
     if (signal?.aborted) return this.#giveUp(this.#aborted());
@@ -178,14 +136,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     }
     this.#deadline = this.deps.deadlines.add(timeoutMs, () => this.#expired());
     ambient?.adopt(this);
-    if (idempotencyKey !== undefined && !target.idempotent) {
-      const { places } = this.deps;
-      const key = `${target.route}\n${idempotencyKey}`;
-      this.#place = places.get(key, this.#startedAt) ??
-        places.set(key, { node: undefined }, this.#startedAt);
-      this.#bound = this.#place.node;
-      this.#mayHaveRun = this.#bound !== undefined;
-    }
+    this.#candidates.followKey(this.#startedAt);
+    this.#mayHaveRun = this.#candidates.bound !== undefined;
     this.#tryNext(this.#startedAt);
   }
 
@@ -196,17 +148,14 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** The route under the service's rules; undefined without rules. */
   get route(): Route | undefined {
-    return this.#callRoute?.route;
+    return this.#candidates.route;
   }
 
   /**
    * Returns true if an eligible node that is not excluded has the method. See `Routing.offered`.
    */
   offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
-    const { routing, router, host } = this.deps;
-    return this.route === undefined
-      ? routing.offered(this.plan.target.routing, excluded, linked)
-      : router.offered(this.route, host.now(), excluded, linked);
+    return this.#candidates.offered(excluded, linked);
   }
 
   /** The time since the call started. */
@@ -235,7 +184,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   /** Returns the error for a response that cannot be decoded. */
   protected unreadable(): CallError {
-    if (this.plan.target.isCounted) this.deps.counts.failed++;
+    this.#report?.failed();
     this.#mayHaveRun = true;
     const error = this.#error("internal", "the response could not be decoded");
     this.#endSpan(error);
@@ -267,9 +216,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   silent(): void {
     const { target } = this.plan;
     if (this.over || !target.idempotent || target.streaming || !this.#replayable) return;
-    this.#pause?.cancel();
     const leftMs = this.plan.timeoutMs - this.spentMs;
-    this.#pause = this.deps.deadlines.add(leftMs / 2, () => this.#leaveSilent());
+    this.#wait().pause(leftMs / 2, () => this.#leaveSilent());
   }
 
   response(fields: MessageFields, body: Uint8Array): void {
@@ -310,20 +258,13 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Returns a node to try, or undefined if there is none or a rule's function has failed the call.
    */
   #choose(now: number, choice: Choice): ServerNode | undefined {
-    const { plan, deps: { routing, router } } = this;
-    const routes = router.routesOf(plan.target);
-    if (routes === undefined || plan.node !== undefined || this.#bound !== undefined) {
-      if (this.#callRoute !== undefined) this.#callRoute.route = undefined;
-      return routing.choose(plan.target.routing, now, choice);
-    }
-    const callRoute = this.#callRoute ??= new CallRoute();
     try {
-      callRoute.assign(routes, plan, this.args);
+      this.#candidates.applyRules(this.args);
     } catch (error) {
       this.fail("internal", `a routing rule's function failed: ${textOf(error)}`, error);
       return undefined;
     }
-    return callRoute.choose(router, now, choice);
+    return this.#candidates.choose(now, choice);
   }
 
   #tryNext(now: number): void {
@@ -334,22 +275,21 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const node = this.#choose(now, {
       balancer: plan.balancer,
       selection: plan.selection,
-      only: this.#only ?? held,
-      excluded: this.#excluded,
+      only: this.#candidates.only ?? held,
+      excluded: this.#candidates.excluded,
     });
     if (this.over) return;
     if (node === undefined && held !== undefined) return this.#waitForRelated();
     if (node === undefined) {
-      if (this.#excluded === undefined) this.#waitForServer();
+      if (this.#candidates.excluded === undefined) this.#waitForServer();
       else this.#endRound();
       return;
     }
     if (this.#node !== undefined && this.#node !== node) {
-      const [from, name] = [this.#node.id, plan.target.service];
-      deps.host.emit(tookOver, { from, kind: "calls", name, to: node.id, tentative: true });
+      this.#report?.moved(this.#node.id, node.id);
     }
     this.#node = node;
-    if (this.#place !== undefined) this.#place.node = this.#bound ?? node;
+    this.#candidates.pinKey(this.#candidates.bound ?? node);
     this.#attempts++;
     if (plan.related !== undefined) {
       deps.related.enter(plan.related, node.id);
@@ -369,8 +309,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       ? this.deps.routing.writableLink(node, given, items)
       : given;
     if (link instanceof Promise) return this.#openLater(node, link);
-    this.#unpark();
-    if (this.#bound !== undefined && link.peer.generation !== this.#bound.generation) {
+    this.#waits?.unpark();
+    if (
+      this.#candidates.bound !== undefined &&
+      link.peer.generation !== this.#candidates.bound.generation
+    ) {
       const message = "the node restarted, and the state of this call was lost";
       return this.#reject({ code: "link_lost", message, mayHaveRun: true, sent: true });
     }
@@ -381,7 +324,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       return this.#attemptFailed({ ...lacksAuthorize, sent: false });
     }
     this.#link = link;
-    if (this.#place !== undefined) this.#place.node = link.peer;
+    this.#candidates.pinKey(link.peer);
     const { plan } = this;
     const { target, ambient } = plan;
     const fields: MessageFields = {
@@ -393,7 +336,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       fencingEpoch: plan.fencingEpoch,
       metadata: plan.metadata,
       idempotencyKey: plan.idempotencyKey,
-      trace: this.#trace,
+      trace: this.#report?.trace,
     };
     try {
       this.exchange = link.open(callType, fields, this.#body, target.uploads, this);
@@ -417,7 +360,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Opens the exchange once the link is ready, unless the node no longer serves the method by then.
    */
   #openLater(node: ServerNode, ready: Promise<PeerLink>): void {
-    this.#park();
+    this.#wait().park();
     const open = (link: PeerLink) => {
       if (this.over) return;
       const { target, balancer } = this.plan;
@@ -436,7 +379,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #leaveSilent(): void {
     const { exchange } = this;
     if (this.over || exchange === undefined || exchange.link.usable) return;
-    if (!this.#offeredElsewhere(true)) return;
+    if (!this.#candidates.hasOtherThan(this.#node!.id, true)) return;
     const message = "the node is not responding";
     const failure = { code: "link_lost", message, mayHaveRun: true, sent: true } as const;
     if (!this.#mayRepeat(failure)) return;
@@ -471,50 +414,35 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     const { host, parking } = this.deps;
     if (!this.#replayable || parking.closed) return false;
     // That node's directory record is stale, but other nodes may have the method.
-    if (failure.code === "not_found" && !failure.mayHaveRun) return this.#offeredElsewhere(false);
+    if (failure.code === "not_found" && !failure.mayHaveRun) {
+      return this.#candidates.hasOtherThan(this.#node!.id, false);
+    }
     const seeksNewerCode = this.plan.target.idempotent && statedReason(failure) === "newer_state";
-    if (seeksNewerCode && this.#offeredElsewhere(false)) return true;
+    if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, false)) return true;
     return this.#retries.allowed(failure, host.now(), this.#link?.peer);
-  }
-
-  #offeredElsewhere(linked: boolean): boolean {
-    if (this.#only !== undefined) return false;
-    const asked = new Set(this.#excluded).add(this.#node!.id);
-    return this.offered(asked, linked);
   }
 
   /** Starts another attempt after a failure. */
   #repeat(failure: AttemptFailure): void {
     this.#lastFailure = failure;
     this.#mayHaveRun ||= failure.mayHaveRun;
-    const { host, counts } = this.deps;
+    const { host } = this.deps;
     const node = this.#node!.id;
     const { target } = this.plan;
     // Only that node knows whether the call ran, so it is pinned there.
     if (failure.mayHaveRun && !target.idempotent) {
-      this.#bound = { id: node, generation: this.#link!.peer.generation };
+      this.#candidates.bound = { id: node, generation: this.#link!.peer.generation };
     } else if (!this.#staysWith(node, failure)) {
-      const excluded = (this.#excluded ??= new Set()).add(node);
-      if (failure.code === "link_lost") {
-        const among = this.route?.pool.target ?? target.routing;
-        const others = this.deps.routing.rackOf(among, this.#node!, excluded);
-        for (const id of others) excluded.add(id);
-      }
+      this.#candidates.exclude(node);
+      if (failure.code === "link_lost") this.#candidates.excludeRackOf(this.#node!);
     }
     if (this.#accepted) {
       // The next server gets the full timeout to accept the stream.
       this.#accepted = false;
       if (this.plan.patient) this.#expireIn(this.plan.timeoutMs);
     }
-    if (target.isCounted) counts.retried++;
-    this.#span?.event("attempt failed", {
-      "mycnet.peer.id": node,
-      "error.type": failure.code,
-      "mycnet.attempt": this.#attempts,
-    });
-    const { service, method } = target;
-    host.emit(callRetried, { service, method, node, code: failure.code });
-    if (this.#stay !== undefined) this.#endRound();
+    this.#report?.retried(node, failure.code, this.#attempts);
+    if (this.#candidates.awaited !== undefined) this.#endRound();
     else if (this.#retries.pauseMs > 0) this.#tryNextAfter(this.#retries.pauseMs);
     else this.#tryNext(host.now());
   }
@@ -526,17 +454,19 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #staysWith(node: string, { sent, code, mayHaveRun }: AttemptFailure): boolean {
     const { waitMs } = this.plan;
     const away = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
-    if (!away) this.#stay = undefined;
-    if (!away || waitMs === 0 || this.#stayOver !== undefined) return this.#stay !== undefined;
-    this.#stay = node;
-    this.#stayOver = this.deps.deadlines.add(waitMs, () => {
-      this.#stay = undefined;
-      (this.#excluded ??= new Set()).add(node);
+    if (!away) this.#candidates.awaited = undefined;
+    const hasWaited = this.#waits?.failoverWait !== undefined;
+    if (!away || waitMs === 0 || hasWaited) return this.#candidates.awaited !== undefined;
+    this.#candidates.awaited = node;
+    const waits = this.#wait();
+    waits.failoverWait = this.deps.deadlines.add(waitMs, () => {
+      this.#candidates.awaited = undefined;
+      this.#candidates.exclude(node);
       // An attempt on that node may be in progress. If it fails, the next node is tried.
-      if (this.#pause === undefined && this.#onDirectoryChange === undefined) return;
-      if (this.exchange !== undefined) return;
-      this.#pause?.cancel();
-      this.#stopLooking();
+      const isIdle = this.exchange === undefined && (waits.isPausing || waits.lacksServer);
+      if (!isIdle) return;
+      waits.cancelPause();
+      waits.unwatchDirectory();
       this.#tryNext(this.deps.host.now());
     });
     return true;
@@ -544,70 +474,50 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
 
   #waitForRelated(): void {
     const { deps, plan } = this;
-    this.#park();
-    this.#relatedOver = deps.related.wait(plan.related!, () => {
-      this.#excluded = undefined;
+    this.#wait().awaitRelated(plan.related!, () => {
+      this.#candidates.excluded = undefined;
       this.#tryNext(deps.host.now());
     });
   }
 
   /** Pauses after all eligible nodes have been tried. */
   #endRound(): void {
-    this.#excluded = undefined;
+    this.#candidates.excluded = undefined;
     this.#tryNextAfter(this.#retries.nextRoundMs(this.deps.host.random()));
   }
 
   #tryNextAfter(pauseMs: number): void {
-    this.#park();
-    this.#pause = this.deps.deadlines.add(pauseMs, () => {
-      this.#pause = undefined;
-      this.#tryNext(this.deps.host.now());
-    });
+    this.#wait().park();
+    this.#wait().pause(pauseMs, () => this.#tryNext(this.deps.host.now()));
   }
 
   #waitForServer(): void {
-    if (this.#onDirectoryChange !== undefined) return;
+    const waits = this.#wait();
+    if (waits.lacksServer) return;
     const { routing, host } = this.deps;
     const { balancer, target } = this.plan;
-    this.#onDirectoryChange = () => {
-      const choice = { balancer, only: this.#only };
+    const check = (): void => {
+      const choice = { balancer, only: this.#candidates.only };
       if (this.#choose(host.now(), choice) === undefined) return;
-      this.#stopLooking();
+      waits.unwatchDirectory();
       this.#tryNext(host.now());
     };
-    this.#park();
-    if (routing.wait(target.service, this.#onDirectoryChange)) return;
-    this.#onDirectoryChange = undefined;
+    if (waits.watchDirectory(target.service, check)) return;
     routing.foundNoServer(target.service);
     this.#giveUp(
       this.#error("overloaded", "too many calls are already waiting for a server of this service"),
     );
   }
 
-  #stopLooking(): void {
-    if (this.#onDirectoryChange === undefined) return;
-    this.deps.routing.stopWaiting(this.#onDirectoryChange);
-    this.#onDirectoryChange = undefined;
-  }
-
-  #park(): void {
-    this.#waited = true;
-    if (this.#parked) return;
-    this.#parked = true;
-    this.deps.parking.enter(this);
-  }
-
-  #unpark(): void {
-    if (!this.#parked) return;
-    this.#parked = false;
-    this.deps.parking.leave(this);
+  #wait(): CallWaits {
+    return this.#waits ??= new CallWaits(this.deps, this);
   }
 
   /** Returns the remaining time, to be sent with an attempt. */
   #leftMs(): number {
     const { plan } = this;
     // A first attempt that has not waited still has the full timeout.
-    if (this.#attempts === 1 && !this.#waited) return wireDeadline(plan.timeoutMs)!;
+    if (this.#attempts === 1 && this.#waits === undefined) return wireDeadline(plan.timeoutMs)!;
     return wireDeadline(plan.timeoutMs - this.spentMs)!;
   }
 
@@ -626,7 +536,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (this.over) return;
     const { target, timeoutMs, node } = this.plan;
     if (
-      this.#onDirectoryChange !== undefined || (this.#attempts === 0 && this.plan.timeoutMs > 0)
+      this.#waits?.lacksServer || (this.#attempts === 0 && this.plan.timeoutMs > 0)
     ) {
       this.deps.routing.foundNoServer(target.service);
       const message = this.deps.router.whyStranded(target.service, this.route) ??
@@ -664,46 +574,31 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     return { target: this.plan.target, node: this.#node, attempts: this.#attempts, mayHaveRun };
   }
 
-  /** The only node that may be tried, if the call is pinned. */
-  get #only(): string | undefined {
-    return this.#bound?.id ?? this.plan.node ?? this.#stay;
-  }
-
   #giveUp(error: CallError | undefined, reset?: ResetCode): void {
     if (this.over) return;
     const { exchange } = this;
     this.#finish();
-    if (error?.mayHaveRun === false && this.#place !== undefined) this.#place.node = undefined;
+    if (error?.mayHaveRun === false) this.#candidates.pinKey(undefined);
     this.#endSpan(error);
     if (reset !== undefined) exchange?.reset(reset);
     if (error === undefined) return;
-    if (this.plan.target.isCounted) this.deps.counts.failed++;
+    this.#report?.failed();
     this.failed(error);
   }
 
   #finish(): void {
-    if (this.#isCountedOpen) this.deps.counts.open--;
-    this.#isCountedOpen = false;
+    this.#report?.closed();
     this.over = true;
     this.#leaveExchange();
-    this.#unpark();
     this.#deadline?.cancel();
-    this.#pause?.cancel();
-    this.#stayOver?.cancel();
-    this.#relatedOver?.[Symbol.dispose]();
-    this.#stopLooking();
+    this.#waits?.[Symbol.dispose]();
     this.#onAbort?.[Symbol.dispose]();
     this.plan.ambient?.release(this);
     this.#upload?.stop();
   }
 
   #endSpan(failure?: CallError): void {
-    const span = this.#span;
-    if (span === undefined) return;
-    this.#span = undefined;
-    if (this.#node !== undefined) span.set({ "mycnet.peer.id": this.#node.id });
-    if (this.#attempts > 1) span.set({ "mycnet.attempts": this.#attempts });
-    span.end(failure);
+    this.#report?.endSpan(this.#node?.id, this.#attempts, failure);
   }
 
   #leaveExchange(): void {
@@ -712,8 +607,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       this.deps.related.leave(this.plan.related!);
     }
     if (this.exchange === undefined) return;
-    this.#pause?.cancel();
-    this.#pause = undefined;
+    this.#waits?.cancelPause();
     this.exchange = undefined;
     const { streaming, uploads } = this.plan.target;
     this.#node!.released(streaming || uploads);

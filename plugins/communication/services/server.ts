@@ -38,11 +38,12 @@ import { Backlog } from "./backlog.ts";
 import { serveOnStack, serveWithin } from "../../../core/kit/call_context.ts";
 import { isSessionType, kindOf } from "../../../core/kit/define_service.ts";
 import { admissionKey, type SessionAdmission } from "../../../core/kit/session_call.ts";
+import type { ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { CallTurns } from "./sessions/call_turns.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
 import { MethodMeter } from "./meter.ts";
 import type { MiddlewareChain } from "./middleware.ts";
-import { ServedCall, type ServedCallOwner, type ServerExchange } from "./served_call.ts";
+import { ServedCall } from "./served_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { TurnServer } from "./suspect_turns.ts";
 import { decodeMetadata, noMetadata } from "./wire.ts";
@@ -143,7 +144,7 @@ type IncomingCall = ServerExchange & {
 };
 
 /** The server side of services: registers methods, and admits or rejects incoming calls. */
-export class ServiceServer implements ServedCallOwner, MessageHandler, Disposable {
+export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandler, Disposable {
   readonly host: Host;
   readonly clock: CachedClock;
   readonly deadlines: Deadlines;

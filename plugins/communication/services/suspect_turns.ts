@@ -18,7 +18,7 @@ import { encodeFailure } from "../../../core/kit/failure.ts";
 import type { Isolation } from "../../shared/calls/suspects.ts";
 import type { ExchangeEnd } from "./attempts.ts";
 import { processKey } from "./call_losses.ts";
-import type { ServerExchange } from "./served_call.ts";
+import type { ServerExchange } from "./incoming_call.ts";
 
 const routes = { limited: "mycnet.turns/limited", alone: "mycnet.turns/alone" } as const;
 

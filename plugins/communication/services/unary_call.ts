@@ -1,8 +1,9 @@
 /** An outgoing call that resolves to a single response. */
 import type { CallError } from "../../../core/kit/failure.ts";
 import { type CallArguments, type CallDependencies, type CallPlan, takenOver } from "./attempts.ts";
+import type { FirstAttempt } from "./candidates.ts";
 import { decodeBody } from "./wire.ts";
-import { type FirstAttempt, OutgoingCall } from "./outgoing_call.ts";
+import { OutgoingCall } from "./outgoing_call.ts";
 
 /** A call with a single response. */
 export class UnaryCall extends OutgoingCall {

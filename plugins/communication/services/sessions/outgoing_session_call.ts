@@ -8,13 +8,10 @@
  * The handler itself may be what kills the owners. So a call counts its losses (call_losses.ts), is
  * kept apart from other suspects after the second (suspect_turns.ts), and fails after the fourth.
  */
-import { type MessageFields, messageTypes, type TraceContext } from "@mycnet/protocols/frame";
+import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
-import { tookOver } from "../../../../core/contracts/failover.ts";
 import type { Exchange, ExchangeHandlers, PeerLink } from "../../../../core/contracts/peers.ts";
-import { callRetried } from "../../../../core/contracts/services.ts";
 import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import type { Span } from "../../../../core/contracts/telemetry.ts";
 import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
 import type { NestedCall } from "../../../../core/kit/call_context.ts";
 import { errorReason } from "../../../../core/kit/error_reason.ts";
@@ -33,6 +30,7 @@ import {
   wireDeadline,
 } from "../attempts.ts";
 import type { Interruptions, Losses } from "../call_losses.ts";
+import { CallReport } from "../call_report.ts";
 import type { RoutedCall } from "./session_lane.ts";
 import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
 import { canAnswer } from "./session_versions.ts";
@@ -85,7 +83,6 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   /** The directory's information on that node at the time. */
   #host: KnownHost | undefined;
   #attempts = 0;
-  #isCountedOpen = false;
   #pauses = 0;
   #mayHaveRun = false;
   /** True if the latest attempt was sent ahead of the call's turn. */
@@ -101,8 +98,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #deadline: Deadline | undefined;
   #pause: Deadline | undefined;
   #onAbort: Disposable | undefined;
-  #span: Span | undefined;
-  #trace: TraceContext | undefined;
+  /** Undefined until the call begins. A stream may be abandoned before that. */
+  #report: CallReport | undefined;
 
   constructor(deps: SessionCallDependencies, plan: CallPlan, args: CallArguments) {
     this.deps = deps;
@@ -140,14 +137,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   /** Starts the call, or queues it behind this node's earlier calls to the key. Never throws. */
   protected begin(): void {
-    const { signal, ambient, timeoutMs, target: { service, method } } = this.plan;
-    const { tracing, counts, sessions, clock } = this.deps;
+    const { signal, ambient, timeoutMs, target: { service } } = this.plan;
+    const { sessions, clock } = this.deps;
     this.#type = sessions.type(service);
-    counts.made++;
-    counts.open++;
-    this.#isCountedOpen = true;
-    if (tracing.active) this.#span = tracing.begin({ kind: "client", service, method });
-    this.#trace = tracing.outgoing(this.#span);
+    this.#report = new CallReport(this.deps, this.plan, true);
     this.startedAtMs = clock.now();
     if (signal?.aborted) return this.#aborted();
     if (timeoutMs <= 0) return this.fail("deadline_exceeded", "the deadline has already passed");
@@ -373,11 +366,16 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       ? ambient?.deadline() ?? Infinity
       : timeoutMs - (this.deps.clock.now() - this.startedAtMs);
     const deadlineMs = wireDeadline(leftMs);
-    const fields = { route: target.route, deadlineMs, priority, metadata, trace: this.#trace };
+    const fields = {
+      route: target.route,
+      deadlineMs,
+      priority,
+      metadata,
+      trace: this.#report?.trace,
+    };
     this.#pause?.cancel();
     if (this.#node !== undefined && this.#node !== link.peer.id) {
-      const [from, to, name] = [this.#node, link.peer.id, this.plan.target.service];
-      this.deps.host.emit(tookOver, { from, kind: "calls", name, to, tentative: true });
+      this.#report?.moved(this.#node, link.peer.id);
     }
     this.#node = link.peer.id;
     this.#attempts++;
@@ -423,20 +421,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   #retrying(failure: Failure): void {
     const { code, message, mayHaveRun } = failure;
-    const { service, method } = this.plan.target;
-    const node = this.#node!;
     this.#type.lane(this.#lane)?.backOff();
     this.#endTurn();
     this.#mayHaveRun ||= mayHaveRun;
     this.#problem = message;
     this.#awaitsNewerHost = errorReason(failure) === "awaits_newer_host";
-    this.deps.counts.retried++;
-    this.#span?.event("attempt failed", {
-      "mycnet.peer.id": node,
-      "error.type": code,
-      "mycnet.attempt": this.#attempts,
-    });
-    this.deps.host.emit(callRetried, { service, method, node, code });
+    this.#report?.retried(this.#node!, code, this.#attempts);
   }
 
   #attemptFailed(failure: Failure, retry: boolean): void {
@@ -614,7 +604,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     );
     // A job or a step that lets this error escape would otherwise repeat the call.
     if (failure.details === processLost) Object.assign(error, { nonRetryable: true });
-    this.deps.counts.failed++;
+    this.#report?.failed();
     this.over = true;
     // Before the next call of the key starts, so that a reload takes them over in order.
     this.failed(error);
@@ -622,8 +612,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   }
 
   #finish(error?: CallError): void {
-    if (this.#isCountedOpen) this.deps.counts.open--;
-    this.#isCountedOpen = false;
+    this.#report?.closed();
     const { exchange } = this;
     this.over = true;
     this.exchange = undefined;
@@ -633,9 +622,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#endTurn();
     this.#onAbort?.[Symbol.dispose]();
     this.plan.ambient?.release(this);
-    if (this.#node !== undefined) this.#span?.set({ "mycnet.peer.id": this.#node });
-    if (this.#attempts > 1) this.#span?.set({ "mycnet.attempts": this.#attempts });
-    this.#span?.end(error);
+    this.#report?.endSpan(this.#node, this.#attempts, error);
     this.finished();
     this.#type.leave(this.#lane, this);
   }

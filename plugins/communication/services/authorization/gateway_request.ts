@@ -1,0 +1,102 @@
+/** The steps that only an incoming call from a gateway has. */
+import type { SchemaResult } from "../../../../core/kernel/schema.ts";
+import { CallError } from "../../../../core/kit/failure.ts";
+import { BackgroundCall, runIn } from "../../../../core/kit/call_context.ts";
+import { type CallCheck, lacksAuthorize } from "./call_check.ts";
+import { undeclaredFailure } from "../call_failures.ts";
+import { type IncomingCall, nothing, type ServedCallOwner } from "../incoming_call.ts";
+import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/recheck.ts";
+
+/** Authorizes one request, and checks it again for as long as it streams. */
+export class GatewayRequest {
+  readonly #call: IncomingCall;
+  readonly #owner: ServedCallOwner;
+  /** Set if the gateway has asked for rechecks. */
+  recheck: Recheck | undefined;
+
+  constructor(call: IncomingCall, owner: ServedCallOwner) {
+    this.#call = call;
+    this.#owner = owner;
+  }
+
+  /** Lets the call proceed, or answers it. */
+  start(input: unknown): void {
+    const { check } = this.#call.method;
+    if (check === undefined) this.#proceedUnchecked(input);
+    else if (this.#call.terms?.isRecheck) this.#answerRecheck(check, input);
+    else runIn(this.#call, () => this.#authorize(check, input));
+  }
+
+  /** Serves a gateway's request without `authorize`, for as long as the cluster has never had one. */
+  #proceedUnchecked(input: unknown): void {
+    const isGuarded = (): boolean => this.#owner.isGuarded(this.#call.method.service.name);
+    const { terms } = this.#call;
+    if (terms?.isRequired || terms?.isRecheck || isGuarded()) {
+      return this.#call.fail(lacksAuthorize);
+    }
+    const { code, message } = lacksAuthorize;
+    this.#recheckBy(
+      () => isGuarded() ? Promise.reject(new CallError(code, message)) : undefined,
+      () => true,
+    );
+    this.#call.proceed(input);
+  }
+
+  #answerRecheck(check: CallCheck, input: unknown): void {
+    runIn(this.#call, () => check.recheck(this.#call, input)).then(
+      () => this.#call.over ? this.#call.finish() : this.#call.respond(nothing),
+      (error) => this.#call.threw(error),
+    );
+  }
+
+  /** Starts the rechecks of a stream or an upload, if its gateway has asked for them. */
+  #recheckBy(check: RecheckedStream["check"], isRefusal: RecheckedStream["isRefusal"]): void {
+    const limitMs = this.#call.terms?.recheckMs;
+    if (limitMs === undefined) return;
+    const refuse = (error: unknown): void => {
+      this.#call.threw(error);
+      this.#call.abort(new CallError("cancelled", "the client is no longer authorized"));
+    };
+    this.recheck = new Recheck(this.#owner.host, limitMs, { check, isRefusal, refuse });
+  }
+
+  async #authorize(check: CallCheck, input: unknown): Promise<void> {
+    let parsed: SchemaResult<unknown> | undefined;
+    try {
+      parsed = await check.admit(this.#call, input).catch((refusal) => this.#allowRepeat(refusal));
+    } catch (error) {
+      return this.#authorizeThrew(check, error);
+    }
+    if (this.#call.over) return this.#call.finish();
+    // Middleware may go on to change the call's metadata.
+    const admitted = new BackgroundCall(this.#call);
+    const value = parsed?.issues === undefined ? parsed?.value : undefined;
+    this.#recheckBy(
+      () => runIn(admitted, () => check.recheck(admitted, value)),
+      (error) => check.isRefusal(error),
+    );
+    this.#call.proceed(input, parsed);
+  }
+
+  /** A gateway that resumes a subscription must tell a failed check from the end of its session. */
+  #authorizeThrew(check: CallCheck, error: unknown): void {
+    const isSubscription = this.#call.method.isSession && this.#call.method.streaming;
+    if (this.#call.over || !isSubscription || check.isRefusal(error)) {
+      return this.#call.threw(error);
+    }
+    const failure = undeclaredFailure(this.#call, error);
+    this.#call.fail({ ...failure, details: { ...Object(failure.details), ...undecided } });
+  }
+
+  /** A call's own change may take its client's access away, but its retry must get the result. */
+  async #allowRepeat(refusal: unknown): Promise<undefined> {
+    const { sessionCall, method: { admission } } = this.#call;
+    if (
+      sessionCall === undefined ||
+      !await admission?.hasResult?.(this.#call.method.name, sessionCall)
+    ) {
+      throw refusal;
+    }
+    this.#call.sessionCall = { ...sessionCall, refusal };
+  }
+}

@@ -1,0 +1,74 @@
+/** The steps that only an incoming call of a session has. */
+import { inputBytes } from "../../../shared/calls/keyed.ts";
+import { serveOnStack } from "../../../../core/kit/call_context.ts";
+import { outOfTurn, type SessionCall } from "../../../../core/kit/session_call.ts";
+import type { IncomingCall, ServedCallOwner } from "../incoming_call.ts";
+import type { CallTurn } from "./call_turns.ts";
+import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
+
+/** Keeps a call that was sent ahead behind the one before it. */
+export class ServedSessionCall {
+  readonly #call: IncomingCall;
+  readonly #owner: ServedCallOwner;
+  /** See `SessionCallContext.sentInput`. */
+  sentInput: Uint8Array | undefined;
+  /** The turn of a session call, while the caller's next call may wait for it. */
+  #turn: CallTurn | undefined;
+  #hasTurnEnded = false;
+  /** True once a session call that was sent ahead of its turn has been let through. */
+  hasRunAhead = false;
+
+  constructor(call: IncomingCall, owner: ServedCallOwner) {
+    this.#call = call;
+    this.#owner = owner;
+  }
+
+  /** Decodes the call, and dispatches it in its turn. */
+  run(body: Uint8Array): void {
+    const decoded = isSessionCall(body) ? decodeSessionCall(body) : undefined;
+    if (decoded === undefined) {
+      const message = isSessionCall(body)
+        ? "the session call is malformed"
+        : `${this.#call.method.service.name} is a session type, so a call needs a key: use ` +
+          "node.session(definition, key), and upgrade gateways that do not support sessions";
+      return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+    }
+    const { call, input } = decoded;
+    this.#call.sessionCall = call;
+    const predecessor = this.#owner.callTurns.predecessorOf(call);
+    if (predecessor === undefined) this.#takeTurn(call, input);
+    else if (!this.#owner.mayWaitForTurn(this.#call.caller)) this.#call.threw(outOfTurn());
+    else predecessor.then(() => serveOnStack(this.#call, () => this.#takeTurn(call, input)));
+    if (
+      !this.#hasTurnEnded && this.#call.method.admission?.isPipelined(this.#call.method.name, call)
+    ) {
+      this.#turn = this.#owner.callTurns.begin(call);
+    }
+  }
+
+  #takeTurn(call: SessionCall, input: unknown): void {
+    if (this.#call.over) return this.#call.finish();
+    const { admission, name } = this.#call.method;
+    if (call.after !== undefined) {
+      const mayRun = this.#call.deadline() > 0 && admission?.mayRunAhead(name, call);
+      if (!mayRun) return this.#call.threw(outOfTurn());
+      this.hasRunAhead = true;
+    }
+    if (call.idempotencyKey !== undefined) {
+      try {
+        this.sentInput = inputBytes(input);
+      } catch {
+        // An input that cannot be encoded again is compared only in its parsed form.
+      }
+    }
+    this.#call.dispatch(input);
+  }
+
+  /** See `SessionCallContext.endTurn`. The turn also ends with the exchange or the handler. */
+  endTurn(): void {
+    this.#hasTurnEnded = true;
+    if (this.#turn === undefined) return;
+    this.#owner.callTurns.end(this.#turn);
+    this.#turn = undefined;
+  }
+}
