@@ -3,7 +3,12 @@ import { textOf } from "@mycnet/protocols/text";
 import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { backOff } from "../../../core/kit/time.ts";
-import { addCounts, emptyCounts, type MigrationCounts, type MigrationStep } from "../../../plugins/shared/views/migration_views.ts";
+import {
+  addCounts,
+  emptyCounts,
+  type MigrationCounts,
+  type MigrationStep,
+} from "../../../plugins/shared/views/migration_views.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
 import { ask, dataOptions, showKey } from "./session_data.ts";

@@ -11,7 +11,7 @@ import { Tracing } from "../../shared/calls/tracing.ts";
 import { cluster, FakeNetwork, server } from "../../../tests/doubles/services.ts";
 import { MiddlewareChain } from "./middleware.ts";
 import { type CallError, defineService } from "../../../service.ts";
-import { ServiceServer } from "./server.ts";
+import { ServiceServer } from "./server/server.ts";
 
 Deno.test("more methods than are remembered can be called by name, all of them as often as one likes", async () => {
   await using network = new FakeNetwork();

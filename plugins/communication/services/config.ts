@@ -5,7 +5,7 @@ import { z } from "zod";
 import { duration } from "../../../core/kernel/config.ts";
 import { defaultResultLimits } from "../../shared/calls/keyed.ts";
 import { renamedServicesKeys } from "../../../core/node/config/renamed_keys.ts";
-import { defaultHotSpotRate } from "./hot_spot.ts";
+import { defaultHotSpotRate } from "./routing/hot_spot.ts";
 import { jsonRules, serviceProblem } from "./rules/schema.ts";
 
 const weights = z.record(z.string(), z.number().min(0).max(1000)).default({});

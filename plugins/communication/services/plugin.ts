@@ -24,8 +24,8 @@ import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
-import { MemoryGuard } from "./memory_guard.ts";
-import { methodFamilies } from "./meter.ts";
+import { MemoryGuard } from "./server/memory_guard.ts";
+import { methodFamilies } from "./server/meter.ts";
 import { config, settingsOf } from "./config.ts";
 import { ServiceMemory, ServiceNode } from "./service_node.ts";
 

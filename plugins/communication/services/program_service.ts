@@ -8,7 +8,7 @@ import {
 import type { PluginCatalog, ServingContext } from "../../../core/node/catalog.ts";
 import { withFencing } from "../../../core/kit/fenced_handler.ts";
 import { withReadiness } from "./when_ready.ts";
-import { type AnyHandler, noMajority, QuorumGuard } from "./quorum_guard.ts";
+import { type AnyHandler, noMajority, QuorumGuard } from "./server/quorum_guard.ts";
 import type { Locks } from "../../../core/contracts/locks.ts";
 
 /** Serves a service of the embedding program, across reloads. */

@@ -45,27 +45,33 @@ import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts"
 import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import { type CallCounts, ParkingLot, type PinnedNode } from "./attempts.ts";
-import { Caller, makeClient, type NamedOptions, noBalancer, type StreamOptions } from "./client.ts";
-import { type AppearanceOptions, appears, CallsByName } from "./calls_by_name.ts";
-import { ServiceCheck } from "./check.ts";
+import { type CallCounts, ParkingLot, type PinnedNode } from "./caller/attempts.ts";
+import {
+  Caller,
+  makeClient,
+  type NamedOptions,
+  noBalancer,
+  type StreamOptions,
+} from "./caller/client.ts";
+import { type AppearanceOptions, appears, CallsByName } from "./caller/calls_by_name.ts";
+import { ServiceCheck } from "./server/check.ts";
 import { describeService, isSessionType } from "../../../core/kit/define_service.ts";
-import { Directory } from "./directory.ts";
-import { DirectoryGossip } from "./directory_gossip.ts";
-import { RelatedCalls } from "./failover.ts";
-import { hedgeAllowance } from "./hedged_call.ts";
-import type { MemoryGuard } from "./memory_guard.ts";
+import { Directory } from "./directory/directory.ts";
+import { DirectoryGossip } from "./directory/directory_gossip.ts";
+import { RelatedCalls } from "./caller/failover.ts";
+import { hedgeAllowance } from "./caller/hedged_call.ts";
+import type { MemoryGuard } from "./server/memory_guard.ts";
 import { MiddlewareChain } from "./middleware.ts";
-import { RouteRules } from "./route_rules.ts";
-import { Routing } from "./routing.ts";
+import { RouteRules } from "./routing/route_rules.ts";
+import { Routing } from "./routing/routing.ts";
 import { routingRoutes } from "./rules/admin_routes.ts";
 import { ClusterRules } from "./rules/cluster_rules.ts";
 import { servedMethodsChanged } from "../../shared/calls/served_methods.ts";
-import { nameClash } from "./name_clash.ts";
+import { nameClash } from "./directory/name_clash.ts";
 import { RuleCounts } from "./rules/counts.ts";
 import { RuleRouter } from "./rules/method_routes.ts";
 import { checkedRules } from "./rules/schema.ts";
-import { ServiceServer } from "./server.ts";
+import { ServiceServer } from "./server/server.ts";
 import { SessionRouter } from "./sessions/session_router.ts";
 import type { LayerSettings } from "./config.ts";
 import { GuardedNames } from "./authorization/guarded_names.ts";

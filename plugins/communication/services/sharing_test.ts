@@ -2,7 +2,7 @@ import { AffinityTable } from "@mycnet/protocols/balancing";
 import assert from "node:assert/strict";
 import type { Balancer } from "../../../core/contracts/services.ts";
 import { perSubjectState } from "../../shared/calls/balancing.ts";
-import { RouteRules } from "./route_rules.ts";
+import { RouteRules } from "./routing/route_rules.ts";
 import {
   cluster,
   failureOf,

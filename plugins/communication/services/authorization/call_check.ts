@@ -14,8 +14,8 @@ import { clientOf } from "../../../../core/kit/gateway_call.ts";
 import { parseValue } from "../../../../core/kit/parsing.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { isRefusalCode } from "../../../shared/calls/recheck.ts";
-import { declaredErrorOf } from "../declared_error.ts";
-import { meantForCaller } from "../handler_errors.ts";
+import { declaredErrorOf } from "../server/declared_error.ts";
+import { meantForCaller } from "../server/handler_errors.ts";
 
 /** Rechecks that hang on a database must leave the node's slots to other calls. */
 const maxRechecks = 4096;

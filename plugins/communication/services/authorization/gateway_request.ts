@@ -3,8 +3,8 @@ import type { SchemaResult } from "../../../../core/kernel/schema.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { BackgroundCall, runIn } from "../../../../core/kit/call_context.ts";
 import { type CallCheck, lacksAuthorize } from "./call_check.ts";
-import { undeclaredFailure } from "../call_failures.ts";
-import { type IncomingCall, nothing, type ServedCallOwner } from "../incoming_call.ts";
+import { undeclaredFailure } from "../server/call_failures.ts";
+import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";
 import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/recheck.ts";
 
 /** Authorizes one request, and checks it again for as long as it streams. */

@@ -27,7 +27,7 @@ import {
   guardedNamesStore,
 } from "../../../shared/calls/guarded_names.ts";
 import { formatVersions } from "../../../shared/storage/formats.ts";
-import type { Offers } from "../offers.ts";
+import type { Offers } from "../directory/offers.ts";
 import { undecided } from "../../../shared/calls/recheck.ts";
 
 const kind = "store";

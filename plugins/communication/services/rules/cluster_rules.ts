@@ -19,7 +19,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { formatVersions } from "../../../shared/storage/formats.ts";
-import { maxRoutes, type RouteRules } from "../route_rules.ts";
+import { maxRoutes, type RouteRules } from "../routing/route_rules.ts";
 import { jsonRules, serviceProblem } from "./schema.ts";
 
 const kind = "store";

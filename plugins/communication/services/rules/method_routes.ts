@@ -9,11 +9,16 @@
  */
 import type { NodeGroup, RoutedCall, RuleTable } from "@mycnet/protocols/balancing";
 import type { Host } from "../../../../core/kernel/host.ts";
-import type { Offer } from "../offers.ts";
-import { type RankedNode, type RoutingTarget, routingTarget, unlinkedRank } from "../ranking.ts";
-import type { RouteRules } from "../route_rules.ts";
-import type { Choice, Routing } from "../routing.ts";
-import type { ServerNode } from "../server_node.ts";
+import type { Offer } from "../directory/offers.ts";
+import {
+  type RankedNode,
+  type RoutingTarget,
+  routingTarget,
+  unlinkedRank,
+} from "../routing/ranking.ts";
+import type { RouteRules } from "../routing/route_rules.ts";
+import type { Choice, Routing } from "../routing/routing.ts";
+import type { ServerNode } from "../routing/server_node.ts";
 import type { RuleCount, RuleCounts } from "./counts.ts";
 
 /** The servers of one method in one group. */

@@ -4,7 +4,7 @@ import type { Spore } from "@mycnet/protocols/spore";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
 import { namesIn } from "../../../shared/certificates/chain.ts";
-import type { NodeDetails } from "../offers.ts";
+import type { NodeDetails } from "../directory/offers.ts";
 
 const fields = z.object({
   metadata: z.record(z.string(), z.string()).catch({}),

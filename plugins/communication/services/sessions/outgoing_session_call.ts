@@ -28,14 +28,14 @@ import {
   type ExchangeEnd,
   failureOfReset,
   wireDeadline,
-} from "../attempts.ts";
-import type { Interruptions, Losses } from "../call_losses.ts";
-import { CallReport } from "../call_report.ts";
+} from "../caller/attempts.ts";
+import type { Interruptions, Losses } from "./call_losses.ts";
+import { CallReport } from "../caller/call_report.ts";
 import type { RoutedCall } from "./session_lane.ts";
 import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
 import { canAnswer } from "./session_versions.ts";
 import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "./session_wire.ts";
-import { Turn } from "../suspect_turns.ts";
+import { Turn } from "./suspect_turns.ts";
 import { callErrorOf } from "../wire.ts";
 import { placementKey } from "../../../shared/shards/placement.ts";
 import type { GuardedNames } from "../authorization/guarded_names.ts";

@@ -2,7 +2,7 @@
 import { inputBytes } from "../../../shared/calls/keyed.ts";
 import { serveOnStack } from "../../../../core/kit/call_context.ts";
 import { outOfTurn, type SessionCall } from "../../../../core/kit/session_call.ts";
-import type { IncomingCall, ServedCallOwner } from "../incoming_call.ts";
+import type { IncomingCall, ServedCallOwner } from "../server/incoming_call.ts";
 import type { CallTurn } from "./call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
 

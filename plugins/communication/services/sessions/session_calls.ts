@@ -9,7 +9,7 @@ import {
   type SubscriptionMarker,
 } from "../../../../core/kit/session_call.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
-import { type CallArguments, type CallPlan, takenOver } from "../attempts.ts";
+import { type CallArguments, type CallPlan, takenOver } from "../caller/attempts.ts";
 import { ItemQueue } from "../items.ts";
 import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
 import { encodeSessionCall } from "./session_wire.ts";

@@ -11,8 +11,8 @@ import { sessionLimits } from "../../../../core/contracts/sessions.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
-import { LossTracker } from "../call_losses.ts";
-import type { Offer, Offers } from "../offers.ts";
+import { LossTracker } from "./call_losses.ts";
+import type { Offer, Offers } from "../directory/offers.ts";
 import { Lane, type RoutedCall } from "./session_lane.ts";
 
 /** The maximum number of unfinished session calls of one node. */

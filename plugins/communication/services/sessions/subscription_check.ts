@@ -2,7 +2,7 @@
 import type { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionAddress } from "../../../../core/kit/session_call.ts";
 import { recheckTimeoutMs } from "../../../shared/calls/recheck.ts";
-import type { CallArguments, CallPlan } from "../attempts.ts";
+import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import { encodeMetadata } from "../wire.ts";
 import { OutgoingSessionCall, type SessionCallDependencies } from "./outgoing_session_call.ts";
 import { encodeSessionCall } from "./session_wire.ts";

@@ -1,0 +1,74 @@
+/** What metrics, traces and events learn of an outgoing call. */
+import type { TraceContext } from "@mycnet/protocols/frame";
+import { tookOver } from "../../../../core/contracts/failover.ts";
+import { callRetried } from "../../../../core/contracts/services.ts";
+import type { Span } from "../../../../core/contracts/telemetry.ts";
+import type { ErrorCode } from "../../../../core/kernel/errors.ts";
+import type { CallError } from "../../../../core/kit/failure.ts";
+import type { CallDependencies, CallPlan } from "./attempts.ts";
+
+/** Reports one call. Create it in the caller's async context, because attempts may start in another. */
+export class CallReport {
+  /** The trace context to send. */
+  readonly trace: TraceContext | undefined;
+  readonly #deps: CallDependencies;
+  readonly #target: CallPlan["target"];
+  /** Undefined for the runtime's own calls. */
+  readonly #counts: CallDependencies["counts"] | undefined;
+  #span: Span | undefined;
+  #isOpen = true;
+
+  constructor(deps: CallDependencies, { target, node }: CallPlan, isCounted: boolean) {
+    const { tracing, counts } = deps;
+    this.#deps = deps;
+    this.#target = target;
+    if (isCounted) {
+      this.#counts = counts;
+      counts.made++;
+      counts.open++;
+    }
+    if (tracing.active) {
+      const { service, method } = target;
+      this.#span = tracing.begin({ kind: "client", service, method, peer: node });
+    }
+    this.trace = tracing.outgoing(this.#span);
+  }
+
+  /** An attempt has failed, and another follows. */
+  retried(node: string, code: ErrorCode, attempt: number): void {
+    const { service, method } = this.#target;
+    if (this.#counts !== undefined) this.#counts.retried++;
+    this.#span?.event("attempt failed", {
+      "mycnet.peer.id": node,
+      "error.type": code,
+      "mycnet.attempt": attempt,
+    });
+    this.#deps.host.emit(callRetried, { service, method, node, code });
+  }
+
+  /** The next attempt goes to another node. */
+  moved(from: string, to: string): void {
+    const name = this.#target.service;
+    this.#deps.host.emit(tookOver, { from, kind: "calls", name, to, tentative: true });
+  }
+
+  failed(): void {
+    if (this.#counts !== undefined) this.#counts.failed++;
+  }
+
+  /** The call makes no more attempts. */
+  closed(): void {
+    if (this.#isOpen && this.#counts !== undefined) this.#counts.open--;
+    this.#isOpen = false;
+  }
+
+  /** Ends the span, once. */
+  endSpan(node: string | undefined, attempts: number, error?: CallError): void {
+    const span = this.#span;
+    if (span === undefined) return;
+    this.#span = undefined;
+    if (node !== undefined) span.set({ "mycnet.peer.id": node });
+    if (attempts > 1) span.set({ "mycnet.attempts": attempts });
+    span.end(error);
+  }
+}

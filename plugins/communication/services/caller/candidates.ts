@@ -1,0 +1,104 @@
+/** The servers that an outgoing call may still try. */
+import type { NodeRef } from "@mycnet/protocols/frame";
+import type { CallArguments, CallDependencies, CallPlan, PinnedNode } from "./attempts.ts";
+import { CallRoute } from "./call_route.ts";
+import type { Choice } from "../routing/routing.ts";
+import type { Route } from "../rules/method_routes.ts";
+import type { ServerNode } from "../routing/server_node.ts";
+
+/** The state that a hedge inherits from the original call. */
+export interface FirstAttempt {
+  /** The servers that have been tried already. */
+  readonly asked: ReadonlySet<string>;
+  readonly route: Route | undefined;
+}
+
+/** Narrows the servers by a call's route, its idempotency key and its failed attempts. */
+export class Candidates {
+  /** The only incarnation that may run the call, because only it knows the idempotency key. */
+  bound: NodeRef | undefined;
+  /** With `failover: { wait }`: the failed node that is being retried. */
+  awaited: string | undefined;
+  /** The nodes that have failed in this round. */
+  excluded: Set<string> | undefined;
+  readonly #deps: CallDependencies;
+  readonly #plan: CallPlan;
+  /** Shared by the calls with one idempotency key, unless their method is idempotent. */
+  #pin: PinnedNode | undefined;
+  #callRoute: CallRoute | undefined;
+
+  constructor(deps: CallDependencies, plan: CallPlan, first: FirstAttempt | undefined) {
+    this.#deps = deps;
+    this.#plan = plan;
+    if (first === undefined) return;
+    this.excluded = new Set(first.asked);
+    this.#callRoute = CallRoute.inherit(first.route, plan);
+  }
+
+  /** The route under the service's rules; undefined without rules. */
+  get route(): Route | undefined {
+    return this.#callRoute?.route;
+  }
+
+  /** The only node that may be tried, if there is one. */
+  get only(): string | undefined {
+    return this.bound?.id ?? this.#plan.node ?? this.awaited;
+  }
+
+  /** Binds the call to the node that an earlier call with its idempotency key went to, if any. */
+  followKey(now: number): void {
+    const { target, idempotencyKey } = this.#plan;
+    if (idempotencyKey === undefined || target.idempotent) return;
+    const { places } = this.#deps;
+    const key = `${target.route}\n${idempotencyKey}`;
+    this.#pin = places.get(key, now) ?? places.set(key, { node: undefined }, now);
+    this.bound = this.#pin.node;
+  }
+
+  /** Sets the node for later calls with the same idempotency key. */
+  pinKey(node: PinnedNode["node"]): void {
+    if (this.#pin !== undefined) this.#pin.node = node;
+  }
+
+  /** Leaves a node out for the rest of this round. */
+  exclude(node: string): void {
+    this.excluded ??= new Set();
+    this.excluded.add(node);
+  }
+
+  /** Leaves out the rack of an excluded node, because a whole rack may have failed unnoticed. */
+  excludeRackOf(node: ServerNode): void {
+    const among = this.route?.pool.target ?? this.#plan.target.routing;
+    for (const id of this.#deps.routing.rackOf(among, node, this.excluded!)) this.exclude(id);
+  }
+
+  /** Brings the route up to date with the rules. @throws if a rule's function does. */
+  applyRules(args: CallArguments): void {
+    const plan = this.#plan;
+    const routes = this.#deps.router.routesOf(plan.target);
+    if (routes !== undefined && plan.node === undefined && this.bound === undefined) {
+      this.#callRoute ??= new CallRoute();
+      this.#callRoute.assign(routes, plan, args);
+    } else if (this.#callRoute !== undefined) this.#callRoute.route = undefined;
+  }
+
+  /** Returns a node on the route, or undefined if there is none. */
+  choose(now: number, choice: Choice): ServerNode | undefined {
+    const { routing, router } = this.#deps;
+    if (this.route === undefined) return routing.choose(this.#plan.target.routing, now, choice);
+    return this.#callRoute!.choose(router, now, choice);
+  }
+
+  /** True if an eligible node that is not excluded has the method. See `Routing.offered`. */
+  offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
+    const { routing, router, host } = this.#deps;
+    return this.route === undefined
+      ? routing.offered(this.#plan.target.routing, excluded, linked)
+      : router.offered(this.route, host.now(), excluded, linked);
+  }
+
+  /** True if this round has a node left besides that one. */
+  hasOtherThan(node: string, linked: boolean): boolean {
+    return this.only === undefined && this.offered(new Set(this.excluded).add(node), linked);
+  }
+}

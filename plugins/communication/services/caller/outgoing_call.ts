@@ -1,0 +1,615 @@
+/**
+ * The state machine of one outgoing call: attempts on nodes until one responds or no retry is left.
+ *
+ * A call is choosing a node, waiting for the directory to list one, waiting for a link, in flight,
+ * or pausing between rounds. One deadline covers all of these. After a failed attempt:
+ * - If nothing was sent, or the node refused to run it, any call goes to another node at once.
+ * - If the node failed and the method is idempotent, it does so too, within its budget
+ *   ({@linkcode Retries}). After a lost link it prefers another rack, because a whole rack may have
+ *   failed unnoticed.
+ * - If the node has read a state that needs newer code, an idempotent call tries all others, free of
+ *   that budget.
+ * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
+ *   of the same node, which knows whether it ran. Later calls with that key go there too
+ *   ({@linkcode PinnedNode}).
+ * - If the server is silent, it may be busy or dead. An idempotent call waits for half of its
+ *   remaining time, and then tries a node that responds.
+ * - Otherwise the call fails. `mayHaveRun` is true if any attempt may have run.
+ *
+ * When all eligible nodes have been tried, the call pauses and starts another round. A client may
+ * instead wait for a failed node, or for related calls (failover.ts). Attempts follow the call's
+ * route (call_route.ts), unless the call is pinned to a node.
+ *
+ * candidates.ts has the nodes that are left, call_waits.ts the waits, and call_report.ts the metrics.
+ *
+ * A stream's deadline covers its first item or, if the caller set no timeout, its acceptance by a
+ * server. The stream then lasts until one side ends it or the link is lost.
+ */
+import { type MessageFields, messageTypes, type ResetCode } from "@mycnet/protocols/frame";
+import { textOf } from "@mycnet/protocols/text";
+import { AsyncLocalStorage } from "node:async_hooks";
+import type { Exchange, ExchangeHandlers, PeerLink } from "../../../../core/contracts/peers.ts";
+import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
+import { statedReason } from "../../../../core/kit/error_reason.ts";
+import { type CallError, decodeFailure } from "../../../../core/kit/failure.ts";
+import { type Deadline, defaultTimeoutMs } from "../../../../core/kit/time.ts";
+import { onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  type AttemptFailure,
+  type CallArguments,
+  type CallDependencies,
+  callFailed,
+  callFailedLike,
+  type CallPlan,
+  type CallProgress,
+  dialFailure,
+  type ExchangeEnd,
+  failureOfReset,
+  noServerMessage,
+  type ParkedCall,
+  Retries,
+  wireDeadline,
+} from "./attempts.ts";
+import type { NestedCall } from "../../../../core/kit/call_context.ts";
+import { spreadCall } from "../../../shared/network/spreading_link.ts";
+import { CallReport } from "./call_report.ts";
+import { CallWaits } from "./call_waits.ts";
+import { Candidates, type FirstAttempt } from "./candidates.ts";
+import { UploadSender } from "../items.ts";
+import type { Choice } from "../routing/routing.ts";
+import type { Route } from "../rules/method_routes.ts";
+import type { ServerNode } from "../routing/server_node.ts";
+import { lacksAuthorize } from "../authorization/call_check.ts";
+
+const callType = messageTypes["service.call"];
+
+/** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
+export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
+  protected readonly deps: CallDependencies;
+  protected readonly plan: CallPlan;
+  protected readonly args: CallArguments;
+  readonly #body: Uint8Array;
+  protected exchange: Exchange | undefined;
+  /** True once the call has succeeded, failed or been abandoned. */
+  protected over = false;
+  /** False once items have been transferred, so that the call cannot be restarted. */
+  #replayable = true;
+  #flowing = false;
+  /** True while a server has accepted the stream but sent no item. */
+  #accepted = false;
+  readonly #retries: Retries;
+  #startedAt = 0;
+  /** When the current attempt was sent. */
+  #askedAt = 0;
+  #attempts = 0;
+  #mayHaveRun = false;
+  #node: ServerNode | undefined;
+  #link: PeerLink | undefined;
+  readonly #candidates: Candidates;
+  #lastFailure: AttemptFailure | undefined;
+  /** Undefined until the call waits for anything. */
+  #waits: CallWaits | undefined;
+  #deadline: Deadline | undefined;
+  /** True while the call is counted in `RelatedCalls`. */
+  #isRelated = false;
+  #onAbort: Disposable | undefined;
+  #upload: UploadSender | undefined;
+  /**
+   * Restores the caller's async context for reading the upload, because attempts may start in
+   * another.
+   */
+  #here: (<T>(run: () => T) => T) | undefined;
+  /** Undefined until the call begins. A stream may be abandoned before that. */
+  #report: CallReport | undefined;
+
+  /** @param body The encoded input. */
+  constructor(
+    deps: CallDependencies,
+    plan: CallPlan,
+    args: CallArguments,
+    body: Uint8Array,
+    first?: FirstAttempt,
+  ) {
+    this.#candidates = new Candidates(deps, plan, first);
+    this.deps = deps;
+    this.plan = plan;
+    this.args = args;
+    this.#body = body;
+    this.#retries = new Retries(deps, plan);
+  }
+
+  /** Handles the response, or the end of a stream. */
+  protected abstract answered(body: Uint8Array): void;
+  protected abstract failed(error: CallError): void;
+
+  /** Starts the call. Never throws. */
+  protected begin(): void {
+    const { signal, ambient, timeoutMs, target } = this.plan;
+    this.#report = new CallReport(this.deps, this.plan, target.isCounted);
+    if (target.uploads) this.#here = AsyncLocalStorage.snapshot();
+    this.#startedAt = this.deps.clock.now();
+    if (signal?.aborted) return this.#giveUp(this.#aborted());
+    if (this.deps.parking.closed) return this.nodeStopped();
+    if (timeoutMs <= 0) return this.#expired();
+    if (signal) {
+      this.#onAbort = onAbort(signal, () => this.#giveUp(this.#aborted(), "cancelled"));
+    }
+    this.#deadline = this.deps.deadlines.add(timeoutMs, () => this.#expired());
+    ambient?.adopt(this);
+    this.#candidates.followKey(this.#startedAt);
+    this.#mayHaveRun = this.#candidates.bound !== undefined;
+    this.#tryNext(this.#startedAt);
+  }
+
+  /** The server of the attempt in flight, if any. */
+  get server(): string | undefined {
+    return this.exchange === undefined ? undefined : this.#node?.id;
+  }
+
+  /** The route under the service's rules; undefined without rules. */
+  get route(): Route | undefined {
+    return this.#candidates.route;
+  }
+
+  /**
+   * Returns true if an eligible node that is not excluded has the method. See `Routing.offered`.
+   */
+  offered(excluded: ReadonlySet<string>, linked: boolean): boolean {
+    return this.#candidates.offered(excluded, linked);
+  }
+
+  /** The time since the call started. */
+  protected get spentMs(): number {
+    return this.deps.clock.now() - this.#startedAt;
+  }
+
+  /** Cancels the call without an error, because the caller has stopped reading. */
+  protected abandon(): void {
+    this.#giveUp(undefined, "cancelled");
+  }
+
+  /** Reports a stream item. The deadline covers only the first one. */
+  protected flowing(): void {
+    if (this.#flowing) return;
+    this.#flowing = true;
+    if (!this.#accepted) this.#node!.serves();
+    this.#replayable = false;
+    this.#expireIn(Infinity);
+  }
+
+  /** Fails the call from this side. */
+  protected fail(code: ErrorCode, message: string, cause?: unknown): void {
+    this.#giveUp(this.#error(code, message, cause), "cancelled");
+  }
+
+  /** Returns the error for a response that cannot be decoded. */
+  protected unreadable(): CallError {
+    this.#report?.failed();
+    this.#mayHaveRun = true;
+    const error = this.#error("internal", "the response could not be decoded");
+    this.#endSpan(error);
+    return error;
+  }
+
+  // Events of the exchange.
+
+  item(_body: Uint8Array): void {}
+
+  end(): void {}
+
+  writable(): void {
+    this.#upload?.writable();
+  }
+
+  get streaming(): boolean {
+    return this.plan.target.streaming;
+  }
+
+  accepted(): void {
+    if (this.over || this.#flowing) return;
+    if (!this.#accepted) this.#node!.serves();
+    this.#accepted = true;
+    if (this.plan.patient) this.#expireIn(Infinity);
+    this.args.accepted?.();
+  }
+
+  silent(): void {
+    const { target } = this.plan;
+    if (this.over || !target.idempotent || target.streaming || !this.#replayable) return;
+    const leftMs = this.plan.timeoutMs - this.spentMs;
+    this.#wait().pause(leftMs / 2, () => this.#leaveSilent());
+  }
+
+  response(fields: MessageFields, body: Uint8Array): void {
+    if (this.over) return;
+    if (fields.retryBudget !== undefined) this.#retries.returned(fields.retryBudget);
+    const now = this.deps.clock.now();
+    const { streaming, uploads } = this.plan.target;
+    const tookMs = streaming || uploads ? undefined : now - this.#askedAt;
+    this.#node!.answered(tookMs, now, fields.loadHint);
+    this.#finish();
+    this.deps.allowance.answered(this.plan.target.service);
+    this.answered(body);
+    this.#endSpan();
+  }
+
+  failure(fields: MessageFields, body: Uint8Array): void {
+    if (this.over) return;
+    if (fields.retryBudget !== undefined) this.#retries.returned(fields.retryBudget);
+    this.#attemptFailed({ ...decodeFailure(body), sent: true });
+  }
+
+  closed(reason: ExchangeEnd): void {
+    if (!this.over) this.#attemptFailed(failureOfReset(reason));
+  }
+
+  /** Cancels the call because its parent has ended. */
+  cancel(): void {
+    this.#giveUp(this.#error("cancelled", "the parent call has ended"), "cancelled");
+  }
+
+  nodeStopped(): void {
+    this.#giveUp(this.#error("closed", "this node is stopping or reloading"), "shutting_down");
+  }
+
+  // Attempts.
+
+  /**
+   * Returns a node to try, or undefined if there is none or a rule's function has failed the call.
+   */
+  #choose(now: number, choice: Choice): ServerNode | undefined {
+    try {
+      this.#candidates.applyRules(this.args);
+    } catch (error) {
+      this.fail("internal", `a routing rule's function failed: ${textOf(error)}`, error);
+      return undefined;
+    }
+    return this.#candidates.choose(now, choice);
+  }
+
+  #tryNext(now: number): void {
+    if (this.over) return;
+    const { plan, deps } = this;
+    // While related calls are in flight on a node, this call must go there too.
+    const held = plan.related && deps.related.node(plan.related);
+    const node = this.#choose(now, {
+      balancer: plan.balancer,
+      selection: plan.selection,
+      only: this.#candidates.only ?? held,
+      excluded: this.#candidates.excluded,
+    });
+    if (this.over) return;
+    if (node === undefined && held !== undefined) return this.#waitForRelated();
+    if (node === undefined) {
+      if (this.#candidates.excluded === undefined) this.#waitForServer();
+      else this.#endRound();
+      return;
+    }
+    if (this.#node !== undefined && this.#node !== node) {
+      this.#report?.moved(this.#node.id, node.id);
+    }
+    this.#node = node;
+    this.#candidates.pinKey(this.#candidates.bound ?? node);
+    this.#attempts++;
+    if (plan.related !== undefined) {
+      deps.related.enter(plan.related, node.id);
+      this.#isRelated = true;
+    }
+    if (node.link !== undefined) return this.#open(node, node.link);
+    this.#openLater(node, deps.routing.connect(node));
+  }
+
+  #open(node: ServerNode, cached: PeerLink): void {
+    if (this.over) return;
+    const items = this.plan.target.streaming || this.plan.target.uploads;
+    const given = items ? cached : spreadCall(cached);
+    // Backpressure: a caller that is faster than the link waits here.
+    const isFull = given.full && !(this.plan.priority === "critical" && given.takesCritical);
+    const link = isFull || (items && given.crowded)
+      ? this.deps.routing.writableLink(node, given, items)
+      : given;
+    if (link instanceof Promise) return this.#openLater(node, link);
+    this.#waits?.unpark();
+    if (
+      this.#candidates.bound !== undefined &&
+      link.peer.generation !== this.#candidates.bound.generation
+    ) {
+      const message = "the node restarted, and the state of this call was lost";
+      return this.#reject({ code: "link_lost", message, mayHaveRun: true, sent: true });
+    }
+    if (
+      this.plan.needsAuthorize &&
+      !this.deps.routing.upholdsAuthorize(link.peer, this.plan.target.service)
+    ) {
+      return this.#attemptFailed({ ...lacksAuthorize, sent: false });
+    }
+    this.#link = link;
+    this.#candidates.pinKey(link.peer);
+    const { plan } = this;
+    const { target, ambient } = plan;
+    const fields: MessageFields = {
+      route: target.route,
+      deadlineMs: target.streaming ? wireDeadline(ambient?.deadline() ?? Infinity) : this.#leftMs(),
+      retryBudget: this.#retries.send(),
+      priority: plan.priority,
+      affinityKey: plan.affinity,
+      fencingEpoch: plan.fencingEpoch,
+      metadata: plan.metadata,
+      idempotencyKey: plan.idempotencyKey,
+      trace: this.#report?.trace,
+    };
+    try {
+      this.exchange = link.open(callType, fields, this.#body, target.uploads, this);
+    } catch (error) {
+      const code = (codeOf(error) ?? "internal") as ErrorCode;
+      const message = textOf(error);
+      this.#attemptFailed({ code, message, mayHaveRun: false, sent: false, cause: error });
+      return;
+    }
+    this.#askedAt = this.deps.clock.now();
+    node.asked(items);
+    if (!target.uploads) return;
+    this.#replayable = false;
+    const failed = (code: "too_large" | "cancelled", error: unknown) =>
+      this.fail(code, `the upload failed: ${textOf(error)}`, error);
+    const { exchange } = this;
+    this.#upload = this.#here!(() => new UploadSender(exchange, this.args.items!, failed));
+  }
+
+  /**
+   * Opens the exchange once the link is ready, unless the node no longer serves the method by then.
+   */
+  #openLater(node: ServerNode, ready: Promise<PeerLink>): void {
+    this.#wait().park();
+    const open = (link: PeerLink) => {
+      if (this.over) return;
+      const { target, balancer } = this.plan;
+      const serves = this.#choose(this.deps.host.now(), { balancer, only: node.id });
+      if (this.over) return;
+      if (serves !== undefined) return this.#open(node, link);
+      const message = `the node no longer serves ${target.service}`;
+      this.#attemptFailed({ code: "unavailable", message, mayHaveRun: false, sent: false });
+    };
+    ready.then(open, (error) => {
+      if (!this.over) this.#attemptFailed({ ...dialFailure(error), sent: false, cause: error });
+    });
+  }
+
+  /** Moves the call from a silent server to another linked one, if there is any. */
+  #leaveSilent(): void {
+    const { exchange } = this;
+    if (this.over || exchange === undefined || exchange.link.usable) return;
+    if (!this.#candidates.hasOtherThan(this.#node!.id, true)) return;
+    const message = "the node is not responding";
+    const failure = { code: "link_lost", message, mayHaveRun: true, sent: true } as const;
+    if (!this.#mayRepeat(failure)) return;
+    exchange.reset("cancelled");
+    this.#leaveExchange();
+    this.#repeat(failure);
+  }
+
+  #attemptFailed(failure: AttemptFailure): void {
+    if (statedReason(failure) !== "newer_state") this.#blame(failure.code);
+    this.#leaveExchange();
+    if (this.#mayRepeat(failure)) this.#repeat(failure);
+    else this.#reject(failure);
+  }
+
+  /** Reports the failed attempt to the server's circuit breaker and latency estimate. */
+  #blame(code: string): void {
+    if (this.exchange === undefined) return;
+    const now = this.deps.clock.now();
+    const { target, timeoutMs } = this.plan;
+    // A stream's duration depends on the caller and the data, not on the server.
+    const isOpen = this.#accepted || this.#flowing || target.uploads;
+    const tookMs = isOpen ? 0 : now - this.#askedAt;
+    if (code !== "deadline_exceeded") return this.#node!.failed(code, tookMs, timeoutMs, now);
+    if (isOpen) return;
+    if (timeoutMs < (target.timeoutMs ?? defaultTimeoutMs)) {
+      this.#node!.timedOutEarly(tookMs, timeoutMs, now);
+    } else this.#node!.failed(code, tookMs, timeoutMs, now);
+  }
+
+  #mayRepeat(failure: AttemptFailure): boolean {
+    const { host, parking } = this.deps;
+    if (!this.#replayable || parking.closed) return false;
+    // That node's directory record is stale, but other nodes may have the method.
+    if (failure.code === "not_found" && !failure.mayHaveRun) {
+      return this.#candidates.hasOtherThan(this.#node!.id, false);
+    }
+    const seeksNewerCode = this.plan.target.idempotent && statedReason(failure) === "newer_state";
+    if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, false)) return true;
+    return this.#retries.allowed(failure, host.now(), this.#link?.peer);
+  }
+
+  /** Starts another attempt after a failure. */
+  #repeat(failure: AttemptFailure): void {
+    this.#lastFailure = failure;
+    this.#mayHaveRun ||= failure.mayHaveRun;
+    const { host } = this.deps;
+    const node = this.#node!.id;
+    const { target } = this.plan;
+    // Only that node knows whether the call ran, so it is pinned there.
+    if (failure.mayHaveRun && !target.idempotent) {
+      this.#candidates.bound = { id: node, generation: this.#link!.peer.generation };
+    } else if (!this.#staysWith(node, failure)) {
+      this.#candidates.exclude(node);
+      if (failure.code === "link_lost") this.#candidates.excludeRackOf(this.#node!);
+    }
+    if (this.#accepted) {
+      // The next server gets the full timeout to accept the stream.
+      this.#accepted = false;
+      if (this.plan.patient) this.#expireIn(this.plan.timeoutMs);
+    }
+    this.#report?.retried(node, failure.code, this.#attempts);
+    if (this.#candidates.awaited !== undefined) this.#endRound();
+    else if (this.#retries.pauseMs > 0) this.#tryNextAfter(this.#retries.pauseMs);
+    else this.#tryNext(host.now());
+  }
+
+  /**
+   * Returns true if the call waits for this node. It waits only for an unavailable node, not for
+   * one that returned an error.
+   */
+  #staysWith(node: string, { sent, code, mayHaveRun }: AttemptFailure): boolean {
+    const { waitMs } = this.plan;
+    const away = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
+    if (!away) this.#candidates.awaited = undefined;
+    const hasWaited = this.#waits?.failoverWait !== undefined;
+    if (!away || waitMs === 0 || hasWaited) return this.#candidates.awaited !== undefined;
+    this.#candidates.awaited = node;
+    const waits = this.#wait();
+    waits.failoverWait = this.deps.deadlines.add(waitMs, () => {
+      this.#candidates.awaited = undefined;
+      this.#candidates.exclude(node);
+      // An attempt on that node may be in progress. If it fails, the next node is tried.
+      const isIdle = this.exchange === undefined && (waits.isPausing || waits.lacksServer);
+      if (!isIdle) return;
+      waits.cancelPause();
+      waits.unwatchDirectory();
+      this.#tryNext(this.deps.host.now());
+    });
+    return true;
+  }
+
+  #waitForRelated(): void {
+    const { deps, plan } = this;
+    this.#wait().awaitRelated(plan.related!, () => {
+      this.#candidates.excluded = undefined;
+      this.#tryNext(deps.host.now());
+    });
+  }
+
+  /** Pauses after all eligible nodes have been tried. */
+  #endRound(): void {
+    this.#candidates.excluded = undefined;
+    this.#tryNextAfter(this.#retries.nextRoundMs(this.deps.host.random()));
+  }
+
+  #tryNextAfter(pauseMs: number): void {
+    this.#wait().park();
+    this.#wait().pause(pauseMs, () => this.#tryNext(this.deps.host.now()));
+  }
+
+  #waitForServer(): void {
+    const waits = this.#wait();
+    if (waits.lacksServer) return;
+    const { routing, host } = this.deps;
+    const { balancer, target } = this.plan;
+    const check = (): void => {
+      const choice = { balancer, only: this.#candidates.only };
+      if (this.#choose(host.now(), choice) === undefined) return;
+      waits.unwatchDirectory();
+      this.#tryNext(host.now());
+    };
+    if (waits.watchDirectory(target.service, check)) return;
+    routing.foundNoServer(target.service);
+    this.#giveUp(
+      this.#error("overloaded", "too many calls are already waiting for a server of this service"),
+    );
+  }
+
+  #wait(): CallWaits {
+    return this.#waits ??= new CallWaits(this.deps, this);
+  }
+
+  /** Returns the remaining time, to be sent with an attempt. */
+  #leftMs(): number {
+    const { plan } = this;
+    // A first attempt that has not waited still has the full timeout.
+    if (this.#attempts === 1 && this.#waits === undefined) return wireDeadline(plan.timeoutMs)!;
+    return wireDeadline(plan.timeoutMs - this.spentMs)!;
+  }
+
+  // Completion.
+
+  /** Replaces the deadline. The parent call may have an earlier one. */
+  #expireIn(ms: number): void {
+    this.#deadline?.cancel();
+    const left = Math.min(ms, this.plan.ambient?.deadline() ?? Infinity);
+    this.#deadline = left === Infinity
+      ? undefined
+      : this.deps.deadlines.add(left, () => this.#expired());
+  }
+
+  #expired(): void {
+    if (this.over) return;
+    const { target, timeoutMs, node } = this.plan;
+    if (
+      this.#waits?.lacksServer || (this.#attempts === 0 && this.plan.timeoutMs > 0)
+    ) {
+      this.deps.routing.foundNoServer(target.service);
+      const message = this.deps.router.whyStranded(target.service, this.route) ??
+        noServerMessage(this.deps.routing, target.routing, node);
+      return this.#giveUp(this.#error("unavailable", message));
+    }
+    const last = this.#lastFailure;
+    if (last !== undefined && this.exchange === undefined) {
+      // No attempt is in flight, so report the last failure instead of a timeout.
+      const message = `${last.message}; tried for ${Math.round(timeoutMs)} ms`;
+      return this.#reject({ ...last, message });
+    }
+    const message = `no answer within ${Math.round(timeoutMs)} ms` +
+      (last === undefined ? "" : `; previous attempt: ${last.message}`);
+    this.#blame("deadline_exceeded");
+    this.#giveUp(this.#error("deadline_exceeded", message, last?.cause), "deadline_exceeded");
+  }
+
+  #aborted(): CallError {
+    return this.#error("aborted", "aborted by the caller's signal", this.plan.signal!.reason);
+  }
+
+  #reject(failure: AttemptFailure): void {
+    this.#mayHaveRun ||= failure.mayHaveRun;
+    this.#giveUp(callFailedLike(this.#progress(this.#mayHaveRun), failure));
+  }
+
+  #error(code: ErrorCode, message: string, cause?: unknown): CallError {
+    // An attempt in flight must be assumed to have been sent.
+    const mayHaveRun = this.#mayHaveRun || this.exchange !== undefined;
+    return callFailed(this.#progress(mayHaveRun), code, message, cause);
+  }
+
+  #progress(mayHaveRun: boolean): CallProgress {
+    return { target: this.plan.target, node: this.#node, attempts: this.#attempts, mayHaveRun };
+  }
+
+  #giveUp(error: CallError | undefined, reset?: ResetCode): void {
+    if (this.over) return;
+    const { exchange } = this;
+    this.#finish();
+    if (error?.mayHaveRun === false) this.#candidates.pinKey(undefined);
+    this.#endSpan(error);
+    if (reset !== undefined) exchange?.reset(reset);
+    if (error === undefined) return;
+    this.#report?.failed();
+    this.failed(error);
+  }
+
+  #finish(): void {
+    this.#report?.closed();
+    this.over = true;
+    this.#leaveExchange();
+    this.#deadline?.cancel();
+    this.#waits?.[Symbol.dispose]();
+    this.#onAbort?.[Symbol.dispose]();
+    this.plan.ambient?.release(this);
+    this.#upload?.stop();
+  }
+
+  #endSpan(failure?: CallError): void {
+    this.#report?.endSpan(this.#node?.id, this.#attempts, failure);
+  }
+
+  #leaveExchange(): void {
+    if (this.#isRelated) {
+      this.#isRelated = false;
+      this.deps.related.leave(this.plan.related!);
+    }
+    if (this.exchange === undefined) return;
+    this.#waits?.cancelPause();
+    this.exchange = undefined;
+    const { streaming, uploads } = this.plan.target;
+    this.#node!.released(streaming || uploads);
+  }
+}

@@ -1,0 +1,38 @@
+/** An outgoing call that yields a stream of items. */
+import type { CallError } from "../../../../core/kit/failure.ts";
+import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
+import { ItemQueue } from "../items.ts";
+import { decodeBody } from "../wire.ts";
+import { OutgoingCall } from "./outgoing_call.ts";
+
+/** A call that returns a stream. It starts when the first item is requested. */
+export class StreamCall extends OutgoingCall {
+  readonly items: ItemQueue<unknown>;
+
+  constructor(deps: CallDependencies, plan: CallPlan, args: CallArguments, body: Uint8Array) {
+    super(deps, plan, args, body);
+    this.items = new ItemQueue({
+      begin: () => this.begin(),
+      consumed: (bytes) => this.exchange?.grant(bytes),
+      abandoned: () => this.abandon(),
+    });
+  }
+
+  override item(body: Uint8Array): void {
+    if (this.over) return;
+    this.flowing();
+    try {
+      this.items.push(decodeBody(body), body.length);
+    } catch {
+      this.fail("internal", "a stream item could not be decoded");
+    }
+  }
+
+  protected override answered(): void {
+    this.items.end();
+  }
+
+  protected override failed(error: CallError): void {
+    this.items.fail(error);
+  }
+}

@@ -1,0 +1,372 @@
+/**
+ * The service directory: this node's view of which node offers which services.
+ *
+ * Each node has one record, a latent spore of kind `services` that only its owner writes. Records
+ * are signed, versioned, replicated and expired like any spore (plugins/spores). This file indexes
+ * them by service. A node that has said goodbye gets no calls, although its spore stays for a
+ * while.
+ *
+ * A record is stored and forwarded as its owner signed it. But this node uses only the services
+ * that its own policy lets the owner serve, regardless of which node forwarded the record.
+ *
+ * A service that this node has withdrawn stays visible to its own calls until it has drained,
+ * because in-flight calls on a stopping node may need its other services.
+ */
+import { defined, encode } from "@mycnet/protocols/codec";
+import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
+import type { Policy } from "../../../../core/contracts/identity.ts";
+import type {
+  ServiceDescription,
+  ServiceListing,
+  ServiceRecord,
+} from "../../../../core/contracts/services.ts";
+import type { Spores } from "../../../../core/contracts/spores.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { serviceKindOf } from "./name_clash.ts";
+import type { Offer, Offers } from "./offers.ts";
+import { nodeDetails } from "../rules/node_details.ts";
+
+/** The maximum number of denied nodes listed in an error. */
+const maxDenied = 5;
+const kind = "services";
+
+/** The content of a node's record. */
+type RecordBody = Pick<ServiceRecord, "addresses" | "services" | "troubles">;
+
+/** The fields of a record that routing rules use. See `NodeDetails`. */
+interface RuleFields {
+  readonly metadata?: Readonly<Record<string, string>> | undefined;
+  readonly ruled?: readonly string[] | undefined;
+}
+
+interface Entry {
+  readonly source: HeldSpore;
+  /** Without the services that its owner may not serve. */
+  record: ServiceRecord;
+  /** Names of services that its owner may not serve. */
+  denied: readonly string[];
+  /** The owner said goodbye. */
+  left: boolean;
+}
+
+interface DirectoryDependencies {
+  readonly host: Host;
+  readonly spores: Spores;
+  /** This node's id and its initial addresses. */
+  readonly self: string;
+  readonly addresses: readonly string[];
+  /** Decides which nodes may serve which services. */
+  readonly policy: Policy;
+  /** Runs after every change of a node's services or addresses. */
+  readonly changed: (record: ServiceRecord, gone: boolean) => void;
+}
+
+/** The key of a node's record among the spores. */
+export function recordKey(node: string): string {
+  return `${kind}/${node}`;
+}
+
+/** The service directory: an index of the services that each known node offers. */
+export class Directory implements Offers {
+  revision = 0;
+  readonly #host: Host;
+  readonly #spores: Spores;
+  readonly #policy: Policy;
+  readonly #changed: (record: ServiceRecord, gone: boolean) => void;
+  readonly #held = new Map<string, Entry>();
+  readonly #serving = new Map<string, Map<string, Offer>>();
+  #own: ServiceRecord;
+  #ruleFields: RuleFields = {};
+  /** Services that this node has withdrawn from its record, and that are still draining. */
+  readonly #leaving = new Map<string, ServiceDescription>();
+
+  /** Publishes a record without services. */
+  constructor({ host, spores, self, addresses, policy, changed }: DirectoryDependencies) {
+    this.#host = host;
+    this.#spores = spores;
+    this.#policy = policy;
+    this.#changed = changed;
+    const body = encode({ addresses, services: [] });
+    this.#own = spores.publish({ kind, subject: self, body, bound: true }).value as ServiceRecord;
+  }
+
+  get size(): number {
+    return this.#held.size + 1;
+  }
+
+  /** The counts of received records, by outcome. */
+  get counts(): { readonly merged: number; readonly refused: number; readonly dropped: number } {
+    return this.#spores.table.countsOf(kind);
+  }
+
+  /** This node's own record. */
+  get own(): ServiceRecord {
+    return this.#own;
+  }
+
+  /**
+   * Updates this node's record.
+   * @throws {MycnetError} `too_large` if the record is too large even without JSON Schemas. Nothing
+   * is changed in that case.
+   */
+  publish(part: Partial<RecordBody>, ruleFields: RuleFields = this.#ruleFields): void {
+    const body = this.#encode(part, ruleFields);
+    this.#ruleFields = ruleFields;
+    this.#spores.publish({ kind, subject: this.#own.node, body, bound: true });
+  }
+
+  /** Throws what {@linkcode Directory.publish} would, and changes nothing. */
+  assertFits(part: Partial<RecordBody>, ruleFields: RuleFields): void {
+    this.#encode(part, ruleFields);
+  }
+
+  #encode(part: Partial<RecordBody>, ruleFields: RuleFields): Uint8Array {
+    const { addresses, services, troubles } = { ...this.#own, ...part };
+    let body = encode(defined({ addresses, services, troubles, ...ruleFields }));
+    if (body.length > sporeLimits.bodyBytes) {
+      const bare = services.map(withoutSchemas);
+      body = encode(defined({ addresses, services: bare, troubles, ...ruleFields }));
+      if (body.length > sporeLimits.bodyBytes) {
+        throw new MycnetError(
+          "too_large",
+          `this node's services need ${body.length} bytes in the directory, but a record is ` +
+            `limited to ${sporeLimits.bodyBytes}; serve fewer services on one node, or shorten ` +
+            "their names",
+        );
+      }
+      this.#host.log.warn("JSON Schemas are too large for the service directory; omitting them.", {
+        services: services.length,
+      });
+    }
+    return body;
+  }
+
+  /** Updates the index after the spore table has stored or dropped a spore. */
+  sporeChanged(source: HeldSpore, gone: boolean): void {
+    if (source.spore.kind !== kind) return;
+    const { node, generation } = source.value as ServiceRecord;
+    if (node === this.#own.node) return this.#ownChanged(source.value as ServiceRecord);
+    const before = this.#held.get(node);
+    if (gone) this.#held.delete(node);
+    else {
+      // A node publishes nothing after its goodbye, so a later record of that incarnation was only
+      // delayed.
+      const left = before?.left === true && before.record.generation === generation;
+      this.#held.set(node, { source, ...this.#judge(source), left });
+    }
+    const after = this.#held.get(node);
+    this.#reindex(before?.record, after?.record);
+    this.#touched((after ?? before)!.record, gone);
+  }
+
+  #ownChanged(record: ServiceRecord): void {
+    const before = this.#ownOffers;
+    const offered = new Set(record.services.map(({ name }) => name));
+    for (const it of this.#own.services) if (!offered.has(it.name)) this.#leaving.set(it.name, it);
+    for (const name of offered) this.#leaving.delete(name);
+    this.#own = record;
+    this.#reindex(before, this.#ownOffers);
+    this.#touched(record, false);
+  }
+
+  /** Removes a withdrawn service of this node after it has drained. */
+  gone(name: string): void {
+    const before = this.#ownOffers;
+    if (!this.#leaving.delete(name)) return;
+    this.#reindex(before, this.#ownOffers);
+    this.revision++;
+  }
+
+  /**
+   * Returns the hash by which gossip identifies a node's record. Empty if the node serves nothing,
+   * or its record is unknown.
+   */
+  hash(node: string): string {
+    const held = this.#source(node);
+    if (held === undefined || (held.value as ServiceRecord).services.length === 0) return "";
+    // A prefix is enough: it is only a hint, and gossip messages are small.
+    return held.spore.hash.slice(0, 11);
+  }
+
+  /** The ids of all nodes with a record, sorted. */
+  nodes(): readonly string[] {
+    return [...this.#held.keys(), this.#own.node].sort();
+  }
+
+  /** Reports a link to this incarnation of a node, which cancels its goodbye. */
+  linked(node: string, generation: number): void {
+    const held = this.#held.get(node);
+    if (held?.left && held.record.generation <= generation) this.#setLeft(held, false);
+  }
+
+  /** Reports that this incarnation of a node said goodbye. */
+  left(node: string, generation: number): void {
+    const held = this.#held.get(node);
+    if (held === undefined || held.left || held.record.generation > generation) return;
+    this.#setLeft(held, true);
+  }
+
+  /** Applies a changed policy to all stored records. */
+  reapplyPolicy(): void {
+    for (const held of this.#held.values()) {
+      const before = held.record;
+      Object.assign(held, this.#judge(held.source));
+      if (held.record.services.length === before.services.length) continue;
+      this.#reindex(before, held.record);
+      this.#touched(held.record, false);
+    }
+  }
+
+  denied(service: string): string[] {
+    const offering = this.#held.values().filter((it) => !it.left && it.denied.includes(service));
+    return offering.take(maxDenied).map((it) => it.record.node).toArray();
+  }
+
+  serving(service: string): readonly Offer[] {
+    return [...this.#serving.get(service)?.values() ?? []];
+  }
+
+  /** Every record of a node that has not left, this node's first. */
+  records(): ServiceRecord[] {
+    const present = [...this.#held.values()].filter((it) => !it.left).map((it) => it.record);
+    return [this.#own, ...present];
+  }
+
+  /** Returns the certificate chain that signed each node's record. See the `Services` contract. */
+  chains(): ReadonlyMap<string, readonly Uint8Array[]> {
+    const present = this.records().map(({ node }) =>
+      [node, this.#source(node)!.spore.signed[2]] as const
+    );
+    return new Map(present.filter(([, chain]) => chain.length > 0));
+  }
+
+  /**
+   * Returns every service in its highest served version, with all nodes that serve it, sorted by
+   * name.
+   * @param gone Returns true for nodes to leave out.
+   */
+  services(gone: (node: string) => boolean = () => false): ServiceListing[] {
+    const found = new Map<string, { node: string; service: ServiceDescription }[]>();
+    for (const { node, services } of this.records()) {
+      if (gone(node)) continue;
+      for (const service of services) {
+        const offers = found.get(service.name) ?? [];
+        found.set(service.name, offers);
+        offers.push({ node, service });
+      }
+    }
+    return [...found.keys()].sort().map((name) => {
+      const offers = found.get(name)!.sort((a, b) => a.node < b.node ? -1 : 1);
+      const version = Math.max(...offers.map((it) => it.service.version));
+      return {
+        service: offers.find((it) => it.service.version === version)!.service,
+        nodes: offers.map((it) => it.node),
+        older: offers.filter((it) => it.service.version < version).map((it) => it.node),
+      };
+    });
+  }
+
+  /** This node's record as its own calls see it. */
+  get #ownOffers(): ServiceRecord {
+    return { ...this.#own, services: [...this.#own.services, ...this.#leaving.values()] };
+  }
+
+  #source(node: string): HeldSpore | undefined {
+    return this.#spores.table.tier("latent").get(recordKey(node));
+  }
+
+  /** Removes from a record the services that its owner may not serve. */
+  #judge({ spore, value }: HeldSpore): Pick<Entry, "record" | "denied"> {
+    const record = value as ServiceRecord;
+    const owner = { cluster: spore.cluster, type: spore.type, id: spore.origin };
+    const policy = this.#policy;
+    const denied = record.services.map(({ name }) => name)
+      .filter((name) => policy.refusal(owner, "serve", name) !== undefined);
+    if (denied.length === 0) return { record, denied };
+    for (const name of denied) {
+      policy.refused(owner, "serve", name, policy.refusal(owner, "serve", name)!);
+    }
+    const services = record.services.filter(({ name }) => !denied.includes(name));
+    return { record: { ...record, services }, denied };
+  }
+
+  #setLeft(held: Entry, left: boolean): void {
+    held.left = left;
+    this.#reindex(left ? held.record : undefined, left ? undefined : held.record);
+    this.#touched(held.record, left);
+  }
+
+  #reindex(before: ServiceRecord | undefined, after: ServiceRecord | undefined): void {
+    for (const { name } of before?.services ?? []) {
+      const nodes = this.#serving.get(name);
+      nodes?.delete(before!.node);
+      if (nodes?.size === 0) this.#serving.delete(name);
+    }
+    if (after === undefined || this.#held.get(after.node)?.left) return;
+    const { node, generation } = after;
+    const { spore } = this.#source(node)!;
+    const { trust } = spore;
+    const details = nodeDetails(spore);
+    const dialable = after.addresses.length > 0;
+    for (const service of after.services) {
+      const { name, version, methods: described } = service;
+      const methods = methodNames(described);
+      let nodes = this.#serving.get(name);
+      if (nodes === undefined) this.#serving.set(name, nodes = new Map());
+      const leaving = node === this.#own.node && this.#leaving.has(name);
+      const { troubles = {} } = after;
+      const trouble = Object.hasOwn(troubles, name) ? troubles[name] : undefined;
+      nodes.set(node, {
+        node,
+        generation,
+        version,
+        kind: serviceKindOf(service),
+        authorizes: service.authorizes,
+        methods,
+        described,
+        dialable,
+        leaving,
+        trouble,
+        trust,
+        details,
+      });
+    }
+  }
+
+  #touched(record: ServiceRecord, gone: boolean): void {
+    this.revision++;
+    this.#changed(record, gone);
+  }
+}
+
+const namesByMethods = new WeakMap<ServiceDescription["methods"], ReadonlySet<string>>();
+
+/** Returns the names of methods. Replicas of a service share one set. */
+function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string> {
+  let names = namesByMethods.get(methods);
+  if (names === undefined) {
+    namesByMethods.set(
+      methods,
+      names = new Set(methods.map((it) => it.name)),
+    );
+  }
+  return names;
+}
+
+/** Returns a service's description without its schemas, for a record that would be too large. */
+function withoutSchemas(
+  { name, version, methods, session, workflow, authorizes }: ServiceDescription,
+): ServiceDescription {
+  const bare = methods.map(({ name, kind, idempotent, readOnly }) => (
+    { name, kind, idempotent, ...(readOnly && { readOnly }) }
+  ));
+  return {
+    name,
+    version,
+    methods: bare,
+    ...(session && { session }),
+    ...(workflow && { workflow }),
+    ...(authorizes && { authorizes }),
+  };
+}

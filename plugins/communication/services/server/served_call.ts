@@ -1,0 +1,465 @@
+/**
+ * One incoming call, from the bytes of its input to the bytes of its response.
+ *
+ * The steps are: decode, run the middleware, validate the input, run the handler, validate the
+ * result, encode, respond. A unary method with synchronous schemas and handler needs no promise.
+ * Streams, session calls and requests of gateways each have a part for their further steps.
+ *
+ * A call ends in two steps. It is *over* when its exchange has ended: it has responded, or the
+ * caller is gone. It is *released* when its handler has finished. Only then is its slot in the
+ * concurrency limit freed, or callers that cancel at once could start handlers without bound. In
+ * between, its signal is aborted, its nested calls are cancelled, and its stream is closed. A
+ * stream that does not close promptly is assumed to be idle, and frees its slot anyway. A call that
+ * is still queued (backlog.ts) is released as soon as it is over.
+ */
+import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
+import type { Principal } from "@mycnet/protocols/identity";
+import type { IncomingHandlers } from "../../../../core/contracts/peers.ts";
+import type { Span } from "../../../../core/contracts/telemetry.ts";
+import { abortSafely, asPromise } from "../../../../core/kernel/callback.ts";
+import { codeOf } from "../../../../core/kernel/errors.ts";
+import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
+import type { SchemaResult } from "../../../../core/kernel/schema.ts";
+import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
+import {
+  CallError,
+  codeOfReset,
+  encodeFailure,
+  type ExchangeLoss,
+  type Failure,
+} from "../../../../core/kit/failure.ts";
+import { parseValue } from "../../../../core/kit/parsing.ts";
+import { copyOf } from "../../../../core/kit/slab.ts";
+import type { Deadline } from "../../../../core/kit/time.ts";
+import {
+  type NestedCall,
+  type ParentCall,
+  serveWithin,
+} from "../../../../core/kit/call_context.ts";
+import { inputError } from "../../../../core/kit/define_service.ts";
+import { controlMethod, isNotOwner, type SessionCall } from "../../../../core/kit/session_call.ts";
+import { isFromGateway } from "../authorization/call_check.ts";
+import { GatewayRequest } from "../authorization/gateway_request.ts";
+import { badOutput, failureOf } from "./call_failures.ts";
+import { CallStreams } from "./call_streams.ts";
+import type { IncomingCall, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
+import { ServedSessionCall } from "../sessions/served_session_call.ts";
+import { isSessionCall } from "../sessions/session_wire.ts";
+import { ParsedUpload } from "../items.ts";
+import { handlerLog } from "../../../../core/kit/handler_log.ts";
+import { requestIdOf } from "../../../../core/kit/request_id.ts";
+import { decodeBody, encodeBodyShared, responseQueueFull } from "../wire.ts";
+import { contextOf, middlewareCallOf } from "./handler_context.ts";
+import { isEndless, type ServedMethod } from "./served_method.ts";
+
+/** The retry budget for nested calls if the caller sent none. */
+const defaultRetryBudget = 2;
+
+/** An incoming call, from decoding to response. Its exchange and its handler end independently. */
+export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetMember {
+  setIndex = -1;
+  readonly method: ServedMethod;
+  readonly caller: Principal;
+  metadata: Readonly<Record<string, string>>;
+  readonly priority: Priority;
+  readonly affinity: string | undefined;
+  readonly fencingEpoch: number | undefined;
+  readonly depth: number;
+  /** The size of its input. */
+  readonly bytes: number;
+  retriesLeft: number;
+  sessions: readonly string[] | undefined;
+  terms: ParentCall["terms"];
+  /** The session fields, once the body of a session call has been decoded. */
+  sessionCall: SessionCall | undefined;
+  /** True once the exchange is over. */
+  over = false;
+  /** True once the handler has finished. */
+  finished = false;
+  /** True once the call has started, directly or from the backlog. */
+  begun = false;
+  /** The call's entry in the backlog, if it had to wait. Disposed when the call is released. */
+  waiting: Disposable | undefined;
+  /** The caller's trace context, if any. */
+  readonly trace: TraceContext | undefined;
+  /** Ends with the handler; undefined without a tracer. */
+  span: Span | undefined;
+  /** For a sampled call: when it was admitted, and the weight of the sample (meter.ts). */
+  timing: { readonly sinceMs: number; readonly times: number } | undefined;
+  #failure: Pick<Failure, "code" | "message" | "details"> | undefined;
+  readonly #owner: ServedCallOwner<ServedCall>;
+  readonly #exchange: ServerExchange;
+  readonly #budget: number;
+  /** In the host's monotonic milliseconds. */
+  #deadlineAt: number;
+  started = false;
+  #aborted: CallError | undefined;
+  #controller: AbortController | undefined;
+  #deadline: Deadline | undefined;
+  #nested: Set<NestedCall> | undefined;
+  /** True once the call has freed its slot. */
+  hasFreedSlot = false;
+  // A plain call has none of these parts.
+  readonly #streams: CallStreams | undefined;
+  readonly #session: ServedSessionCall | undefined;
+  #gateway: GatewayRequest | undefined;
+
+  constructor(
+    owner: ServedCallOwner<ServedCall>,
+    method: ServedMethod,
+    exchange: ServerExchange,
+    caller: Principal,
+    fields: MessageFields,
+    metadata: Readonly<Record<string, string>>,
+    depth: number,
+    bytes: number,
+  ) {
+    this.#owner = owner;
+    this.#exchange = exchange;
+    this.method = method;
+    this.caller = caller;
+    this.metadata = metadata;
+    this.depth = depth;
+    this.bytes = bytes;
+    this.priority = fields.priority ?? "normal";
+    this.affinity = fields.affinityKey;
+    this.fencingEpoch = fields.fencingEpoch;
+    this.retriesLeft = this.#budget = fields.retryBudget ?? defaultRetryBudget;
+    this.trace = fields.trace;
+    this.#deadlineAt = fields.deadlineMs === undefined
+      ? Infinity
+      : owner.clock.now() + fields.deadlineMs;
+    if (method.streaming || method.uploads) this.#streams = new CallStreams(this, owner, exchange);
+    if (method.isSession) this.#session = new ServedSessionCall(this, owner);
+  }
+
+  /** Starts the call. `body` is valid only until this method returns. Never throws. */
+  run(body: Uint8Array): void {
+    this.begun = true;
+    if (this.#session !== undefined) return this.#session.run(body);
+    let input: unknown;
+    try {
+      input = decodeBody(body);
+    } catch {
+      return this.fail({
+        code: "invalid_argument",
+        message: isSessionCall(body)
+          ? `${this.method.service.name} is a service on this node, not a session type`
+          : "the input is not valid MessagePack",
+        mayHaveRun: false,
+      });
+    }
+    this.dispatch(input);
+  }
+
+  /** See `SessionCallContext.sentInput`. */
+  get sentInput(): Uint8Array | undefined {
+    return this.#session?.sentInput;
+  }
+
+  /** See `SessionCallContext.endTurn`. */
+  endTurn(): void {
+    this.#session?.endTurn();
+  }
+
+  dispatch(input: unknown): void {
+    const refusal = this.#owner.memoryRefusal(this);
+    const { isSession, name } = this.method;
+    // A gateway's node sends the control method by itself, to have a shard moved.
+    const isControl = isSession && name === controlMethod;
+    if (refusal !== undefined) this.fail(refusal);
+    else if (!isFromGateway(this) || isControl) this.proceed(input);
+    else {
+      this.#gateway = new GatewayRequest(this, this.#owner);
+      this.#gateway.start(input);
+    }
+  }
+
+  proceed(input: unknown, parsed?: SchemaResult<unknown>): void {
+    if (this.#owner.chain.wraps(this.method.service.name)) {
+      this.#runThroughMiddleware(input, parsed);
+    } else if (parsed === undefined) this.#parse(input);
+    else this.#invoke(parsed);
+  }
+
+  /** True if a session's host has told the caller to send this call again, later or elsewhere. */
+  get wasRedirected(): boolean {
+    return this.method.isSession === true && isNotOwner(this.#failure?.details);
+  }
+
+  /** Shortens the deadline by the time that the request waited before it was read. */
+  arrivedBefore(ms: number): void {
+    this.#deadlineAt -= ms;
+  }
+
+  /** Fails the call with `overloaded` without starting it. */
+  refuse(): void {
+    const { service, name } = this.method;
+    const left = this.#deadlineAt === Infinity
+      ? ""
+      : ` (${Math.round(this.deadline())} ms left until the deadline)`;
+    this.fail({
+      code: "overloaded",
+      message: `this node is overloaded and did not start ${service.name}/${name}${left}`,
+      mayHaveRun: false,
+      remedy:
+        "Serve it on more nodes, or make fewer concurrent calls. Give urgent calls a higher " +
+        "priority.",
+    });
+  }
+
+  // Events of the exchange.
+
+  item(body: Uint8Array): void {
+    this.#streams?.receive(body);
+  }
+
+  end(): void {
+    this.#streams?.endUpload();
+  }
+
+  writable(): void {
+    this.#streams?.wake();
+  }
+
+  closed({ code, message }: ExchangeLoss): void {
+    const why = code === "link_lost"
+      ? `the link to the caller ${this.caller.id} was lost`
+      : code === "deadline_exceeded"
+      ? "the caller's deadline passed"
+      : `the caller cancelled the call: ${message || code}`;
+    const given = new CallError(codeOfReset(code), why);
+    if (!this.begun) {
+      return this.fail({ code: given.code, message: why, mayHaveRun: false });
+    }
+    if (this.#exchange.keeps) this.abort(given);
+    else this.#abandon(given);
+  }
+
+  /** The service drains: an endless stream sends the items it has, and ends at its next pause. */
+  leave(): void {
+    if (isEndless(this.method)) this.#streams?.endWhenQuiet();
+  }
+
+  /** Fails the call because the drain has ended. */
+  shutDown(): void {
+    if (this.over) return;
+    const failure: Failure = {
+      code: "unavailable",
+      message: this.method.streaming
+        ? "the serving node stopped before the stream ended; open the stream again"
+        : "the serving node stopped before the handler returned",
+      mayHaveRun: this.started,
+      // The caller of a session retries on the next owner.
+      ...(this.method.isSession && { details: { notOwner: true } }),
+    };
+    // After a reload, a retry with the same idempotency key gets the handler's result.
+    if (this.started && this.#exchange.keeps) {
+      this.#exchange.part!(encodeFailure(failure));
+    } else this.fail(failure);
+    this.abort(new CallError("closed", "this node is stopping or reloading"));
+  }
+
+  // Methods for nested calls and the handler's context.
+
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController();
+      if (this.#aborted !== undefined) this.#controller.abort(this.#aborted);
+      else if (this.#deadlineAt !== Infinity && !this.finished) {
+        const left = this.#deadlineAt - this.#owner.host.now();
+        this.#deadline = this.#owner.deadlines.add(left, () => {
+          this.abort(new CallError("deadline_exceeded", "the call's deadline has passed"));
+        });
+      }
+    }
+    return this.#controller.signal;
+  }
+
+  get isAborted(): boolean {
+    return this.#aborted !== undefined;
+  }
+
+  /** Not cached, since a field would cost every call, and middleware may change the metadata. */
+  get log(): Logger {
+    const { service: { name: service }, name: method } = this.method;
+    const subject = { service, method, key: this.sessionCall?.key, requestId: requestIdOf(this) };
+    return handlerLog(this.#owner.host.log, subject);
+  }
+
+  get upload(): ParsedUpload {
+    return this.#streams!.upload;
+  }
+
+  deadline(): number {
+    if (this.#deadlineAt === Infinity) return Infinity;
+    return Math.max(0, this.#deadlineAt - this.#owner.host.now());
+  }
+
+  adopt(nested: NestedCall): void {
+    if (this.#aborted !== undefined) nested.cancel();
+    else (this.#nested ??= new Set()).add(nested);
+  }
+
+  release(nested: NestedCall): void {
+    this.#nested?.delete(nested);
+  }
+
+  // Processing steps.
+
+  async #runThroughMiddleware(input: unknown, known?: SchemaResult<unknown>): Promise<void> {
+    const { method } = this;
+    // Middleware may add to it, for the handler and for the calls that it makes.
+    const metadata = this.metadata = { ...this.metadata };
+    const call = middlewareCallOf(this, metadata, input);
+    const streams = method.streaming ? this.#streams : undefined;
+    if (streams !== undefined) streams.isWrapped = true;
+    const unwrapped = streams && (() => void (streams.isWrapped = false));
+    try {
+      const result = await this.#owner.chain.run(call, async () => {
+        const parsed = known ?? await parseValue(method.definition.input, input);
+        if (parsed.issues !== undefined) throw inputError(parsed.issues);
+        this.started = true;
+        return await method.handler(parsed.value, contextOf(this));
+      }, unwrapped);
+      this.#returned(result);
+    } catch (error) {
+      this.threw(error);
+    }
+  }
+
+  #parse(input: unknown): void {
+    const parsed = parseValue(this.method.definition.input, input);
+    if (parsed instanceof Promise) {
+      // The continuation runs on another stack, so the call context must be restored.
+      parsed.then((result) => serveWithin(this, (it) => it.#invoke(result), true));
+    } else this.#invoke(parsed);
+  }
+
+  #invoke(parsed: SchemaResult<unknown>): void {
+    if (this.over) return this.finish();
+    if (parsed.issues !== undefined) return this.threw(inputError(parsed.issues));
+    this.started = true;
+    let result: unknown;
+    try {
+      result = this.method.handler(parsed.value, contextOf(this));
+    } catch (error) {
+      return this.threw(error);
+    }
+    const later = asPromise(result);
+    if (later !== undefined) {
+      this.method.lasting = true;
+      later.then((value) => this.#returned(value), (error) => this.threw(error));
+    } else this.#returned(result);
+  }
+
+  #returned(result: unknown): void {
+    const { definition, streaming } = this.method;
+    if (streaming) {
+      return void this.#streams!.send(
+        result as AsyncIterable<unknown>,
+        definition.stream!,
+        this.#gateway?.recheck,
+      );
+    }
+    if (this.over) return this.finish();
+    const parsed = parseValue(definition.output!, result);
+    if (parsed instanceof Promise) parsed.then((late) => this.#answer(late));
+    else this.#answer(parsed);
+  }
+
+  #answer(parsed: SchemaResult<unknown>): void {
+    if (this.over) return this.finish();
+    if (parsed.issues !== undefined) {
+      return this.fail(badOutput(this, "output", parsed.issues));
+    }
+    try {
+      const body = encodeBodyShared(parsed.value, "output");
+      const { link } = this.#exchange;
+      // A link copies the body at once, but a response that has to wait needs its own copy.
+      this.respond(link === undefined || link.full ? copyOf(body) : body);
+    } catch (error) {
+      this.threw(error);
+    }
+  }
+
+  respond(body: Uint8Array): void {
+    // The deadline may pass here first, and the caller would then take a partial result for a
+    // complete one.
+    if (this.#aborted !== undefined && !this.#exchange.keeps) return this.threw(this.#aborted);
+    const { link } = this.#exchange;
+    if (link?.full && !(this.priority === "critical" && link.takesCritical)) {
+      // Wait, or a burst of large responses would overflow the link's buffer.
+      link.writable(undefined, body.length).then(
+        () => this.over ? this.finish() : this.respond(body),
+        (error) => codeOf(error) === "overloaded" ? this.fail(responseQueueFull) : this.finish(),
+      );
+      return;
+    }
+    this.over = true;
+    const { loadHint } = this.#owner;
+    const retryBudget = this.retriesLeft === this.#budget ? undefined : this.retriesLeft;
+    if (retryBudget === undefined && loadHint === undefined) this.#exchange.respond(body);
+    else this.#exchange.respond(body, { retryBudget, loadHint });
+    this.finish();
+  }
+
+  threw(error: unknown): void {
+    if (this.over) return this.finish();
+    const failure = failureOf(this, error);
+    if (failure instanceof Promise) failure.then((late) => this.fail(late));
+    else this.fail(failure);
+  }
+
+  fail(failure: Failure): void {
+    if (!this.over) {
+      this.over = true;
+      this.#failure = failure;
+      // Otherwise the caller would send a call again that middleware has already refused.
+      const hadTurn = this.#session?.hasRunAhead && !this.wasRedirected;
+      const body = encodeFailure(hadTurn ? { ...failure, hadTurn } : failure);
+      this.#exchange.fail(body, { retryBudget: this.retriesLeft });
+    }
+    this.finish();
+  }
+
+  /** Ends the call because the caller is gone. */
+  #abandon(reason: CallError): void {
+    this.over = true;
+    this.#failure = reason;
+    this.#gateway?.recheck?.[Symbol.dispose]();
+    this.endTurn();
+    this.abort(reason);
+  }
+
+  abort(reason: CallError): void {
+    if (this.#aborted !== undefined) return;
+    this.#aborted = reason;
+    if (this.#controller !== undefined) {
+      abortSafely(this.#controller, reason, (error) => {
+        this.log.error("Abort listener of a call threw.", errorFields(error));
+      });
+    }
+    const nested = this.#nested;
+    this.#nested = undefined;
+    for (const call of nested ?? []) call.cancel();
+    this.#streams?.abort(reason);
+  }
+
+  /** Releases the call after its handler has finished. */
+  finish(): void {
+    this.finished = true;
+    this.freeSlot();
+  }
+
+  freeSlot(): void {
+    if (this.hasFreedSlot) return;
+    this.hasFreedSlot = true;
+    this.#gateway?.recheck?.[Symbol.dispose]();
+    this.endTurn();
+    this.#deadline?.cancel();
+    this.span?.end(this.wasRedirected ? undefined : this.#failure);
+    this.#exchange.released?.();
+    this.#owner.released(this, this.#failure?.code);
+  }
+}

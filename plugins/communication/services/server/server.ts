@@ -1,0 +1,642 @@
+/**
+ * The serving side: the methods that this node serves, and the admission of calls.
+ *
+ * A call is refused before its body is decoded if the method is not served, or its caller is at the
+ * concurrency limit. Such refusals have `mayHaveRun: false`, so the caller can try another node. An
+ * admitted call is queued while the event loop is busy (backlog.ts).
+ *
+ * A service drains after it has been withdrawn from the directory (service_node.ts). It keeps
+ * accepting calls that were already on their way, until none is in flight. Endless streams end at
+ * their next pause, so that subscribers can move to another node. If the drain times out, running
+ * handlers are aborted and their callers get an error.
+ */
+import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
+import type { MessageFields, Priority } from "@mycnet/protocols/frame";
+import type { Principal } from "@mycnet/protocols/identity";
+import { type AllowedCaller, callRefusal } from "@mycnet/protocols/policy";
+import type { Policy } from "../../../../core/contracts/identity.ts";
+import type {
+  IncomingHandlers,
+  MessageHandler,
+  PeerLink,
+} from "../../../../core/contracts/peers.ts";
+import type {
+  MethodStatistics,
+  ServeOptions,
+  ServiceDefinition,
+} from "../../../../core/contracts/services.ts";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import { type ErrorCode, MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
+import { encodeFailure, type Failure, maxBodyBytes } from "../../../../core/kit/failure.ts";
+import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts";
+import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import type { CachedClock, Deadlines } from "../../../../core/kit/time.ts";
+import type { Tracing } from "../../../shared/calls/tracing.ts";
+import { ownedBytes } from "../../../../core/kit/slab.ts";
+import { mayBeLate } from "../../../shared/calls/late_request.ts";
+import { claimsDigest } from "../../../shared/calls/gateway_client.ts";
+import { CallCheck } from "../authorization/call_check.ts";
+import { Backlog } from "./backlog.ts";
+import { serveOnStack, serveWithin } from "../../../../core/kit/call_context.ts";
+import { isSessionType, kindOf } from "../../../../core/kit/define_service.ts";
+import { admissionKey, type SessionAdmission } from "../../../../core/kit/session_call.ts";
+import type { ServedCallOwner, ServerExchange } from "./incoming_call.ts";
+import { CallTurns } from "../sessions/call_turns.ts";
+import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";
+import { MethodMeter } from "./meter.ts";
+import type { MiddlewareChain } from "../middleware.ts";
+import { ServedCall } from "./served_call.ts";
+import { isEndless, type ServedMethod } from "./served_method.ts";
+import { TurnServer } from "../sessions/suspect_turns.ts";
+import { decodeMetadata, noMetadata } from "../wire.ts";
+import { isRuntimeService } from "../runtime_services.ts";
+import { LoadMeter } from "./load_meter.ts";
+import { enterKeyed } from "./keyed_call.ts";
+
+/**
+ * The maximum input bytes per caller in running handlers. The total for all callers is twice this.
+ * A link has the same limit for pending input, but cancelled calls keep their input until their
+ * handlers finish, and may come over many links.
+ */
+const maxInputBytes = 256 * 1024 * 1024;
+/** The share of the memory limit that the inputs of all callers may take. */
+const inputShare = 1 / 4;
+/** Inputs up to this size are not counted: the number of calls bounds them. */
+const smallBytes = 4096;
+
+interface ServerLimits {
+  /** The maximum number of running handlers per caller. The total for all callers is twice this. */
+  readonly maxConcurrentCalls: number;
+  /** The same for endless streams, which mostly wait and so do not count as calls. */
+  readonly maxEndlessStreams: number;
+  /** The maximum depth of nested calls. */
+  readonly maxDepth: number;
+  /** The limits on cached responses for idempotency keys. */
+  readonly results: ResultLimits;
+  /** Configured per-caller rate limits by service. They override the program's. */
+  readonly rates: ReadonlyMap<string, Rate>;
+}
+
+/** Counts of incoming calls since the server started. */
+interface ServerCounts {
+  /** Calls whose handler finished without failing. */
+  served: number;
+  /** Calls that failed, or whose caller left. */
+  failed: number;
+  /** Calls that were not admitted. */
+  refused: number;
+}
+
+/** One service that is being served. */
+class Service {
+  readonly definition: ServiceDefinition;
+  readonly calls = new IntrusiveSet<ServedCall>();
+  /** The allowed callers that the program set. */
+  readonly allow: readonly AllowedCaller[] | undefined;
+  /** The per-caller rate limit that the program set. */
+  readonly rate: Rate | undefined;
+  /** The rate limiter in force, as of `limits`. */
+  limiter: RateLimiter | undefined;
+  limits: ServerLimits | undefined;
+  /**
+   * The allowed callers in force, as of the policy's `revision`. The policy overrides the program.
+   */
+  allowed: readonly AllowedCaller[] | undefined;
+  revision = -1;
+  leaving = false;
+  /** False until its check has passed once. */
+  ready: boolean;
+
+  constructor(definition: ServiceDefinition, { allow, rate, check }: ServeOptions) {
+    this.ready = check === undefined;
+    this.definition = definition;
+    this.allow = allow;
+    this.rate = rate;
+  }
+}
+
+interface Route extends ServedMethod {
+  readonly owner: Service;
+  readonly meter: MethodMeter;
+}
+
+interface ServiceServerDependencies {
+  readonly host: Host;
+  readonly clock: CachedClock;
+  readonly deadlines: Deadlines;
+  readonly chain: MiddlewareChain;
+  /** Read at each call, so that it may be changed while the node runs. */
+  readonly limits: () => ServerLimits;
+  /** The idempotency keys. They survive reloads. */
+  readonly keys: KeyedRequests;
+  readonly tracing: Tracing;
+  readonly policy: Policy;
+  /** The id of this node. */
+  readonly self: string;
+  readonly isGuarded: ServedCallOwner["isGuarded"];
+  /** Default: the node has no memory limit. */
+  readonly memoryGuard?: MemoryGuard | undefined;
+}
+
+const notReady = "the service has not passed its health check on this node yet";
+
+/** The exchange of an incoming call. */
+type IncomingCall = ServerExchange & {
+  readonly link: Pick<PeerLink, "peer" | "tags" | "full" | "writable" | "catchingUp">;
+};
+
+/** The server side of services: registers methods, and admits or rejects incoming calls. */
+export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandler, Disposable {
+  readonly host: Host;
+  readonly clock: CachedClock;
+  readonly deadlines: Deadlines;
+  readonly chain: MiddlewareChain;
+  readonly callTurns: CallTurns;
+  readonly isGuarded: ServedCallOwner["isGuarded"];
+  readonly counts: ServerCounts = { served: 0, failed: 0, refused: 0 };
+  readonly #limits: () => ServerLimits;
+  readonly #keyed: KeyedRequests;
+  readonly #tracing: Tracing;
+  readonly #load: LoadMeter;
+  readonly #backlog: Backlog;
+  readonly #turns = new TurnServer();
+  readonly #policy: Policy;
+  readonly #self: string;
+  readonly #services = new Map<string, Service>();
+  /** By `service/method`. */
+  readonly #routes = new Map<string, Route>();
+  /** Running handlers, by calling node. */
+  readonly #places: FairShareQuota;
+  /** Endless streams, by calling node. */
+  readonly #streams: FairShareQuota;
+  /** Bytes of the inputs of both. */
+  readonly #inputs: FairShareQuota;
+  readonly #memoryGuard: MemoryGuard | undefined;
+  /** The callbacks of drains that wait for calls to finish. */
+  readonly #draining = new Set<() => void>();
+
+  constructor(deps: ServiceServerDependencies) {
+    const { host, clock, deadlines, chain, limits, keys, tracing } = deps;
+    this.#policy = deps.policy;
+    this.#self = deps.self;
+    this.isGuarded = deps.isGuarded;
+    this.host = host;
+    this.clock = clock;
+    this.deadlines = deadlines;
+    this.chain = chain;
+    this.callTurns = new CallTurns(host);
+    this.#limits = limits;
+    this.#places = new FairShareQuota(() => 2 * limits().maxConcurrentCalls);
+    this.#streams = new FairShareQuota(() => 2 * limits().maxEndlessStreams);
+    this.#memoryGuard = deps.memoryGuard;
+    this.#inputs = new FairShareQuota(() => inputQuota(this.#memoryGuard?.limitBytes ?? Infinity));
+    this.#keyed = keys;
+    keys.limits = () => limits().results;
+    this.#tracing = tracing;
+    this.#load = new LoadMeter(host);
+    const begin = (call: ServedCall, body: Uint8Array) => this.#begin(call, body);
+    this.#backlog = new Backlog({ host, clock, deadlines, begin });
+  }
+
+  /** The number of cached idempotency keys. */
+  get keys(): number {
+    return this.#keyed.size;
+  }
+
+  /** The number of admitted calls that have not been released. */
+  get active(): number {
+    return this.#places.total + this.#streams.total;
+  }
+
+  /** Describes a limit that is nearly used up, if there is one. */
+  get nearLimit(): string | undefined {
+    const { maxConcurrentCalls, maxEndlessStreams } = this.#limits();
+    const calls = this.#places.total;
+    if (calls >= maxConcurrentCalls * 0.9) {
+      return `${calls} calls are in flight; the limit per caller is ${maxConcurrentCalls}`;
+    }
+    const streams = this.#streams.total;
+    if (streams < maxEndlessStreams * 0.9) return undefined;
+    return `${streams} endless streams are open; the limit per caller is ${maxEndlessStreams}`;
+  }
+
+  /** True if the application serves a stream, or a call that may take longer than `limitMs`. */
+  hasLongCalls(limitMs: number): boolean {
+    return this.#routes.values().some(({ service, streaming, uploads, meter }) =>
+      !isRuntimeService(service.name) && meter.mayRunLongerThan(streaming || uploads ? -1 : limitMs)
+    );
+  }
+
+  /** Like `active`, without the calls of the runtime's own services. */
+  get activeUserCalls(): number {
+    let calls = this.active;
+    for (const [name, service] of this.#services) {
+      if (isRuntimeService(name)) calls -= service.calls.size;
+    }
+    return calls;
+  }
+
+  /** The number of calls in the backlog. */
+  get waiting(): number {
+    return this.#backlog.size;
+  }
+
+  /** The load reported in responses; undefined while the process is idle. */
+  get loadHint(): number | undefined {
+    return this.#load.read(this.clock.now());
+  }
+
+  /** True while a caller uses at most half of its slots, so that the rest stay for calls that run. */
+  mayWaitForTurn(caller: Principal): boolean {
+    return this.#places.of(caller.id) <= this.#limits().maxConcurrentCalls / 2;
+  }
+
+  memoryRefusal({ method, priority, sessionCall }: ServedCall): Failure | undefined {
+    const guard = this.#memoryGuard;
+    if (guard === undefined || !guard.isShort(this.clock.now())) return undefined;
+    const { service, name, admission } = method;
+    const isNewWork = sessionCall !== undefined && admission !== undefined
+      ? admission.isNewWork(name, sessionCall)
+      : !isRuntimeService(service.name);
+    if (!isNewWork || priority === "critical") return undefined;
+    guard.refused++;
+    const message =
+      `this node is short of memory (${guard.usage}) and did not start ${service.name}/${name}`;
+    const details = { reason: "memory_short" };
+    return { code: "overloaded", message, mayHaveRun: false, details, remedy: memoryRemedy };
+  }
+
+  /** Returns the statistics of each method. */
+  statistics(): MethodStatistics[] {
+    const nowMs = this.host.now();
+    return Array.from(this.#routes.values(), ({ service, name, meter }) => ({
+      service: service.name,
+      method: name,
+      ...meter.read(nowMs),
+    }));
+  }
+
+  /**
+   * Starts serving a service.
+   * @throws {MycnetError} `duplicate_handler` if this node already serves that name;
+   * `invalid_argument` for a method without a handler, or an invalid rate.
+   */
+  add(
+    definition: ServiceDefinition,
+    handlers: Readonly<Record<string, unknown>>,
+    options: ServeOptions = {},
+  ): void {
+    const { name } = definition;
+    if (this.#services.has(name)) {
+      throw new MycnetError("duplicate_handler", `this node already serves ${name}`);
+    }
+    const { perSecond = 1, burst = 1 } = options.rate ?? {};
+    if (!(perSecond > 0 && burst >= 1)) {
+      const message =
+        `rate.perSecond of ${name} is ${perSecond} and rate.burst is ${burst}; perSecond must ` +
+        "be above 0 and burst at least 1";
+      throw new MycnetError("invalid_argument", message);
+    }
+    const service = new Service(definition, options);
+    const authorize = options.authorize ?? undefined;
+    const routes = Object.entries(definition.methods).map(([method, declared]): Route => {
+      const handler = handlers[method];
+      if (typeof handler !== "function") {
+        throw new MycnetError(
+          "invalid_argument",
+          `handlers.${method} of ${name} is ${typeof handler}; every method needs a handler ` +
+            "function",
+        );
+      }
+      return {
+        owner: service,
+        meter: new MethodMeter(),
+        service: definition,
+        name: method,
+        definition: declared,
+        streaming: declared.stream !== undefined,
+        uploads: declared.upload !== undefined,
+        kind: kindOf(declared),
+        isSession: isSessionType(definition),
+        admission: Reflect.get(handlers, admissionKey) as SessionAdmission | undefined,
+        check: authorize && new CallCheck(authorize, definition, method, this.host),
+        lasting: declared.stream !== undefined || declared.upload !== undefined ||
+          isAsyncFunction(handler),
+        handler: handler.bind(handlers),
+      };
+    });
+    this.#services.set(name, service);
+    for (const route of routes) this.#routes.set(`${name}/${route.name}`, route);
+  }
+
+  /** Admits calls to a service whose check has passed for the first time. */
+  markReady(name: string): void {
+    const service = this.#services.get(name);
+    if (service !== undefined) service.ready = true;
+  }
+
+  /**
+   * Waits up to `drainMs` for a service's calls, fails the rest, and removes the service. Services
+   * that drain at the same time are removed together, because one may call another.
+   */
+  async drain(name: string, drainMs: number): Promise<void> {
+    const service = this.#services.get(name);
+    if (service === undefined) return;
+    let late = drainMs <= 0;
+    let look = () => {};
+    const wake = () => look();
+    using _deadline = this.deadlines.add(drainMs, () => {
+      late = true;
+      look();
+    });
+    service.leaving = true;
+    for (const call of service.calls) call.leave();
+    this.#draining.add(wake);
+    // Loop, because another call may have arrived since the last one ended.
+    while (!late && this.#services.values().some((it) => it.leaving && it.calls.size > 0)) {
+      await new Promise<void>((resolve) => look = resolve);
+    }
+    this.#draining.delete(wake);
+    for (const call of service.calls) call.shutDown();
+    this.#services.delete(name);
+    for (const method of Object.keys(service.definition.methods)) {
+      this.#routes.delete(`${name}/${method}`);
+    }
+  }
+
+  /** Must be called at the end of each turn in which the clock was read. */
+  turnOver(): void {
+    this.#backlog.turnOver();
+  }
+
+  [Symbol.dispose](): void {
+    this.#backlog[Symbol.dispose]();
+    this.#turns[Symbol.dispose]();
+  }
+
+  /** Handles an incoming call. `body` is valid only until this method returns. Never throws. */
+  request(
+    exchange: IncomingCall,
+    fields: MessageFields,
+    body: Uint8Array,
+    upload: boolean,
+  ): IncomingHandlers | undefined {
+    const route = this.#routes.get(fields.route ?? "");
+    if (route === undefined) {
+      return this.#turns.request(exchange, fields.route) ??
+        this.#refuseUnknown(exchange, fields.route);
+    }
+    const caller = exchange.link.peer;
+    const denied = this.#denied(route.owner, exchange.link);
+    if (denied !== undefined) return this.#refuse(route, exchange, "permission_denied", denied);
+    if (!route.owner.ready) return this.#refuse(route, exchange, "unavailable", notReady);
+    const { id } = caller;
+    const waitMs = this.#waitMs(route.owner, caller, fields);
+    if (waitMs > 0) return this.#refuseForNow(route, exchange, waitMs);
+    const bytes = body.length;
+    const full = this.#enter(route, id, bytes, fields.priority);
+    if (full !== undefined) return this.#refuse(route, exchange, "overloaded", full);
+    if (upload !== route.uploads) {
+      const message = upload
+        ? `${fields.route} does not accept uploaded items`
+        : `${fields.route} expects uploaded items`;
+      return this.#turnAway(id, bytes, route, exchange, "invalid_argument", message);
+    }
+    let metadata = noMetadata;
+    let depth = 0;
+    let sessions: readonly string[] | undefined;
+    let terms: ServedCall["terms"];
+    if (fields.metadata !== undefined) {
+      const decoded = decodeMetadata(fields.metadata);
+      if (decoded === undefined) {
+        const message = "the metadata is not a map of strings";
+        return this.#turnAway(id, bytes, route, exchange, "invalid_argument", message);
+      }
+      ({ metadata, depth, sessions, terms } = decoded);
+      const { maxDepth } = this.#limits();
+      if (depth > maxDepth) {
+        const message = `${fields.route} is nested ${depth} calls deep; the limit is ${maxDepth}`;
+        return this.#turnAway(id, bytes, route, exchange, "too_deep", message);
+      }
+    }
+    const { idempotencyKey: key } = fields;
+    const keyed = key === undefined || route.isSession
+      ? undefined
+      : enterKeyed(this.#keyed, route, id, key, exchange, body, claimsDigest(metadata, depth));
+    if (keyed !== undefined && "code" in keyed) {
+      const { code, message, mayHaveRun } = keyed;
+      return this.#turnAway(id, bytes, route, exchange, code, message, mayHaveRun);
+    }
+    const method = keyed?.method ?? route;
+    const responder = keyed ?? exchange;
+    const call = new ServedCall(this, method, responder, caller, fields, metadata, depth, bytes);
+    call.sessions = sessions;
+    call.terms = terms;
+    const { owner } = route;
+    owner.calls.add(call);
+    const times = route.meter.enter(this.clock.now());
+    if (times > 0 && route.kind === "unary") call.timing = { sinceMs: this.host.now(), times };
+    if (owner.leaving) call.leave();
+    const { catchingUp } = exchange.link;
+    if (catchingUp && mayBeLate(catchingUp, call.deadline())) {
+      this.#admitAfter(catchingUp.done, call, ownedBytes(body));
+    } else this.#admit(call, body);
+    if (call.over) return undefined;
+    return keyed === undefined ? call : keyed.handlers(call);
+  }
+
+  #admit(call: ServedCall, body: Uint8Array): void {
+    if (this.#backlog.admits(call)) this.#begin(call, body);
+    else this.#backlog.add(call, body);
+  }
+
+  /** A call that a partition held up must not start if its cancellation follows it. */
+  #admitAfter(caughtUp: Promise<void>, call: ServedCall, body: Uint8Array): void {
+    void caughtUp.then(() => {
+      if (call.over) return;
+      if (call.deadline() > 0) this.#admit(call, body);
+      else call.closed({ code: "deadline_exceeded", message: "" });
+    });
+  }
+
+  #begin(call: ServedCall, body: Uint8Array): void {
+    inCleanContext(() => this.#serve(call, body));
+  }
+
+  #serve(call: ServedCall, body: Uint8Array): void {
+    const { method, trace, caller } = call;
+    const tracing = this.#tracing;
+    const isWrapped = this.chain.wraps(method.service.name);
+    const lasting = method.lasting || isWrapped;
+    // A session's host gives each handler a parent call of its own.
+    const serve = method.isSession && !isWrapped ? serveOnStack : serveWithin;
+    if (tracing.idle(trace)) return serve(call, (it) => it.run(body), lasting);
+    const work = { service: method.service.name, method: method.name, peer: caller.id };
+    call.span = tracing.begin({ kind: "server", ...work }, trace);
+    tracing.run(call.span, trace, () => serve(call, (it) => it.run(body), lasting));
+  }
+
+  released(call: ServedCall, code: string | undefined): void {
+    const { owner, meter } = call.method as Route;
+    // The call comes again, and is counted then.
+    const { timing, wasRedirected } = call;
+    if (wasRedirected) meter.forget();
+    else meter.leave(code);
+    if (timing !== undefined && !wasRedirected) {
+      meter.time(timing.sinceMs, this.host.now(), timing.times);
+    }
+    this.#leave(call.method, call.caller.id, call.bytes);
+    call.waiting?.[Symbol.dispose]();
+    if (!wasRedirected && !isRuntimeService(owner.definition.name)) {
+      if (!call.begun) this.counts.refused++;
+      else if (code !== undefined) this.counts.failed++;
+      else this.counts.served++;
+    }
+    owner.calls.delete(call);
+    if (owner.leaving && owner.calls.size === 0) { for (const wake of this.#draining) wake(); }
+  }
+
+  /** Returns why a link's peer may not call a service, or undefined if it may. */
+  #denied(service: Service, link: IncomingCall["link"]): string | undefined {
+    const { definition: { name }, revision, allow } = service;
+    const policy = this.#policy;
+    if (revision !== policy.revision) {
+      service.revision = policy.revision;
+      service.allowed = policy.callers(name) ?? allow;
+    }
+    const { peer: caller } = link;
+    if (service.allowed === undefined || caller.id === this.#self) return undefined;
+    const reason = callRefusal(service.allowed, caller, link.tags ?? {}, name);
+    if (reason !== undefined) policy.refused(caller, "call", name, reason);
+    return reason;
+  }
+
+  /** Applies the rate limit. Returns how long the caller must wait, or 0 if it may call now. */
+  #waitMs(service: Service, caller: Principal, fields: MessageFields): number {
+    const limits = this.#limits();
+    if (service.limits !== limits) {
+      service.limits = limits;
+      const rate = limits.rates.get(service.definition.name) ?? service.rate;
+      if (rate !== service.limiter?.rate) service.limiter = rate && new RateLimiter(rate);
+    }
+    if (!service.limiter) return 0;
+    const key = rateKey(caller, fields);
+    return key === undefined ? 0 : service.limiter.take(key, this.clock.now());
+  }
+
+  /** Takes a concurrency slot for a call. Returns the reason if none is free. */
+  #enter(
+    route: Route,
+    id: string,
+    bytes: number,
+    priority: Priority = "normal",
+  ): string | undefined {
+    const slots = this.#slotsFor(route);
+    if (slots === this.#streams && !slots.fits(id)) {
+      return `node "${id}" already has ${slots.of(id)} endless streams open on this node ` +
+        `(services.maxEndlessStreams is ${this.#limits().maxEndlessStreams}); close some, or ` +
+        "add servers";
+    }
+    const placed = slots.take(id) || (this.#backlog.makeRoom(id, priority) && slots.take(id));
+    if (!placed) {
+      return `node "${id}" already has ${this.#places.of(id)} calls in flight on this node ` +
+        `(services.maxConcurrentCalls is ${this.#limits().maxConcurrentCalls}); make fewer ` +
+        "concurrent calls, or add servers";
+    }
+    if (bytes <= smallBytes || this.#inputs.take(id, bytes)) return undefined;
+    slots.give(id);
+    return `the inputs of in-flight calls from node "${id}" already use ${this.#inputs.of(id)} ` +
+      "bytes on this node; make fewer concurrent calls";
+  }
+
+  #slotsFor(method: ServedMethod): FairShareQuota {
+    return method.kind === "stream" && isEndless(method) ? this.#streams : this.#places;
+  }
+
+  #leave(method: ServedMethod, id: string, bytes: number): void {
+    this.#slotsFor(method).give(id);
+    if (bytes > smallBytes) this.#inputs.give(id, bytes);
+  }
+
+  /** Refuses a call that has taken a slot, and frees it. */
+  #turnAway(
+    id: string,
+    bytes: number,
+    route: Route,
+    ...refusal: [ServerExchange, ErrorCode, string, boolean?]
+  ): undefined {
+    this.#leave(route, id, bytes);
+    this.#refuse(route, ...refusal);
+  }
+
+  #refuseUnknown(exchange: ServerExchange, route: string | undefined): undefined {
+    const [name, method] = (route ?? "").split("/");
+    const service = this.#services.get(name);
+    if (!isRuntimeService(name)) this.counts.refused++;
+    if (service === undefined) {
+      return this.#refuse(undefined, exchange, "unavailable", `this node does not serve ${name}`);
+    }
+    const { version, methods } = service.definition;
+    const known = Object.keys(methods).join(", ");
+    exchange.fail(encodeFailure({
+      code: "not_found",
+      message: `${name} (version ${version}) has no method ${method}; it has ${known}`,
+      mayHaveRun: false,
+      details: { reason: "unknown_method" },
+    }));
+  }
+
+  #refuseForNow({ owner, meter }: Route, exchange: ServerExchange, waitMs: number): undefined {
+    const { definition: { name }, limiter } = owner;
+    meter.fail("rate_limited");
+    const retryAfterMs = Math.ceil(waitMs);
+    this.counts.refused++;
+    exchange.fail(encodeFailure({
+      code: "rate_limited",
+      message:
+        `${name} is limited to ${limiter!.rate.perSecond} calls per second per caller on this ` +
+        `node; retry in ${retryAfterMs} ms`,
+      mayHaveRun: false,
+      details: { retryAfterMs },
+    }));
+  }
+
+  #refuse(
+    route: Route | undefined,
+    exchange: ServerExchange,
+    code: ErrorCode,
+    message: string,
+    mayHaveRun = false,
+  ): undefined {
+    if (route && !isRuntimeService(route.owner.definition.name)) this.counts.refused++;
+    route?.meter.fail(code);
+    exchange.fail(encodeFailure({ code, message, mayHaveRun }));
+  }
+}
+
+/** Returns the input bytes that all callers may have in handlers. A lone caller gets half. */
+function inputQuota(memoryLimitBytes: number): number {
+  const shareBytes = Math.max(inputShare * memoryLimitBytes, 4 * maxBodyBytes);
+  return Math.min(shareBytes, 2 * maxInputBytes);
+}
+
+/**
+ * Returns the rate limit key of a call: the gateway client that it names, or else the calling node.
+ * A hyphae is not trusted to name a client, and a nested call only inherits the name. A recheck
+ * has no key, because it is no request of the client.
+ */
+function rateKey({ id, type }: Principal, { metadata }: MessageFields): string | undefined {
+  const decoded = type === "hyphae" || metadata === undefined
+    ? undefined
+    : decodeMetadata(metadata);
+  const client = decoded?.depth === 0 ? decoded.metadata.client : undefined;
+  if (client === undefined) return id;
+  return decoded!.terms?.isRecheck ? undefined : `client ${client.slice(0, 512)}`;
+}
+
+/** Returns true for async and generator functions, which continue after they have returned. */
+function isAsyncFunction(handler: unknown): boolean {
+  return Object.prototype.toString.call(handler) !== "[object Function]";
+}

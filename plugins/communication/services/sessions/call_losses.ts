@@ -1,0 +1,98 @@
+/**
+ * Counts the processes that ended while they ran a session call (plugins/shared/calls/suspects.ts).
+ *
+ * A caller sees only that an attempt was interrupted. What becomes of the process tells it why:
+ * - It says goodbye, or is linked again: that was a planned stop or a network failure, not a loss.
+ * - Its node comes back as a later generation: that is a confirmed loss.
+ * - Until either happens, the loss is unconfirmed.
+ */
+import type { NodeRef } from "@mycnet/protocols/frame";
+import { linkUp, peerDown, type Peers } from "../../../../core/contracts/peers.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { LruCache } from "../../../shared/collections/lru_cache.ts";
+
+/** How many processes, and how many interrupted transactions, a node remembers. */
+const maxEntries = 4096;
+
+/** The interrupted attempts of one call or transaction: the latest on each process. */
+export type Interruptions = Map<string, { readonly process: NodeRef; readonly atMs: number }>;
+
+/** The processes that may have ended while they ran a call. */
+export interface Losses {
+  /** The ids of their nodes, oldest loss first. */
+  readonly nodes: readonly string[];
+  /** Those of `nodes` that may only be cut off. */
+  readonly unconfirmed: readonly string[];
+}
+
+/** Follows the processes of other nodes, to tell which interruptions were losses. */
+export class LossTracker implements Disposable {
+  readonly #host: Host;
+  readonly #peers: Peers;
+  /** When each process was last linked, or `Infinity` once it has said goodbye. */
+  readonly #aliveAtMs = new LruCache<number>(maxEntries);
+  /** Undefined until a transaction is interrupted, so that calls need not look until then. */
+  #transactions: LruCache<Interruptions> | undefined;
+  readonly #subscriptions = new DisposableStack();
+
+  constructor(host: Host, peers: Peers) {
+    this.#host = host;
+    this.#peers = peers;
+    this.#subscriptions.use(host.on(linkUp, ({ peer }) => {
+      this.#aliveAtMs.set(processKey(peer), host.now());
+    }));
+    this.#subscriptions.use(host.on(peerDown, ({ peer, left }) => {
+      const isPlanned = left || peers.get(peer.id)?.links.some((it) => it.state === "draining");
+      if (isPlanned) this.#aliveAtMs.set(processKey(peer), Infinity);
+    }));
+  }
+
+  /** Returns the interruptions of a transaction's earlier calls, in whichever of its attempts. */
+  ofTransaction(header: string): Interruptions | undefined {
+    return this.#transactions?.get(transactionKey(header));
+  }
+
+  /** Adds an interrupted attempt to the earlier ones, and returns them all. */
+  add(earlier: Interruptions | undefined, process: NodeRef, transaction?: string): Interruptions {
+    const shared = transaction === undefined ? undefined : this.ofTransaction(transaction);
+    const all: Interruptions = earlier ?? shared ?? new Map();
+    all.set(processKey(process), { process, atMs: this.#host.now() });
+    if (transaction !== undefined) {
+      this.#transactions ??= new LruCache(maxEntries);
+      this.#transactions.set(transactionKey(transaction), all);
+    }
+    return all;
+  }
+
+  /** Returns the losses among some interruptions, as far as they are known now. */
+  lossesOf(interruptions: Interruptions): Losses {
+    const nodes: string[] = [];
+    const unconfirmed: string[] = [];
+    for (const [key, { process: { id, generation }, atMs }] of interruptions) {
+      const link = this.#peers.link(id);
+      if (link?.usable && link.peer.generation === generation) continue;
+      if ((this.#aliveAtMs.get(key) ?? -Infinity) > atMs) {
+        interruptions.delete(key);
+        continue;
+      }
+      nodes.push(id);
+      const latest = (link?.peer ?? this.#peers.get(id))?.generation ?? generation;
+      if (latest <= generation) unconfirmed.push(id);
+    }
+    return { nodes, unconfirmed };
+  }
+
+  [Symbol.dispose](): void {
+    this.#subscriptions.dispose();
+  }
+}
+
+/** Names one process run of a node. */
+export function processKey({ id, generation }: NodeRef): string {
+  return `${id}@${generation}`;
+}
+
+/** A header starts with the transaction's id, which ends with the number of the attempt. */
+function transactionKey(header: string): string {
+  return header.replace(/-\d+ .*/, "");
+}
