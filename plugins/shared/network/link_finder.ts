@@ -16,7 +16,7 @@ import { abortedError, anySignal } from "../../../core/kit/timeout.ts";
 /** The number of links to try if each breaks before anything was queued on it. */
 const linkAttempts = 3;
 
-/** Finds links to specific nodes. For choosing among nodes, see services/routing.ts. */
+/** Finds links to specific nodes. For choosing among nodes, see routing/routing.ts. */
 export class LinkFinder {
   readonly #peers: Peers;
   readonly #stop: AbortSignal;
