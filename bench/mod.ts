@@ -12,6 +12,7 @@
  */
 import { benchAffinity } from "./affinity.ts";
 import { benchBackups } from "./backups.ts";
+import { benchClientStart } from "./client_start.ts";
 import { benchQueueBulk } from "./queue_bulk.ts";
 import { benchQueues } from "./queues.ts";
 import { benchBalancedCalls } from "./balanced_calls.ts";
@@ -39,6 +40,7 @@ import { benchOneWay } from "./oneway.ts";
 import { benchOverload } from "./overload.ts";
 import { benchComparison } from "./comparison.ts";
 import { benchPriorities } from "./priorities.ts";
+import { benchReleaseRates } from "./release_rates.ts";
 import { benchRemoval } from "./removal.ts";
 import { benchReplication } from "./replication.ts";
 import { benchRoutingRules } from "./routing_rules.ts";
@@ -59,6 +61,8 @@ if (import.meta.main) {
   await runBenches([
     benchInstalled,
     benchStart,
+    benchClientStart,
+    benchReleaseRates,
     benchDiscovery,
     benchHandshakes,
     benchJoin,

@@ -1,0 +1,58 @@
+/**
+ * Calls, session updates, jobs and runs beside the previous release, to show a regression.
+ *
+ *     deno run -A bench/release_rates.ts [--seconds 3] [--rounds 10] [--json]
+ *
+ * Each release has three nodes in one process, so the rates show CPU time, not a cluster's capacity.
+ */
+import { pathToFileURL } from "node:url";
+import { rootPath, tempFolder } from "../tests/harness/processes.ts";
+import { previousRelease, unpackInto } from "../tests/upgrade/releases.ts";
+import { makeCluster } from "./lib/cluster.ts";
+import type { Round } from "./lib/load.ts";
+import type { BenchOptions } from "./lib/options.ts";
+import { Program } from "./lib/program.ts";
+import type { Report } from "./lib/report.ts";
+import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { runBenches } from "./lib/run.ts";
+
+const programPath = "bench/programs/release_rates.ts";
+const ids = ["a", "b", "c"];
+const inFlight = 128;
+
+async function start(stack: AsyncDisposableStack, root: string): Promise<Program> {
+  const { stateDir } = stack.use(await makeCluster(ids.map((id) => ({ id, type: "sclerotia" }))));
+  return stack.use(await Program.start(pathToFileURL(root + programPath), { stateDir, ids }));
+}
+
+/** Measures both releases in turns. */
+export async function benchReleaseRates({ seconds, rounds }: BenchOptions): Promise<Report> {
+  await using stack = new AsyncDisposableStack();
+  const previousRoot = `${stack.use(await tempFolder()).path}/`;
+  await unpackInto(previousRoot, previousRelease);
+  await Deno.copyFile(rootPath + programPath, previousRoot + programPath);
+  const current = await start(stack, rootPath);
+  const previous = await start(stack, previousRoot);
+  const rows: Report["rows"][number][] = [];
+  for (const what of ["calls", "updates", "jobs", "runs"]) {
+    const rateOf = (program: Program) => async () =>
+      (await program.ask<Round>("load", { what, inFlight, ms: 1000 * seconds })).perSecond;
+    const sides = { ours: rateOf(current), before: rateOf(previous) };
+    await alternate(3, sides);
+    const { ours, before } = await alternate(rounds, sides);
+    rows.push({
+      what,
+      ours: median(ours),
+      before: median(before),
+      times: medianRatio(ours, before),
+    });
+  }
+  return {
+    bench: "release_rates",
+    what: `operations per second with ${inFlight} in flight, beside release ${previousRelease}`,
+    columns: ["what", "ours", "before", "times"].map((key) => ({ key, title: key })),
+    rows,
+  };
+}
+
+if (import.meta.main) await runBenches([benchReleaseRates]);
