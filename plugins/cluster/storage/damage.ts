@@ -2,14 +2,16 @@
 import type { DatabaseSync } from "node:sqlite";
 import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { isTruncation, remedyFor } from "../../shared/storage/sqlite_errors.ts";
+import { remedyFor, showsDamage, sqliteFaultOf } from "../../shared/storage/sqlite_errors.ts";
 
 /** The error for a database that SQLite has refused. */
 export function unusable(path: string, cause: unknown): MycnetError {
-  const why = isTruncation(cause) ? "it is truncated, and so malformed" : textOf(cause);
+  const why = sqliteFaultOf(cause) === "truncated"
+    ? "it is truncated, and so malformed"
+    : textOf(cause);
   return new MycnetError("unavailable", `the database ${path} cannot be used: ${why}`, {
     cause,
-    remedy: remedyFor(why),
+    remedy: remedyFor(cause),
   });
 }
 
@@ -20,8 +22,7 @@ export function reportDamage(database: DatabaseSync, path: string): void {
       try {
         return method(...args);
       } catch (error) {
-        const isDamage = /disk image is malformed|file is not a database/.test(textOf(error));
-        throw isDamage || isTruncation(error) ? unusable(path, error) : error;
+        throw showsDamage(error, "user") ? unusable(path, error) : error;
       }
     };
   }

@@ -2,7 +2,7 @@
 import { joinBytes } from "@mycnet/protocols/bytes";
 import type { SqlBatch, SqlRow, SqlValue } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { remedyFor } from "../../shared/storage/sqlite_errors.ts";
+import { remedyFor, type SqliteError } from "../../shared/storage/sqlite_errors.ts";
 import { LookupMailbox, mailboxProgram } from "./lookup_mailbox.ts";
 
 /**
@@ -99,7 +99,8 @@ async function answer({ close, query, values, isLookup, sql, scratch, batches, b
     }
     self.postMessage({});
   } catch (error) {
-    self.postMessage({ error: { message: String(error?.message ?? error), errcode: error?.errcode } });
+    const message = String(error?.message ?? error);
+    self.postMessage({ error: { message, code: error?.code, errcode: error?.errcode } });
   }
 }
 `;
@@ -135,7 +136,7 @@ type Task =
 /** The result of a task. */
 interface Answer {
   readonly rows?: SqlRow[];
-  readonly error?: { readonly message: string; readonly errcode: number | undefined };
+  readonly error?: SqliteError;
 }
 
 /** Runs one task at a time. The thread starts with the first. */
@@ -165,11 +166,11 @@ export class SqlWorker implements AsyncDisposable {
   send(task: Task): Promise<SqlRow[]> {
     const worker = this.#worker ??= this.#start();
     return new Promise((resolve, reject) => {
-      const fail = (cause: NonNullable<Answer["error"]>): void => {
+      const fail = (cause: SqliteError): void => {
         const verb = this.#role === "writer" ? "written" : "read";
         const message = `${this.#path} cannot be ${verb}: ${cause.message}`;
         reject(
-          new MycnetError("unavailable", message, { remedy: remedyFor(cause.message), cause }),
+          new MycnetError("unavailable", message, { remedy: remedyFor(cause), cause }),
         );
       };
       worker.onmessage = ({ data }: MessageEvent<Answer>) =>
@@ -180,7 +181,7 @@ export class SqlWorker implements AsyncDisposable {
         this.#worker = undefined;
         this.#lookupQuery = undefined;
         this.#mailbox?.abandon();
-        fail({ message: event.message, errcode: undefined });
+        fail({ message: event.message });
       };
       const buffers = "batches" in task ? buffersOf(task) : [];
       worker.postMessage(task, buffers);

@@ -138,7 +138,7 @@ export class DeliveryStore implements Disposable {
         `the database ${this.#opened.path} cannot be used: ${textOf(error)}`,
         {
           cause: error,
-          remedy: remedyFor(textOf(error)),
+          remedy: remedyFor(error),
         },
       );
     }

@@ -18,7 +18,7 @@ import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import { notOwner } from "../../../../core/kit/session_call.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { Shrinkable } from "../../../shared/storage/shrinkable.ts";
-import { isTruncation, remedyFor } from "../../../shared/storage/sqlite_errors.ts";
+import { remedyFor, showsDamage } from "../../../shared/storage/sqlite_errors.ts";
 import { defaultBudgetBytes } from "../memory/row_budget.ts";
 import { checksumSchema } from "./checksums.ts";
 
@@ -60,14 +60,10 @@ const releasedPages = 1024;
 
 /** The errors of {@linkcode ShardDatabase.damaged}. */
 const damageErrors = new WeakSet<object>();
-/** The messages of SQLite for a damaged file. */
-const damageMessage =
-  /not a database|malformed|unsupported file|no such (table|column)|already exists|too large to be|UNIQUE/;
 
 /** True for an error that a damaged database causes. */
 export function isDamage(error: unknown): boolean {
-  return damageErrors.has(error as object) || isTruncation(error) ||
-    damageMessage.test(textOf(error));
+  return damageErrors.has(error as object) || showsDamage(error);
 }
 
 /** Returns what `read` gives, or undefined if it finds damage. */
@@ -88,6 +84,8 @@ export class ShardDatabase implements AsyncDisposable {
   readonly diverged: Set<string> = new Set();
   /** The size from which those of the caches are derived, in bytes. */
   readonly cacheBytes: number;
+  /** True once it is disposed. */
+  isClosed = false;
   readonly #statements = new Map<string, SqlStatement>();
   readonly #damage = new AbortController();
   /** Aborts with the first damage that is found. */
@@ -210,6 +208,7 @@ export class ShardDatabase implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.isClosed = true;
     await this.file[Symbol.asyncDispose]();
   }
 
@@ -286,7 +285,7 @@ function writtenInline(opened: OpenedDatabase): BackgroundDatabase {
       } catch (cause) {
         if (database.isTransaction) database.exec("ROLLBACK");
         const why = textOf(cause);
-        const options = { cause, remedy: remedyFor(why) };
+        const options = { cause, remedy: remedyFor(cause) };
         throw new MycnetError("unavailable", `${path} cannot be written: ${why}`, options);
       }
     },
