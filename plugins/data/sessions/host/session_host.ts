@@ -15,6 +15,7 @@ import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
+import { compact } from "../../shard_store/database/compaction.ts";
 import { fileName, openInMemory, type ShardDatabase } from "../../shard_store/database/database.ts";
 import { DiskFile } from "../../shard_store/database/disk_file.ts";
 import { encryptAll } from "../../shard_store/database/encryption.ts";
@@ -72,7 +73,7 @@ export class SessionHost implements AsyncDisposable {
     this.#settlesAtMs = node.host.now() + settleMs;
     this.#budget = RowBudget.within(node.memoryLimitBytes);
     this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
-    this.#memoryShrinker = new Shrinker(node.host, () => this.#shrinkMemory());
+    this.#memoryShrinker = new Shrinker(node.host, (isIdle) => this.#shrinkMemory(isIdle));
   }
 
   /** The size of `sessions.db` and its write-ahead log in bytes, or 0 if it is not open. */
@@ -268,21 +269,31 @@ export class SessionHost implements AsyncDisposable {
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const hosted of this.#durable) await hosted.flushDeletions();
     try {
-      for (const rows of StoredRows.openedOf(database)) await rows.merge();
+      const hasMore = await compact(database, this.#node.host, isIdle);
+      if (hasMore && isIdle) this.#shrinker.changed();
     } finally {
       await database.shrink(isIdle); // On a full disk, this may make room for the merges.
     }
   }
 
-  async #shrinkMemory(): Promise<void> {
-    if (this.#standIn !== undefined) await this.#release(this.#standIn.database, this.#durable);
-    for (const [hosted, file] of this.#memoryFiles) await this.#release(file.current(), [hosted]);
+  async #shrinkMemory(isIdle: boolean): Promise<void> {
+    if (this.#standIn !== undefined) {
+      await this.#release(this.#standIn.database, this.#durable, isIdle);
+    }
+    for (const [hosted, file] of this.#memoryFiles) {
+      await this.#release(file.current(), [hosted], isIdle);
+    }
   }
 
   /** Frees the memory of deleted sessions. */
-  async #release(database: ShardDatabase, types: readonly HostedType[]): Promise<void> {
+  async #release(
+    database: ShardDatabase,
+    types: readonly HostedType[],
+    isIdle: boolean,
+  ): Promise<void> {
     for (const hosted of types) await hosted.flushDeletions();
-    for (const rows of StoredRows.openedOf(database)) await rows.merge();
+    const hasMore = await compact(database, this.#node.host, isIdle);
+    if (hasMore && isIdle) this.#memoryShrinker.changed();
     while (this.#inMemory.includes(database) && database.releasePages()) {
       await this.#node.host.sleep(1);
     }

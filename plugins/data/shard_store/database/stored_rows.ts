@@ -198,6 +198,15 @@ export class StoredRows {
     return this.#merging ??= this.#mergeWhileDue().finally(() => this.#merging = undefined);
   }
 
+  /** As {@linkcode StoredTree.mergeIfSparse}. */
+  async mergeIfSparse(key: string): Promise<boolean> {
+    using _permit = await blockStoreOf(this.#database).merges.acquire();
+    return await this.#turns.take(async () => {
+      if (this.#database.damage.aborted || this.tree === undefined) return false;
+      return await this.tree.mergeIfSparse(key);
+    });
+  }
+
   /** Removes all that is stored besides the latest version of each row. */
   purge(): Promise<void> {
     return this.#turns.take(async () => {

@@ -25,6 +25,8 @@ const maxDeletions = 2048;
 const maxSstables = { scanned: 20, readByKey: 45 } as const;
 /** Rows with less than this part of their former size have shrunk. */
 const shrunkShare = 3 / 4;
+/** Updates that keep the size of their rows never leave less of a partition live. */
+const minLiveShare = 1 / 3;
 
 /** An immutable stack of SSTables. It reaches from `low` to the next partition. */
 export class Partition {
@@ -36,6 +38,12 @@ export class Partition {
   readonly bytes: number = 0;
   /** Its last key as it is compared, or "". */
   readonly lastOrder: string = "";
+  /** The size of its live rows, once they have been measured. */
+  liveBytes: number | undefined;
+  /** Fewer live bytes are worth a merge. */
+  readonly #minLiveBytes: number;
+  /** The rows and tombstones that may each replace an older row. */
+  readonly #overlappingRows: number;
   readonly #hasMuchGarbage: boolean;
   /** The newest SSTables, if enough of them have a similar size. */
   readonly #tier: { readonly count: number; readonly bytes: number };
@@ -64,6 +72,22 @@ export class Partition {
     const hasManyDeletions = deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
     this.#hasMuchGarbage = hasOldVersions || hasManyDeletions;
     this.#tier = newestTier(sstables);
+    const expectedBytes = Math.max(shrunkShare * base.bytes, minLiveShare * this.bytes);
+    this.#minLiveBytes = Math.min(expectedBytes, this.bytes - minGarbageBytes);
+    this.#overlappingRows = overlapping.rows;
+  }
+
+  /**
+   * True if so little of it may be live that a merge pays. That is certain once `liveBytes` is known.
+   * Until then, each newer row is assumed to have replaced one of the largest.
+   */
+  get mayBeSparse(): boolean {
+    if (this.liveBytes !== undefined) return this.liveBytes < this.#minLiveBytes;
+    const largest = Math.max(
+      0,
+      ...this.sstables.map((it) => it.largestRowBytes ?? it.summary.bytes),
+    );
+    return Math.max(0, this.bytes - this.#overlappingRows * largest) < this.#minLiveBytes;
   }
 
   /**

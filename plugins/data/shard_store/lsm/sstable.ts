@@ -54,6 +54,8 @@ export class Sstable {
   readonly lastOrder: string;
   /** The due rows before this are known to be replaced by newer SSTables. */
   firstDue: DuePosition | undefined;
+  /** It is not stored, so it is unknown after a restart, until `measureRows`. */
+  largestRowBytes: number | undefined;
   readonly #store: BlockStore;
   readonly #owner: string;
   #pinned: ReadonlyMap<number, Uint8Array> | undefined;
@@ -175,6 +177,15 @@ export class Sstable {
     const earlier = this.#pinned;
     this.#pinned = blocks;
     return { [Symbol.dispose]: () => void (this.#pinned = earlier) };
+  }
+
+  /** Finds its largest row, unless that is known. It should be pinned. */
+  measureRows(): void {
+    if (this.largestRowBytes !== undefined) return;
+    const cursor = new RowCursor(this.#block, 0, this.summary.rowBlocks);
+    let largest = 0;
+    while (cursor.next()) largest = Math.max(largest, cursor.end - cursor.start);
+    this.largestRowBytes = largest;
   }
 
   /** Returns its index. */

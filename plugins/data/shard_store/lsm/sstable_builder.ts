@@ -21,6 +21,7 @@ const noBytes = new Uint8Array();
 export interface NewSstable {
   readonly summary: SstableSummary;
   readonly blocks: readonly Uint8Array[];
+  readonly largestRowBytes: number;
 }
 
 /** Collects rows in the order of their keys. */
@@ -41,6 +42,7 @@ export class SstableBuilder {
   #lastKeyStart = 0;
   #lastKeyEnd = 0;
   #deletions = 0;
+  #largestRowBytes = 0;
 
   /** @param low the start of the SSTable's partition. */
   constructor(low: string) {
@@ -50,7 +52,9 @@ export class SstableBuilder {
   /** Adds the row at a cursor. Its block must not change before `finish`. */
   add(row: RowCursor): void {
     this.#append(row);
-    this.bytes += row.end - row.start;
+    const rowBytes = row.end - row.start;
+    this.bytes += rowBytes;
+    if (rowBytes > this.#largestRowBytes) this.#largestRowBytes = rowBytes;
     this.#hashes.push(row.hash);
     if (row.block[row.keyStart] === groupedRowsByte) this.#addGroup(row.key);
     if (row.isDeleted) this.#deletions++;
@@ -83,7 +87,8 @@ export class SstableBuilder {
       earliestDue: this.#dueRows[0]?.due ?? 0,
       indexChecksum: crc32(index),
     };
-    return { summary, blocks: [...this.#blocks.map((it) => it.bytes), index] };
+    const blocks = [...this.#blocks.map((it) => it.bytes), index];
+    return { summary, blocks, largestRowBytes: this.#largestRowBytes };
   }
 
   #addGroup(key: string): void {

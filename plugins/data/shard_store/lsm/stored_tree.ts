@@ -167,6 +167,20 @@ export class StoredTree {
     await this.#commit(sstables, merges.flatMap(merged), {});
   }
 
+  /** Measures the partition of a key, and merges it if little is live. Returns true if it has. */
+  async mergeIfSparse(key: string): Promise<boolean> {
+    const partition = this.version.partitions[this.version.partitionAt(key)];
+    if (!partition.mayBeSparse) return false;
+    const { sstables } = partition;
+    partition.liveBytes ??= await this.#store.borrow(
+      blockIdsOf(sstables),
+      (blocks) => measureLiveBytes(sstables, blocks),
+    );
+    if (!partition.mayBeSparse) return false;
+    await this.merge([{ partition, count: sstables.length }]);
+    return true;
+  }
+
   /** Deletes the tree. */
   erase(also: readonly SqlBatch[] = []): Promise<void> {
     const statements = [this.#manifest.delete(), ...also];
@@ -197,8 +211,9 @@ export class StoredTree {
     // Before any block is deleted, so that no id is used twice while a cache may have its block.
     store.allocate(0);
     const values: SqlValue[] = [];
-    const added = built.map(({ summary, blocks }) => {
+    const added = built.map(({ summary, blocks, largestRowBytes }) => {
       const sstable = new Sstable(store, label, store.allocate(blocks.length), summary);
+      sstable.largestRowBytes = largestRowBytes;
       for (const [at, block] of blocks.entries()) {
         // By their type and shard, a salvage finds the rows of a lost summary.
         values.push(sstable.firstId + at, at < summary.rowBlocks ? type : null, shard, block);
@@ -229,6 +244,17 @@ function pin(sstables: readonly Sstable[], blocks: Blocks): Disposable {
   using pins = new DisposableStack();
   for (const sstable of sstables) pins.use(sstable.pin(blocks));
   return pins.move();
+}
+
+function measureLiveBytes(sstables: readonly Sstable[], blocks: Blocks): number {
+  using _pins = pin(sstables, blocks);
+  for (const sstable of sstables) sstable.measureRows();
+  const rows = new MergeCursor(sstables, "");
+  let bytes = 0;
+  for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) {
+    bytes += row.end - row.start;
+  }
+  return bytes;
 }
 
 /** The values are views, since the allocator would keep the memory of many copies. */
