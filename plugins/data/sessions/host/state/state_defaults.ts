@@ -10,20 +10,24 @@
  * are taken from the result.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { z } from "zod";
 import type { AnySchema } from "../../../../../core/contracts/services.ts";
 import { isPlain } from "../../../../../core/kernel/config.ts";
 import { jsonSchema } from "../../../../../core/kit/define_service.ts";
 import { parseValue } from "../../../../../core/kit/parsing.ts";
-
-type ZodSchema = z.core.$ZodType;
-type Definition = z.core.$ZodTypes["_zod"]["def"];
+import {
+  containsDefault,
+  defaultOf,
+  definitionOf,
+  fieldsOf,
+  hasDefault,
+  isZodSchema,
+  optionOf,
+  partsOf,
+  type ZodSchema,
+} from "./zod_structure.ts";
 
 /** Returns true if a value lacked a default. It adds the defaults in place, unless `onlyChecks`. */
 type Filler = (value: unknown, onlyChecks: boolean) => boolean;
-
-/** Ends the search for a default in a recursive schema that creates new parts for ever. */
-const maxSearchedSchemas = 2000;
 
 const fillNothing: Filler = () => false;
 const fillers = new WeakMap<object, Filler>();
@@ -36,7 +40,7 @@ export function fillDefaults(schema: AnySchema, state: unknown): boolean {
 function fillerOf(schema: AnySchema | ZodSchema): Filler {
   let filler = fillers.get(schema);
   if (filler === undefined) {
-    filler = "_zod" in schema ? zodFiller(schema) : foreignFiller(schema);
+    filler = isZodSchema(schema) ? zodFiller(schema) : foreignFiller(schema);
     fillers.set(schema, filler);
   }
   return filler;
@@ -57,63 +61,6 @@ function foreignFiller(schema: AnySchema): Filler {
   const mayHaveDefaults = description === undefined ||
     JSON.stringify(description).includes('"default":');
   return mayHaveDefaults ? parsingFiller(schema, () => true) : fillNothing;
-}
-
-function definitionOf(schema: ZodSchema): Definition {
-  return schema._zod.def as Definition;
-}
-
-/** Returns the fields of an object, or of a record with a fixed set of keys. */
-function fieldsOf(schema: ZodSchema): [name: string, schema: ZodSchema][] {
-  const definition = definitionOf(schema);
-  if (definition.type === "object") return Object.entries(definition.shape);
-  if (definition.type !== "record" || definition.partial) return [];
-  const keys = [...definition.keyType._zod.values ?? []];
-  return keys.map((key) => [String(key), definition.valueType]);
-}
-
-/** Returns the schemas that a schema is made of. */
-function partsOf(schema: ZodSchema): readonly ZodSchema[] {
-  const definition = definitionOf(schema);
-  switch (definition.type) {
-    case "object":
-      return [...Object.values(definition.shape), definition.catchall ?? []].flat();
-    case "tuple":
-      return [...definition.items, definition.rest ?? []].flat();
-    case "array":
-      return [definition.element];
-    case "record":
-    case "map":
-    case "set":
-      return [definition.valueType];
-    case "union":
-      return definition.options;
-    case "intersection":
-      return [definition.left, definition.right];
-    case "pipe":
-      return [definition.in, definition.out];
-    case "lazy":
-      return [(schema as z.core.$ZodLazy)._zod.innerType];
-    default:
-      return "innerType" in definition ? [definition.innerType] : [];
-  }
-}
-
-function containsDefault(root: ZodSchema): boolean {
-  const schemas = new Set([root]);
-  for (const schema of schemas) {
-    if (schemas.size > maxSearchedSchemas) return true;
-    if (fieldsOf(schema).some(([, field]) => hasDefault(field))) return true;
-    for (const part of partsOf(schema)) schemas.add(part);
-  }
-  return false;
-}
-
-/** True if parsing gives a field a value when it is missing. */
-function hasDefault(field: ZodSchema): boolean {
-  const { optin, optout } = field._zod;
-  if (optin === undefined || (optin === "optional" && optout === "optional")) return false;
-  return defaultOf(field) !== undefined;
 }
 
 function buildFiller(schema: ZodSchema): Filler {
@@ -138,7 +85,7 @@ function buildFiller(schema: ZodSchema): Filler {
       );
     case "union":
       return "discriminator" in definition
-        ? optionFiller(String(definition.discriminator), definition.options)
+        ? optionFiller(schema, String(definition.discriminator))
         : parsingFiller(schema, combine(parts));
     case "pipe":
       // The output of a transform may be in another order, so its input's schema is followed.
@@ -215,16 +162,19 @@ function itemsFiller(fillerAt: (index: number) => Filler): Filler {
 }
 
 /** Fills a value by the option of a discriminated union that it belongs to. */
-function optionFiller(discriminator: string, options: readonly ZodSchema[]): Filler {
+function optionFiller(union: ZodSchema, discriminator: string): Filler {
   const byTag = new Map<unknown, Filler>();
-  for (const option of options) {
-    for (const tag of option._zod.propValues?.[discriminator] ?? []) {
-      byTag.set(tag, fillerOf(option));
-    }
-  }
   return (value, onlyChecks) => {
     if (!isPlain(value)) return false;
-    return byTag.get(value[discriminator])?.(value, onlyChecks) ?? false;
+    const tag = value[discriminator];
+    let fill = byTag.get(tag);
+    if (fill === undefined) {
+      const option = optionOf(union, tag);
+      if (option === undefined) return false;
+      fill = fillerOf(option);
+      byTag.set(tag, fill);
+    }
+    return fill(value, onlyChecks);
   };
 }
 
@@ -290,12 +240,6 @@ function isKeptIn(item: unknown, parsed: unknown): boolean {
 function itemsOf(value: unknown): readonly unknown[] {
   if (Array.isArray(value)) return value;
   return value instanceof Set || value instanceof Map ? [...value.values()] : [];
-}
-
-/** Returns a field's default, or undefined if it has none or its schema is asynchronous. */
-function defaultOf(field: ZodSchema): unknown {
-  const result = parseValue(field, undefined);
-  return result instanceof Promise || result.issues !== undefined ? undefined : result.value;
 }
 
 /** A deep copy. zod copies only the top level of a default, which sessions would then share. */
