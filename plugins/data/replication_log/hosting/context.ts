@@ -1,0 +1,54 @@
+/** What the parts of a hosted log share. */
+import type { ShardHost } from "@mycnet/protocols/replication";
+import type { ShardState } from "../../../../core/contracts/replication_log.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import type { Channel } from "../channel.ts";
+import type { LogConfig } from "../config.ts";
+import type { EntryBudgets } from "../entry_budget.ts";
+import type { Flusher } from "../flusher.ts";
+import type { HostMonitor } from "../host_monitor.ts";
+import type { OwnState } from "../own_status.ts";
+import type { CompleteDefinition, PlacementContext } from "../placement_context.ts";
+import type { ShardPlacer } from "../placer.ts";
+import type { LogRecords } from "../records.ts";
+import type { LogStorage } from "../replicator.ts";
+
+/** The dependencies of `LogHost`. */
+export interface LogHostDependencies {
+  readonly host: Host;
+  readonly self: ShardHost;
+  readonly config: LogConfig;
+  readonly definition: CompleteDefinition;
+  readonly open: (shard: number, generation: number) => ShardState | Promise<ShardState>;
+  /** Undefined for a memory-only log. */
+  readonly storage: LogStorage | undefined;
+  readonly records: LogRecords;
+  readonly channel: Channel;
+  readonly flusher: Flusher;
+  readonly budgets: EntryBudgets;
+  readonly monitor: HostMonitor;
+  /** See `PlacementContext.handoverWorkMs`. */
+  readonly handoverWorkMs: () => number | undefined;
+  /** True once this node stops in order to leave the cluster. */
+  readonly isLeavingCluster: () => boolean;
+  /** Returns the number of logs that this node hosts. */
+  readonly hostedLogs: () => number;
+  /** Returns the number of their shards. */
+  readonly hostedShards: () => number;
+  /** Returns the generation to open, given the latest of which this node has a journal. */
+  readonly chooseGeneration: (stored: number) => number;
+  /** Called once the log is closed. It closes by itself if the records name another generation. */
+  readonly closed: () => void;
+}
+
+/** A hosted log, as its parts see it. */
+export interface LogContext extends PlacementContext {
+  readonly dependencies: LogHostDependencies;
+  readonly logger: RateLimitedLogger;
+  readonly placers: readonly ShardPlacer[];
+  /** The report for the other hosts. Undefined while the log does not work here. */
+  readonly state: OwnState | undefined;
+  /** Tells the other hosts the state, if it has changed. */
+  announce(): void;
+}

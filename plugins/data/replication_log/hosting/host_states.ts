@@ -1,0 +1,92 @@
+/** The states and the ranking of a log's hosts, as this node sees them. */
+import {
+  type HostState,
+  rankHosts,
+  rankHostsEvenly,
+  type ShardHost,
+} from "@mycnet/protocols/replication";
+import { isOutdated } from "../../../shared/node/cluster_format.ts";
+import { sharedFormat } from "../config.ts";
+import type { OwnState } from "../own_status.ts";
+import type { LogContext } from "./context.ts";
+
+interface Ranking {
+  readonly hosts: readonly ShardHost[];
+  readonly format: number;
+  readonly byShard: readonly ShardHost[][];
+}
+
+/** Remembers the states that placement has used, so that a tick can tell whether one has changed. */
+export class HostStates {
+  readonly #log: LogContext;
+  /** The state of each host that the steps have used, since all shards last had one. */
+  readonly #usedStates = new Map<string, HostState | "several">();
+  #ranking: Ranking | undefined;
+
+  constructor(log: LogContext) {
+    this.#log = log;
+  }
+
+  /** True if the steps have found every host up. */
+  get wereAllUp(): boolean {
+    return this.#usedStates.values().every((it) => it === "up");
+  }
+
+  /** True if the steps have found a host gone. */
+  get wasAnyGone(): boolean {
+    return this.#usedStates.values().some((it) => it === "gone");
+  }
+
+  /** Call this when every shard will get a step. */
+  forgetUsed(): void {
+    this.#usedStates.clear();
+  }
+
+  /** Returns the states for the steps of one plan, and remembers those that they use. */
+  forPlan(nowMs: number, own: OwnState): (node: string) => HostState {
+    const states = new Map<string, HostState>([[this.#log.dependencies.self.node, own]]);
+    const lookUp = (node: string): HostState => {
+      const state = this.stateOf(node, nowMs);
+      const earlier = this.#usedStates.get(node) ?? state;
+      this.#usedStates.set(node, earlier === state ? state : "several");
+      return state;
+    };
+    return (node) => states.getOrInsertComputed(node, lookUp);
+  }
+
+  /** True if every host has the state that the steps have used. Asking keeps it monitored. */
+  areUnchanged(nowMs: number): boolean {
+    for (const [node, was] of this.#usedStates) {
+      if (this.stateOf(node, nowMs) !== was) return false;
+    }
+    return true;
+  }
+
+  /** Returns the state of another host. */
+  stateOf(node: string, nowMs: number): HostState {
+    const state = this.#log.dependencies.monitor.stateOf(node, this.#log.definition.name, nowMs);
+    return this.isOutdated(node) ? "gone" : state;
+  }
+
+  /**
+   * An outdated host counts as gone, and gets no entries. Its own entries are still accepted, so that
+   * a shard that it has created in an engine without write checks can be taken over.
+   */
+  isOutdated(node: string): boolean {
+    return isOutdated(this.#log.dependencies.monitor.releaseOf(node), this.#log.records.format);
+  }
+
+  /** Returns the hosts of each shard, the preferred one first. */
+  rankings(): readonly ShardHost[][] {
+    const { hosts, format } = this.#log.records;
+    if (this.#ranking?.hosts !== hosts || this.#ranking.format !== format) {
+      const { name, shards } = this.#log.definition;
+      // All hosts must rank alike, or they would move shards back and forth.
+      const byShard = format >= sharedFormat
+        ? rankHostsEvenly(hosts, name, shards)
+        : this.#log.placers.map((_, shard) => rankHosts(hosts, name, shard));
+      this.#ranking = { hosts, format, byShard };
+    }
+    return this.#ranking.byShard;
+  }
+}

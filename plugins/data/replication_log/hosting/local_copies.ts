@@ -1,0 +1,133 @@
+/** Opens this node's copies of a log, and checks that they are the ones that the records describe. */
+import type { ShardRecord } from "@mycnet/protocols/replication";
+import { textOf } from "@mycnet/protocols/text";
+import type { ShardState } from "../../../../core/contracts/replication_log.ts";
+import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
+import { errorFields } from "../../../../core/kernel/host.ts";
+import { answerDrop } from "../drop_answer.ts";
+import { latestGeneration } from "../journal/files.ts";
+import type { CompleteDefinition } from "../placement_context.ts";
+import type { LogContext } from "./context.ts";
+
+/** The pause before a disk that was not available is opened again, in ms. */
+const reopenMs = 1000;
+
+/** The copies of one generation of a log. */
+export class LocalCopies {
+  readonly #log: LogContext;
+  readonly #closeDropped: () => Promise<void>;
+  /** Undefined until it is chosen. */
+  generation: number | undefined;
+  isOpen = false;
+  /** Why they cannot be opened or closed. */
+  problem: string | undefined;
+  /** True if the records had another definition when they last changed. Each batch asks. */
+  #isMismatched = false;
+  #isAnsweringDrop = false;
+
+  constructor(log: LogContext, closeDropped: () => Promise<void>) {
+    this.#log = log;
+    this.#closeDropped = closeDropped;
+  }
+
+  /** True if the records are known, and describe the generation of this node's copies. */
+  get isCurrent(): boolean {
+    const { isLoaded, drop } = this.#log.records;
+    return isLoaded && drop.generation === this.generation && drop.phase !== "deleting";
+  }
+
+  /** Describes a definition that differs from the one that the log was created with. */
+  get mismatch(): string | undefined {
+    const isSame = this.#log.records.drop.generation === this.generation;
+    const stored = isSame ? this.#log.records.get(0) : undefined;
+    return mismatchOf(this.#log.definition, stored) ??
+      mismatchOf(this.#log.definition, this.#log.replicator.shards[0].record);
+  }
+
+  /** True if batches from other hosts can be applied. */
+  get takesMessages(): boolean {
+    return this.isOpen && !this.#isMismatched;
+  }
+
+  /** Call this when the records have changed. */
+  handleRecords(): void {
+    this.#isMismatched = this.mismatch !== undefined;
+    this.reviewDrop();
+  }
+
+  /** Opens the journal and the states, and retries while the disk is not available. */
+  async open(): Promise<void> {
+    const { shards } = this.#log.replicator;
+    const { storage, chooseGeneration } = this.#log.dependencies;
+    const states: ShardState[] = [];
+    for (let hasJournal = false; !this.#log.signal.aborted;) {
+      try {
+        // The journal is read without waiting for the records, which rarely name another generation.
+        this.generation ??= chooseGeneration(
+          storage ? await latestGeneration(storage.store, this.#log.definition.name) : 0,
+        );
+        if (!hasJournal) await this.#log.replicator.open(this.generation);
+        hasJournal = true;
+        while (states.length < shards.length) {
+          states.push(await this.#log.dependencies.open(states.length, this.generation));
+        }
+        // Under another definition the states would not match, and the copies would count as lost.
+        if (this.mismatch === undefined && !this.#log.signal.aborted) {
+          await this.#log.replicator.attach(states);
+        }
+        break;
+      } catch (error) {
+        const { remedy = "" } = partsOf(error, "remedy");
+        this.problem = `it cannot be opened: ${textOf(error)}. ${remedy}`.trim();
+        const fields = { log: this.#log.definition.name, ...errorFields(error), remedy };
+        this.#log.logger.say("error", "Could not open the shards of a replication log.", fields);
+        if (!["unavailable", "already_exists"].includes(codeOf(error) ?? "")) return;
+        await this.#log.host.sleep(reopenMs, this.#log.signal).catch(() => {});
+      }
+    }
+    if (this.#log.signal.aborted) return;
+    this.problem = undefined;
+    if (this.mismatch !== undefined) return this.logMismatch();
+    this.#isMismatched = false;
+    this.isOpen = true;
+    this.#log.planLater();
+  }
+
+  /** Takes part in a drop, and closes the log if its generation is over. */
+  reviewDrop(): void {
+    const { records, signal } = this.#log;
+    const generation = this.generation;
+    if (!records.isLoaded || generation === undefined || signal.aborted) return;
+    const { drop } = records;
+    if (drop.generation > generation) return this.#abandonGeneration();
+    if (this.#isAnsweringDrop || (drop.generation === generation && !drop.phase)) return;
+    this.#isAnsweringDrop = true;
+    answerDrop(records, { node: this.#log.dependencies.self.node, generation }, signal)
+      .catch((error) => this.#log.failed(error)).then((goesBack) => {
+        this.#isAnsweringDrop = false;
+        if (goesBack) this.#abandonGeneration();
+      });
+  }
+
+  /** Logs why the definition is refused. */
+  logMismatch(): void {
+    const fields = { log: this.#log.definition.name, reason: this.mismatch };
+    this.#log.logger.say("error", "This node cannot host a replication log.", fields);
+  }
+
+  #abandonGeneration(): void {
+    this.#closeDropped().catch((error) => {
+      this.problem = `its dropped copies cannot be closed: ${textOf(error)}; restart the node`;
+    });
+  }
+}
+
+function mismatchOf(
+  { shards, durability }: CompleteDefinition,
+  stored: ShardRecord | undefined,
+): string | undefined {
+  if (!stored || (stored.shards === shards && stored.durability === durability)) return undefined;
+  return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
+    `created with ${stored.shards} and "${stored.durability}"; restore those values, or use ` +
+    "a new name";
+}

@@ -1,0 +1,52 @@
+/** Decides whether this node asks for shards of a log, or wants to be rid of them. */
+import { HoldDown } from "@mycnet/protocols/replication";
+import type { OwnState } from "../own_status.ts";
+import type { LogContext } from "./context.ts";
+import type { HostStates } from "./host_states.ts";
+
+/** The state that this node offers while the log works here. */
+export class Offer {
+  readonly #log: LogContext;
+  readonly #hosts: HostStates;
+  /** What the program or the operator has asked for. */
+  intent: OwnState = "up";
+  readonly holdDown: HoldDown = new HoldDown();
+
+  constructor(log: LogContext, hosts: HostStates) {
+    this.#log = log;
+    this.#hosts = hosts;
+  }
+
+  /** A host that is held down looks like one that restarts: it keeps its place and its data. */
+  get current(): OwnState {
+    if (this.intent === "up" && this.#log.handoverWorkMs !== undefined) return "leaving";
+    return this.intent === "up" && this.holdDown.reason !== undefined ? "stopping" : this.intent;
+  }
+
+  /** Starts or ends a hold-down, by whether the other hosts can do without this one. */
+  reviewHoldDown(): void {
+    const { self, config } = this.#log.dependencies;
+    if (config.copies === 1) return; // No other host has the data.
+    const nowMs = this.#log.host.now();
+    const before = this.holdDown.reason;
+    const stateOf = (node: string) => this.#hosts.stateOf(node, nowMs);
+    const others = () => this.#log.records.hosts.values().filter(({ node }) => node !== self.node);
+    const isNeeded = () => {
+      const found = new Set<string>();
+      return config.minDatacenters > 1 && !others().some(({ node, datacenter }) => {
+        if (datacenter !== undefined && stateOf(node) === "up") found.add(datacenter);
+        return found.size >= config.minDatacenters;
+      });
+    };
+    const required = Math.max(2, Math.min(config.copies, config.minCopies));
+    this.holdDown.handleTick(nowMs, others().map(({ node }) => stateOf(node)), required, isNeeded);
+    const { reason } = this.holdDown;
+    if (reason === undefined || before !== undefined) return;
+    const fields = { log: this.#log.definition.name, reason };
+    this.#log.logger.say(
+      "warn",
+      "This node leaves its shards to the other hosts for a while.",
+      fields,
+    );
+  }
+}

@@ -1,0 +1,197 @@
+/** Decides when each shard of a log gets a placement step. A _plan_ is one round of steps. */
+import type { PlacementView, ShardHost, ShardRecord } from "@mycnet/protocols/replication";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { Condition } from "../../../../core/kit/timeout.ts";
+import { currentRelease } from "../../../shared/node/release.ts";
+import type { Shard } from "../shard.ts";
+import type { LogContext } from "./context.ts";
+import type { HostStates } from "./host_states.ts";
+import type { LocalCopies } from "./local_copies.ts";
+import type { Offer } from "./offer.ts";
+import type { Registration } from "./registration.ts";
+
+/** Even a shard at rest gets a step once in so many ticks. */
+const fullPlanTicks = 2000;
+/** A log that sleeps gets one in so many ticks, which is enough to keep the other hosts monitored. */
+const sleepTicks = 10;
+
+/** Runs the plans and the ticks of one log. */
+export class Planner {
+  readonly #log: LogContext;
+  readonly #copies: LocalCopies;
+  readonly #hosts: HostStates;
+  readonly #offer: Offer;
+  readonly #registration: Registration;
+  readonly #planned = new Condition();
+  /** The record of each shard at its last step. A shard without an entry needs a step. */
+  readonly #stepped = new Map<number, ShardRecord | undefined>();
+  #isPlanDue = false;
+  /** The inputs that all steps share, as of the last plan. */
+  #planInputs: readonly unknown[] = [];
+  /** The hosts that the placers know. Records arrive at least a turn before their plan. */
+  #plannedHosts: readonly ShardHost[] | undefined;
+  #ticks = 0;
+  /** True if the last tick left nothing to do, and nothing has asked for a step since. */
+  #isAtRest = false;
+
+  constructor(
+    log: LogContext,
+    copies: LocalCopies,
+    hosts: HostStates,
+    offer: Offer,
+    registration: Registration,
+  ) {
+    this.#log = log;
+    this.#copies = copies;
+    this.#hosts = hosts;
+    this.#offer = offer;
+    this.#registration = registration;
+  }
+
+  /** True if the placers know the present hosts. */
+  get knowsHosts(): boolean {
+    return this.#plannedHosts === this.#log.records.hosts;
+  }
+
+  /**
+   * Runs the periodic work. An idle log sleeps: it only looks after its disk and the other hosts.
+   * @param hasDiskNews true if the shared journal has a new segment, or its problem has changed.
+   */
+  tick(hasDiskNews: boolean): void {
+    this.#ticks++;
+    if (this.#isAsleep && this.#ticks % sleepTicks !== 0 && !hasDiskNews) return;
+    this.#copies.reviewDrop();
+    if (!this.#copies.isOpen) return;
+    this.#log.replicator.tick();
+    const nowMs = this.#log.host.now();
+    if (this.#log.replicator.takeSlowness()) this.#handleSlowDisk(nowMs);
+    const isCalm = this.#ticks % fullPlanTicks !== 0 && this.#hosts.areUnchanged(nowMs);
+    if (isCalm && this.#isAsleep && this.#hosts.wereAllUp) return;
+    this.#offer.reviewHoldDown();
+    this.#wakeShards(isCalm);
+    this.#plan(true);
+    this.#isAtRest = this.#log.state === "up" && this.#registration.isListed &&
+      this.#log.placers.every((it) => it.isAtRest);
+  }
+
+  /** Schedules a step for one shard, or for all. */
+  planLater(shard?: Shard): void {
+    if (shard === undefined) this.#forgetSteps();
+    else this.#stepped.delete(shard.number);
+    this.schedulePlan();
+  }
+
+  /** Schedules the steps of the shards whose inputs have changed. */
+  schedulePlan(): void {
+    this.#isAtRest = false;
+    if (this.#isPlanDue) return;
+    this.#isPlanDue = true;
+    withoutCallContext(() => this.#log.host.barrier().then(() => this.#plan(false)));
+  }
+
+  /** Ends the log's sleep. */
+  wake(): void {
+    this.#isAtRest = false;
+  }
+
+  /** Like `schedulePlan`, at once. */
+  planNow(): void {
+    this.#plan(false);
+  }
+
+  /** Waits until a condition holds after a plan, or for `ms`. */
+  async until(holds: () => boolean, ms: number): Promise<void> {
+    const late = new AbortController();
+    using _timer = this.#log.host.after(Math.max(0, ms), () => late.abort());
+    await this.#planned.until(holds, late.signal).catch(() => {});
+  }
+
+  get #isAsleep(): boolean {
+    return this.#isAtRest && this.#log.replicator.isAsleep;
+  }
+
+  #handleSlowDisk(nowMs: number): void {
+    if (this.#log.dependencies.config.copies === 1) return;
+    this.#offer.holdDown.handleSlowDisk(nowMs);
+    this.wake();
+  }
+
+  /** Steps the shards for which something has changed, and at a tick those that are not at rest. */
+  #plan(isTick: boolean): void {
+    this.#isPlanDue = false;
+    if (!this.#copies.isOpen || this.#log.signal.aborted) return;
+    this.#log.announce();
+    if (this.#copies.mismatch !== undefined) this.#copies.logMismatch();
+    else if (this.#copies.isCurrent) this.#stepShards(isTick);
+    this.#planned.changed();
+  }
+
+  #stepShards(isTick: boolean): void {
+    const { host, records, replicator, placers, dependencies: { self, config } } = this.#log;
+    const nowMs = host.now();
+    const stateOf = this.#hosts.forPlan(nowMs, this.#offer.current);
+    const { copies, minDatacenters } = config;
+    const minCopies = Math.min(copies, config.minCopies);
+    const works = this.#log.state !== undefined;
+    if (records.format <= currentRelease) replicator.useFormat(records.format);
+    const isEmpty = records.get(0) === undefined;
+    this.#noteInputs([
+      this.#log.state,
+      records.hosts,
+      records.recovery,
+      records.format,
+      isEmpty,
+      copies,
+      minCopies,
+      minDatacenters,
+    ]);
+    this.#hosts.rankings().forEach((ranked, shard) => {
+      const record = records.get(shard);
+      if (this.#stepped.get(shard) === record && this.#stepped.has(shard)) return;
+      this.#stepped.set(shard, record);
+      if (isEmpty && placers[shard].awaitsFirstShard) return;
+      const view = { self: self.node, ranked, copies, minCopies, minDatacenters, stateOf };
+      placers[shard].refresh(view satisfies PlacementView);
+      if (works || this.#isNeededToRead(shard)) placers[shard].step(view, nowMs, isTick);
+    });
+    this.#plannedHosts = works ? records.hosts : undefined;
+    if (!works) return;
+    if (this.#registration.isListed) {
+      if (isTick) this.#registration.removeGoneHost(stateOf);
+    } else if (this.#offer.intent === "up") this.#registration.addSelf();
+  }
+
+  /** Gives every shard a step if an input that they share has changed. */
+  #noteInputs(inputs: readonly unknown[]): void {
+    if (inputs.some((it, at) => it !== this.#planInputs[at])) this.#forgetSteps();
+    this.#planInputs = inputs;
+  }
+
+  /**
+   * True if a shard has moved here just as the disk became full. This node starts the term all the
+   * same: if the other hosts are full too, nobody else could read the shard, not even for a backup.
+   */
+  #isNeededToRead(shard: number): boolean {
+    const isFull = this.#log.replicator.isWaitingForRoom &&
+      this.#log.records.format <= currentRelease;
+    const isNamed = this.#log.records.owner(shard) === this.#log.dependencies.self.node;
+    return isFull && isNamed && this.#log.replicator.shards[shard].primary === undefined;
+  }
+
+  /**
+   * Chooses the shards for a tick's steps. Steps for all would be most of an idle host's work, and
+   * their garbage would keep V8 from shrinking the heap.
+   */
+  #wakeShards(isCalm: boolean): void {
+    if (!isCalm) this.#forgetSteps();
+    for (const placer of this.#log.placers) {
+      if (placer.handleTick()) this.#stepped.delete(placer.shard.number);
+    }
+  }
+
+  /** Gives every shard a step in the next plan. */
+  #forgetSteps(): void {
+    this.#stepped.clear();
+    this.#hosts.forgetUsed();
+  }
+}

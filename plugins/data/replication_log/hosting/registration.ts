@@ -1,0 +1,82 @@
+/** Keeps the list of a log's hosts in its records up to date. */
+import type { HostState } from "@mycnet/protocols/replication";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
+import type { LogContext } from "./context.ts";
+import type { HostStates } from "./host_states.ts";
+
+/** How long the removal of its registration may take, in ms. It has to outlast a Raft election. */
+const removalMs = 5000;
+/** Hosts with many logs register them at different times. A new log waits so long for each five, in ms. */
+const registerMs = 300;
+const maxRegisterMs = 3000;
+/** The time that the watch gets to show a change, in ms. */
+const watchDelayMs = 1000;
+
+/** This node's changes to the list, one at a time. */
+export class Registration {
+  readonly #log: LogContext;
+  readonly #hosts: HostStates;
+  #isChanging = false;
+
+  constructor(log: LogContext, hosts: HostStates) {
+    this.#log = log;
+    this.#hosts = hosts;
+  }
+
+  /** True if the records list this node as a host, in its present place. */
+  get isListed(): boolean {
+    const { node, datacenter, rack } = this.#log.dependencies.self;
+    const own = this.#log.records.hosts.find((it) => it.node === node);
+    return own !== undefined && own.datacenter === datacenter && own.rack === rack;
+  }
+
+  /** The first host would otherwise create all shards, only to hand most of them over. */
+  get awaitHostsMs(): number {
+    const { config, channel, hostedLogs } = this.#log.dependencies;
+    const waitMs = Math.min(maxRegisterMs, registerMs * Math.floor(hostedLogs() / 5));
+    const { hosts } = this.#log.records;
+    if (waitMs === 0 || hosts.length >= config.copies) return 0;
+    const isMissing = (node: string) => !hosts.some((it) => it.node === node);
+    return channel.possibleHosts().some(isMissing) ? waitMs : 0;
+  }
+
+  /** Adds this node to the hosts, or updates its place. */
+  addSelf(): void {
+    if (this.#isChanging) return;
+    const { node, ...place } = this.#log.dependencies.self;
+    this.#pauseDuring(this.#log.records.setHost(node, place, this.#log.signal));
+  }
+
+  /** Removes this node from the hosts. It never rejects. */
+  async removeSelf(): Promise<void> {
+    const { host, records, signal, dependencies } = this.#log;
+    const removal = records.setHost(dependencies.self.node, undefined, signal);
+    await raceTimeout(host, removalMs, removal, () => {}).catch((it) => this.#log.failed(it));
+  }
+
+  /** Removes one host that has been gone for long and holds no copy. */
+  removeGoneHost(stateOf: (node: string) => HostState): void {
+    if (this.#isChanging || !this.#hosts.wasAnyGone) return;
+    const { placers, records, signal, dependencies } = this.#log;
+    // Only a working primary removes hosts, since a node that is cut off sees all others gone.
+    const gone = placers.filter((it) => it.shard.primary && it.health.problem === undefined)
+      .map(({ shard }) => this.#hosts.rankings()[shard.number][0].node)
+      // An outdated host that runs would only register again.
+      .filter((it) => !(this.#hosts.isOutdated(it) && dependencies.channel.isLinked(it)))
+      .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it));
+    if (gone !== undefined) this.#pauseDuring(records.setHost(gone, undefined, signal));
+  }
+
+  #pauseDuring(change: Promise<void>): void {
+    this.#isChanging = true;
+    change.catch((error) => this.#log.failed(error))
+      .then(() => this.#log.host.sleep(watchDelayMs, this.#log.signal)).catch(() => {})
+      .then(() => this.#isChanging = false);
+  }
+
+  #holdsCopy(node: string): boolean {
+    return this.#log.placers.some(({ shard }) =>
+      shard.record?.members.some((it) => it.node === node)
+    );
+  }
+}
