@@ -40,6 +40,11 @@ const needs = {
 /** The scope of this plugin, for its parts. */
 export type LogScope = Scope<LogConfig, typeof needs>;
 
+/** The capability, with a view of the hosted logs for the checks of simulations. */
+interface InspectableLog extends ReplicationLog {
+  readonly hosted: ReadonlyMap<string, HostedLog>;
+}
+
 const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Provides sharded primary-backup logs. */
@@ -49,7 +54,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
   provides: replicationLog,
   needs,
   config,
-  async setup(scope): Promise<ReplicationLog> {
+  async setup(scope): Promise<InspectableLog> {
     const { host, needs, own, contribute } = scope;
     const { identity, policy } = needs;
     const config = liveConfig(scope);
@@ -79,6 +84,9 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
       },
       get isPersistent() {
         return config.persistent;
+      },
+      get hosted() {
+        return logs.current?.hosted ?? new Map();
       },
       hosts: isHosted,
       routes: (name) => followed.routes(name),
