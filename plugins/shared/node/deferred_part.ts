@@ -14,8 +14,13 @@ import { type Needs, type Scope, type Slot, slot } from "../../../core/kernel/pl
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import type { LazyModule } from "./lazy_module.ts";
 
-type PartScope = Pick<Scope<unknown, Needs>, "id" | "host" | "signal" | "contribute">;
+type PartScope = Pick<Scope<unknown, Needs>, "id" | "host" | "signal" | "own" | "contribute">;
 type Registration = AsyncDisposable & ReadinessProbe;
+
+/** Deno reads all sources at the start, but the files of an npm package only when they are imported. */
+const isBundled = !import.meta.url.endsWith(".ts");
+/** A bundled client that runs this long reads its parts before an install can replace them, in ms. */
+const preloadMs = 60_000;
 
 /** Functions that start a client's parts. Whatever reads all routes calls them first. */
 export const deferredParts: Slot<() => Promise<unknown>> = slot("mycnet.deferred-parts");
@@ -97,7 +102,12 @@ export async function deferOnClient<M, T>(
     if (scope.signal.aborted) throw new MycnetError("closed", "this node is stopping or reloading");
     return start(module);
   });
-  if (type === "hyphae") scope.contribute(deferredParts, () => part.get());
-  else await part.get();
+  if (type !== "hyphae") {
+    await part.get();
+    return part;
+  }
+  scope.contribute(deferredParts, () => part.get());
+  // The first use reports a failure.
+  if (isBundled) scope.own(scope.host.after(preloadMs, () => void load().catch(() => {})));
   return part;
 }
