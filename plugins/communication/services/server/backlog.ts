@@ -59,6 +59,8 @@ interface BacklogDependencies {
 export class Backlog implements Disposable {
   readonly #deps: BacklogDependencies;
   readonly #queue = new WorkQueue<WaitingCall>();
+  /** By node: the share of its latest client, which under a flood is most likely the flooding one. */
+  readonly #latestClients = new Map<string, string>();
   readonly #lag: Lag;
   #working = false;
   #unseen = 1;
@@ -135,7 +137,9 @@ export class Backlog implements Disposable {
         this.#queue.remove(place);
       },
     };
-    const place = this.#queue.add(waiting, call.caller.id, call.priority);
+    const share = shareOf(call);
+    if (share !== call.caller.id) this.#latestClients.set(call.caller.id, share);
+    const place = this.#queue.add(waiting, share, call.priority);
     const late = deadlines.add(limitMs, () => this.#refuse(place));
     call.waiting = waiting;
     if (!this.#working) void withoutCallContext(() => this.#work());
@@ -146,7 +150,8 @@ export class Backlog implements Disposable {
    * there is none.
    */
   makeRoom(caller: string, priority: Priority): boolean {
-    const place = this.#queue.dispensable(caller, priority);
+    const place = this.#queue.dispensable(caller, priority) ??
+      this.#queue.dispensable(this.#latestClients.get(caller) ?? caller, priority);
     place?.work.call.refuse();
     return place !== undefined;
   }
@@ -184,6 +189,7 @@ export class Backlog implements Disposable {
     }
     this.#working = false;
     this.#spentMs = 0;
+    this.#latestClients.clear();
   }
 
   #begin(place: WorkItem<WaitingCall>, nowMs: number): void {
@@ -192,6 +198,11 @@ export class Backlog implements Disposable {
     work[Symbol.dispose]();
     this.#deps.begin(work.call, work.body);
   }
+}
+
+/** Each client of a gateway has its own share of the time. A hyphae is not trusted to name one. */
+function shareOf({ caller, metadata: { client } }: ServedCall): string {
+  return client === undefined || caller.type === "hyphae" ? caller.id : `${caller.id} ${client}`;
 }
 
 /** The interval of the timer that measures the lag. */

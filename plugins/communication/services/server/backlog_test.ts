@@ -173,3 +173,12 @@ Deno.test("a call that has long may wait long, and is not refused after what is 
   await finished(network, Promise.all(calls));
   assert.equal(ran.length, 60);
 });
+
+Deno.test("a quiet client of a gateway is answered during another's flood", async () => {
+  const it = busy(5);
+  await using _ = it.network;
+  const optionsOf = (nth) => ({ timeout: 400, metadata: { client: nth % 20 ? "loud" : "quiet" } });
+  const calls = await trickle(it, 600, 2000, optionsOf);
+  const failed = new Set(calls.filter((it) => it.code).map((it) => it.options.metadata.client));
+  assert.deepEqual([...failed], ["loud"]);
+});
