@@ -91,6 +91,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   #problem: string | undefined;
   /** True if the owner has said that the shard moves. A timeout passes that on. */
   #awaitsNewerHost = false;
+  /** Set once the call has waited behind others to its key, and has got its turn. */
+  #turnAtMs: number | undefined;
   #lostSinceMs: number | undefined;
   #interruptions: Interruptions | undefined;
   #turn: Turn | undefined;
@@ -297,6 +299,8 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   #attempt(link: PeerLink, { offer }: KnownHost): void {
     this.#isAhead = false;
+    if (this.#attempts === 0) this.#checkTimeLeft();
+    if (this.over) return;
     const body = this.body();
     if (body === undefined) return;
     if (this.#wouldGoUnchecked(link, offer)) return this.#awaitAuthorize(link, offer, body);
@@ -319,6 +323,23 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // Later calls may not overtake this one, and the older host may be able to answer them.
     if (!this.#holdsUpLaterCalls) return this.#wait(problem);
     this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
+  }
+
+  /** Fails a call that has waited so long in its lane that its handler would be given up. */
+  #checkTimeLeft(): void {
+    const lane = this.#type.lane(this.#lane);
+    if (lane === undefined) return;
+    const { target, timeoutMs } = this.plan;
+    const nowMs = this.deps.clock.now();
+    this.#turnAtMs = nowMs;
+    const refusal = lane.durations.refusal(
+      target.method,
+      this.startedAtMs + timeoutMs - nowMs,
+      nowMs,
+    );
+    if (refusal === undefined) return;
+    const { code, message, remedy } = refusal;
+    this.reject({ code, message, remedy, mayHaveRun: false });
   }
 
   /** True if the call needs an `authorize` function that the owner may not have. */
@@ -467,6 +488,10 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     if (this.over) return;
     this.#mayHaveRun = true;
     this.exchange = undefined;
+    if (this.#turnAtMs !== undefined && this.#attempts === 1) {
+      const lane = this.#type.lane(this.#lane);
+      lane?.durations.record(this.plan.target.method, this.#turnAtMs, this.deps.clock.now());
+    }
     this.answered(body);
     if (!this.over) this.#finish();
   }

@@ -7,6 +7,7 @@
  * The window grows by one with each finished call, and closes at a refusal. So the wasted attempts
  * exceed the finished calls by no more than the initial window, even if the owner refuses often.
  */
+import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 
 /** How many calls to one key a node may have in flight, at first and at most. */
@@ -33,6 +34,8 @@ export class Lane {
   readonly calls: RoutedCall[];
   /** True once a call was sent ahead of its turn. */
   isPipelined = false;
+  /** How long its calls have taken from their turn to their answer. */
+  readonly durations: RecentDurations = new RecentDurations();
   #window = initialWindow;
   /** The index of the first call that may not be in flight. */
   #next = 1;

@@ -3,11 +3,14 @@
  * the key together with plain calls and timers.
  */
 import { LockTable } from "@mycnet/protocols/transactions";
+import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { KeyLocks } from "../host/calls/key_locks.ts";
 
 interface Owner {
   /** The keys that it holds in `KeyLocks`. */
   readonly keys: Set<string>;
+  /** When it got its first key after a wait, and the method that it called. */
+  waited?: { readonly method: string; readonly untilMs: number };
   waiter?: PromiseWithResolvers<void> | undefined;
 }
 
@@ -15,6 +18,7 @@ interface Owner {
 export class ShardLocks {
   readonly #table = new LockTable();
   readonly #owners = new Map<string, Owner>();
+  readonly #durations = new RecentDurations();
   readonly #keys: KeyLocks;
   readonly #abort: (id: string, why: string) => void;
 
@@ -39,6 +43,21 @@ export class ShardLocks {
     const { promise } = owner.waiter ??= Promise.withResolvers();
     if (decision.kind === "wound") this.#abort(decision.holder, "an older one needed them");
     return promise;
+  }
+
+  /** Call it after a wait. @throws `overloaded` if the transaction could not finish any more. */
+  checkTimeLeft(id: string, method: string, leftMs: number, nowMs: number): void {
+    const owner = this.#owners.get(id);
+    if (owner === undefined || owner.waited !== undefined) return;
+    const refusal = this.#durations.refusal(method, leftMs, nowMs);
+    if (refusal !== undefined) throw refusal;
+    owner.waited = { method, untilMs: nowMs };
+  }
+
+  /** Notes how long a transaction that has reached its end has held its locks. */
+  recordEnd(id: string, nowMs: number): void {
+    const waited = this.#owners.get(id)?.waited;
+    if (waited !== undefined) this.#durations.record(waited.method, waited.untilMs, nowMs);
   }
 
   /** Protects a transaction's locks from older transactions. */

@@ -84,6 +84,8 @@ interface Branch {
   readonly id: string;
   readonly coordinator: string;
   readonly deadline: Deadline;
+  /** The monotonic time at which its coordinator gives up. */
+  readonly endsAtMs: number;
   readonly rows: Map<string, Row>;
   readonly notices: Notice[];
   bytes: number;
@@ -279,6 +281,7 @@ export class ShardParticipant {
       coordinator: context.caller.id,
       // The coordinator's own deadline passes first, so that it reports the timeout.
       deadline: deadlines.add(leftMs + 50, () => this.#drop(id, "its deadline has passed")),
+      endsAtMs: this.#dependencies.type.host.now() + leftMs,
       rows: new Map(),
       notices: [],
       bytes: 0,
@@ -298,7 +301,11 @@ export class ShardParticipant {
     const { term, calls } = this.#dependencies;
     const { key } = context.sessionCall;
     const turn = this.#locks.acquire(branch.id, key);
-    if (turn !== undefined) await turn;
+    if (turn !== undefined) {
+      await turn;
+      const nowMs = this.#dependencies.type.host.now();
+      this.#locks.checkTimeLeft(branch.id, method.name, branch.endsAtMs - nowMs, nowMs);
+    }
     const reading = term.prefetch(key);
     if (reading !== undefined) await reading;
     // A handler that may call others must not tell them about changes that could still be lost.
@@ -393,6 +400,7 @@ export class ShardParticipant {
       if (branch === undefined || !(error instanceof CallError)) return term.fail(error);
       throw error.details === undefined ? decisionRefused(error) : error;
     } finally {
+      this.#locks.recordEnd(header.id, this.#dependencies.type.host.now());
       this.#drop(header.id, "it has ended");
     }
   }
@@ -464,6 +472,7 @@ export class ShardParticipant {
     if (commit && work.rows.length > 0) counters.changes++;
     this.#prepared.delete(work.id);
     this.outcomes.release(work);
+    this.#locks.recordEnd(work.id, this.#dependencies.type.host.now());
     this.#locks.release(work.id, () => branchLost("it has ended"));
   }
 

@@ -14,6 +14,7 @@ import {
   type SessionCallContext,
 } from "../../../../../core/kit/session_call.ts";
 import { claimsDigest, differentClaims } from "../../../../shared/calls/gateway_client.ts";
+import { RecentDurations } from "../../../../shared/calls/recent_durations.ts";
 import type { Admission } from "../../indexes/admission.ts";
 import type { Outbox } from "../outbox/outbox.ts";
 import {
@@ -80,6 +81,8 @@ export class Calls {
   readonly outbox: Outbox;
   readonly #type: SessionType;
   readonly #term: Term;
+  /** Of the calls that have waited for their keys. */
+  readonly #durations = new RecentDurations();
   readonly #subscriptions: Subscriptions;
   readonly #counters: Counters;
   readonly #admission: Admission;
@@ -246,11 +249,25 @@ export class Calls {
         throw new CallError("deadline_exceeded", message);
       }
       if (context.isAborted) throw context.signal.reason;
+      if (turn !== undefined) this.#checkTimeLeft(method, context);
     } catch (error) {
       term.locks.release(key);
       throw error;
     }
-    return await this.#runAndRelease(method, input, context);
+    if (turn === undefined) return await this.#runAndRelease(method, input, context);
+    const { host } = this.#type;
+    const sinceMs = host.now();
+    const result = await this.#runAndRelease(method, input, context);
+    this.#durations.record(method.name, sinceMs, host.now());
+    return result;
+  }
+
+  /** @throws `overloaded` if a call that has waited for its key could not finish any more. */
+  #checkTimeLeft(method: SessionMethod, context: SessionCallContext): void {
+    const { client, sequence } = context.sessionCall;
+    const isRetry = this.#term.resultOf(client, sequence) !== undefined;
+    const refusal = this.#durations.refusal(method.name, context.deadline(), this.#type.host.now());
+    if (refusal !== undefined && !isRetry) throw refusal;
   }
 
   #awaitTurn(turn: Promise<void>, key: string, deadlineMs: number): Promise<void> {

@@ -1,0 +1,56 @@
+// A key that gets three times as many calls as it can serve.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineSession } from "../../../mod.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import { once } from "../coordination/fixture.ts";
+import { scenario } from "../harness.ts";
+
+const methods = { add: { input: z.int(), output: z.int() } };
+const counter = defineSession("counter", { version: 1, shards: 1, state: z.int(), methods });
+const plugins = { raft: true, static: { seeds: ["a:7000"] } };
+const options = { timeout: "1s" };
+
+async function start(sim, ids) {
+  const nodes = [];
+  for (const id of ids) nodes.push((await sim.node(id, simulatedNode({ plugins }))).value);
+  const counts = { started: 0 };
+  await nodes[0].host(counter, {
+    create: () => 0,
+    async add(ms, context) {
+      counts.started++;
+      await new Promise((resolve) => setTimeout(resolve, ms));
+      return ++context.state;
+    },
+  }).whenReady();
+  await sim.run(3000);
+  return { nodes, counts, session: nodes[0].session(counter, "k") };
+}
+
+const call = (node) => node.session(counter, "k").add(50, options);
+const transaction = (node) => node.transaction((tx) => tx.session(counter, "k").add(50), options);
+for (
+  const [name, ids, send] of [["one caller", "a", call], ["three callers", "abc", call], [
+    "transactions",
+    "a",
+    transaction,
+  ]]
+) {
+  scenario(`a busy key keeps its rate, and discards no work: ${name}`, once, async (sim) => {
+    const { nodes, counts, session } = await start(sim, ids);
+    for (let at = 0; at < 300; at++) {
+      send(nodes[at % nodes.length]).catch(() => {});
+      await sim.run(17);
+    }
+    await sim.run(2000);
+    const stored = await session.add(0);
+    assert.equal(stored, counts.started);
+    assert.ok(stored >= 90, `${stored}`);
+  });
+}
+
+scenario("slow calls that fit into their timeouts are not refused", once, async (sim) => {
+  const { session } = await start(sim, "a");
+  for (let count = 0; count < 4; count++) await session.add(900, options);
+  await Promise.all(Array.from({ length: 5 }, () => session.add(900, { timeout: "5s" })));
+});
