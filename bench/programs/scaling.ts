@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { cronRecords } from "../../plugins/shared/coordination/cron_records.ts";
-import { awaitRun, startRun } from "../../plugins/cluster/coordination/manual_runs.ts";
+import { awaitRun, startRun } from "../../plugins/shared/coordination/manual_runs.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { createNode, type MycnetConfig, type Node } from "../../mod.ts";
 import { delay } from "../lib/delay.ts";

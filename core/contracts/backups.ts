@@ -101,3 +101,18 @@ export interface Backups {
 
 /** The capability token of {@linkcode Backups}. */
 export const backups: Capability<Backups> = capability("mycnet.backups");
+
+/** Returns the current keys for S3. The credential providers of the AWS SDK have this form. */
+export type S3CredentialProvider = () => Promise<{
+  /** The id of the key. */
+  readonly accessKeyId: string;
+  /** The secret key. */
+  readonly secretAccessKey: string;
+  /** The token of temporary keys. */
+  readonly sessionToken?: string | undefined;
+  /** Keys are reused until five minutes before this time. Without it, each request asks again. */
+  readonly expiration?: Date | undefined;
+}>;
+
+/** Provide this capability to give scheduled backups keys that are renewed. */
+export const s3Credentials: Capability<S3CredentialProvider> = capability("mycnet.s3-credentials");

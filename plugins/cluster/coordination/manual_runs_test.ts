@@ -4,7 +4,7 @@ import { runCron } from "../../data/cron/job.ts";
 import type { CronContext, CronOptions } from "../../../core/contracts/cron.ts";
 import { cronPaused, cronRecords, cronRestoring } from "../../shared/coordination/cron_records.ts";
 import { FakeGroup, ttlMs } from "../../../tests/doubles/coordination.ts";
-import { awaitRun, claimMs, startRun } from "./manual_runs.ts";
+import { awaitRun, claimMs, startRun } from "../../shared/coordination/manual_runs.ts";
 
 const minuteMs = 60_000;
 

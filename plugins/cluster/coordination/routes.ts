@@ -4,7 +4,7 @@ import { json } from "../../shared/http/problem.ts";
 import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { cronRecords } from "../../shared/coordination/cron_records.ts";
-import { awaitRun, startRun } from "./manual_runs.ts";
+import { awaitRun, startRun } from "../../shared/coordination/manual_runs.ts";
 import { RequestLimit } from "../../shared/http/request_limit.ts";
 import type { Scope } from "../../../core/kernel/plugin.ts";
 import { route, routeGroup } from "../../shared/http/router.ts";

@@ -1,6 +1,5 @@
 /** Scheduled backups in a folder. */
 import { join } from "node:path";
-import { isNameOf } from "../../shared/backup/names.ts";
 import {
   entriesIn,
   folderMode,
@@ -15,17 +14,16 @@ const suffix = "partial";
 const temporaryEnding = `.${suffix}.tmp`;
 
 /** Returns the destination for a folder, which is created when it is needed. */
-export function folderDestination(folder: string, cluster: string): Destination {
+export function folderDestination(folder: string): Destination {
   const names = async () => (await entriesIn(folder)).map((it) => it.name);
   const remove = (name: string) => Deno.remove(join(folder, name)).catch(ignoreNotFound);
   return {
     names,
     remove,
-    // Only the schedule writes files with this ending, so all of them are abandoned.
-    async removeLeftovers() {
+    async removeLeftovers(isAbandoned) {
       const temporary = (await names()).filter((it) => it.endsWith(temporaryEnding));
       for (const name of temporary) {
-        if (isNameOf(cluster, name.slice(0, -temporaryEnding.length))) await remove(name);
+        if (isAbandoned(name.slice(0, -temporaryEnding.length))) await remove(name);
       }
     },
     async save(name, parts) {

@@ -11,6 +11,7 @@ import {
   type Backups,
   backups,
   type RestoreOptions,
+  s3Credentials,
 } from "../../../core/contracts/backups.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { cron } from "../../../core/contracts/cron.ts";
@@ -67,7 +68,9 @@ const config = z.strictObject({
       "Default: none are taken.",
   ),
   schedule: z.string().default(defaults.schedule).describe("A cron pattern, in UTC."),
-  keep: z.int().min(1).default(defaults.keep).describe("The number of backups kept in the folder."),
+  keep: z.union([z.int().min(1), z.literal("all")]).default(defaults.keep).describe(
+    'The number of backups kept in the folder. With "all", none is deleted.',
+  ),
   maxAge: duration("26h", { minMs: 1000, maxMs: 366 * 86_400_000 })
     .describe("Health is degraded when the last good backup is older."),
   s3: s3Config.prefault({}).describe("How the schedule and the commands reach an S3 bucket."),
@@ -88,6 +91,7 @@ const needs = {
   identity,
   spores,
   cron: maybe(cron),
+  credentials: maybe(s3Credentials),
   engine: coordination,
   logs: live(replicationLog),
   shards: live(sessionShards),

@@ -6,21 +6,26 @@ import { drained } from "../../../core/contracts/node.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields } from "../../../core/kernel/host.ts";
+import { backoffMs } from "../../../core/kit/time.ts";
 import { BackupWriter } from "../../shared/backup/file.ts";
 import { backupName, isNameOf } from "../../shared/backup/names.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
-import { type Destination, expiredNames } from "./destination.ts";
+import { startRun } from "../../shared/coordination/manual_runs.ts";
+import type { Destination } from "./destination.ts";
 import type { BackupDependencies } from "./run.ts";
 import { takeBackup } from "./take.ts";
 import { scheduleRecord } from "./last_backup.ts";
 
 const jobName = "mycnet.backups";
+const retries = { initial: 30_000, cap: 3_600_000, least: 0.5 };
+/** After so many failures in a row, only the schedule starts further backups. */
+const maxFailures = 10;
 
 /** The settings of scheduled backups. */
 export interface ScheduleConfig {
   readonly destination: Destination;
   readonly schedule: string;
-  readonly keep: number;
+  readonly keep: number | "all";
   readonly maxAge: number;
 }
 
@@ -47,6 +52,7 @@ export class ScheduledBackups implements AsyncDisposable {
   readonly #owned = new DisposableStack();
   readonly #job: CronJob;
   #status: Status;
+  #retry: Disposable | undefined;
 
   /** @throws `invalid_argument` for an invalid schedule. */
   constructor(dependencies: BackupDependencies, cron: Cron, config: ScheduleConfig) {
@@ -63,7 +69,10 @@ export class ScheduledBackups implements AsyncDisposable {
     );
     this.#owned.use(host.on(drained, () => void (isDrained = true)));
     this.#owned.use(followKey(host, engine, scheduleRecord, async (stored) => {
-      if (stored !== undefined) return void (this.#status = decode(stored) as Status);
+      if (stored !== undefined) {
+        this.#status = decode(stored) as Status;
+        return this.#planRetry(this.#failures);
+      }
       const then = [{ ...scheduleRecord, value: encode(this.#status) }];
       await engine.commit({ if: [{ ...scheduleRecord, revision: 0 }], then });
     }));
@@ -97,6 +106,7 @@ export class ScheduledBackups implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#owned.dispose();
+    this.#retry?.[Symbol.dispose]();
     await this.#job[Symbol.asyncDispose]();
   }
 
@@ -108,6 +118,24 @@ export class ScheduledBackups implements AsyncDisposable {
   get #failures(): number {
     const { error, failures = 1 } = this.#status;
     return error === undefined ? 0 : failures;
+  }
+
+  /** A second cluster from the same configuration has another, so it touches none of these files. */
+  get #scheduleId(): string {
+    return Math.floor(this.#status.scheduledAt).toString(36);
+  }
+
+  /** Every node plans the retry, so it survives a restart. Runs of a cron job never overlap. */
+  #planRetry(failures: number): void {
+    const { host, engine, signal } = this.#dependencies;
+    this.#retry?.[Symbol.dispose]();
+    const { takenAt = -Infinity, startedAt = Infinity } = this.#status;
+    // Another backup would not help if only the deletion of older ones has failed.
+    const wasSaved = takenAt >= startedAt;
+    if (this.#failures === 0 || wasSaved || failures >= maxFailures || this.#owned.disposed) return;
+    this.#retry = host.after(backoffMs(retries, failures - 1, host.random()), () => {
+      startRun({ host, engine, signal }, jobName).catch(() => this.#planRetry(failures + 1));
+    });
   }
 
   async #take(signal: AbortSignal): Promise<void> {
@@ -126,7 +154,7 @@ export class ScheduledBackups implements AsyncDisposable {
         isScheduled: true,
         onOmitted: (omittedTypes) => void (omitted = { omittedTypes }),
       });
-      const name = backupName(self.cluster, time);
+      const name = backupName(self.cluster, time, this.#scheduleId);
       const path = await this.#config.destination.save(name, parts, signal);
       saved = { takenAt: time };
       host.log.info("Took a backup.", { path, ...omitted });
@@ -135,23 +163,19 @@ export class ScheduledBackups implements AsyncDisposable {
       const error = `on "${self.id}": ${textOf(cause)}`;
       // This node reports the failure even if the cluster cannot store it.
       this.#status = { ...this.#status, ...saved, error, failures: this.#failures + 1 };
+      this.#planRetry(this.#failures);
       if (isLoaded) await this.#store(this.#status).catch(() => {});
       throw cause;
     }
     await this.#store({ scheduledAt: this.#status.scheduledAt, takenAt: time, ...omitted });
   }
 
-  /**
-   * `mycnet backup` gives its uploads the same names, and may be running. So an upload counts as
-   * abandoned only if it is the schedule's previous one, or older than a backup's time limit.
-   */
+  /** `mycnet backup` may be running, so its uploads count as abandoned only after a backup's time limit. */
   async #removeLeftovers(time: number, signal: AbortSignal): Promise<void> {
     const { host, identity: { self: { cluster } } } = this.#dependencies;
-    const { startedAt } = this.#status;
-    const previous = startedAt === undefined ? undefined : backupName(cluster, startedAt);
     const expired = backupName(cluster, time - this.#config.maxAge);
     const isAbandoned = (name: string) =>
-      isNameOf(cluster, name) && (name === previous || name < expired);
+      isNameOf(cluster, name, this.#scheduleId) || (isNameOf(cluster, name) && name < expired);
     try {
       await this.#config.destination.removeLeftovers(isAbandoned, signal);
     } catch (error) {
@@ -162,14 +186,21 @@ export class ScheduledBackups implements AsyncDisposable {
 
   async #removeExpired(time: number, signal: AbortSignal): Promise<void> {
     const { destination, keep } = this.#config;
+    if (keep === "all") return;
     const { cluster } = this.#dependencies.identity.self;
     try {
       const names = await destination.names(signal);
-      const retention = { cluster, keep, time, scheduledAt: this.#status.scheduledAt };
-      for (const name of expiredNames(names, retention)) await destination.remove(name, signal);
+      // The new backup stays even if a wrong clock has given others a later name.
+      const newName = backupName(cluster, time, this.#scheduleId);
+      const others = names.filter((it) =>
+        it !== newName && isNameOf(cluster, it, this.#scheduleId)
+      );
+      for (const name of others.sort().reverse().slice(keep - 1)) {
+        await destination.remove(name, signal);
+      }
     } catch (cause) {
       const message = `the backup was saved, but older ones were not deleted: ${textOf(cause)}`;
-      const remedy = "Let the node list and delete the backups.";
+      const remedy = 'Let the node list and delete the backups, or set keep to "all".';
       throw new MycnetError("unavailable", message, { cause, remedy });
     }
   }

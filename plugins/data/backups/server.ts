@@ -48,7 +48,12 @@ export async function startSchedule(
   const { s3 } = config;
   const { baseDir } = needs.settings;
   const { cluster } = needs.identity.self;
-  const destination = await openDestination(folder, cluster, { host, config: s3, baseDir });
+  const destination = await openDestination(folder, cluster, {
+    host,
+    config: s3,
+    baseDir,
+    provider: needs.credentials,
+  });
   const schedule = { ...config, destination };
   const scheduled = own(new ScheduledBackups(dependencies, needs.cron, schedule));
   if (!isS3Url(folder)) contribute(privatePaths, resolve(baseDir, folder));
@@ -61,7 +66,7 @@ async function openDestination(
   cluster: string,
   options: Omit<S3Options, "env">,
 ): Promise<Destination> {
-  if (!isS3Url(folder)) return folderDestination(resolve(options.baseDir, folder), cluster);
+  if (!isS3Url(folder)) return folderDestination(resolve(options.baseDir, folder));
   const { bucketDestination } = await import("./bucket.ts");
   return await bucketDestination(parseS3Url(folder), cluster, {
     ...options,

@@ -1,19 +1,23 @@
-/** The names of scheduled backups: `<cluster>-<time>.backup`. They sort by time. */
+/** The names of backups: `<cluster>-<time>.backup`, with `-<schedule>` after the time if scheduled. They sort by time. */
 
 /** The end of every such name. */
 export const backupExtension = ".backup";
 
-const timePattern = /-(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z\.backup$/;
+const timePattern = /-(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z(?:-[\da-z]+)?\.backup$/;
 
 /** Returns the start of the names of a cluster's backups. */
 export function namePrefix(cluster: string): string {
   return `${encodeURIComponent(cluster)}-`;
 }
 
-/** Returns the name of a backup that starts at `time`, in ms since the epoch. */
-export function backupName(cluster: string, time: number): string {
+/**
+ * Returns the name of a backup that starts at `time`, in ms since the epoch.
+ * @param schedule tells apart the scheduled backups of clusters that have the same name.
+ */
+export function backupName(cluster: string, time: number, schedule?: string): string {
   const stamp = new Date(time).toISOString().replace(/[-:]|\.\d+/g, "");
-  return `${namePrefix(cluster)}${stamp}${backupExtension}`;
+  const suffix = schedule === undefined ? "" : `-${schedule}`;
+  return `${namePrefix(cluster)}${stamp}${suffix}${backupExtension}`;
 }
 
 /** Returns the time in a name of any cluster, or undefined for another kind of name. */
@@ -26,7 +30,7 @@ export function timeInName(name: string): number | undefined {
 }
 
 /** True if {@linkcode backupName} gives this name to a backup of the cluster. */
-export function isNameOf(cluster: string, name: string): boolean {
+export function isNameOf(cluster: string, name: string, schedule?: string): boolean {
   const time = timeInName(name);
-  return time !== undefined && name === backupName(cluster, time);
+  return time !== undefined && name === backupName(cluster, time, schedule);
 }

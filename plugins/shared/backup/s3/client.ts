@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import type { AwsV4Signer } from "aws4fetch";
 import { textOf } from "@mycnet/protocols/text";
+import type { S3CredentialProvider } from "../../../../core/contracts/backups.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { readTextStream } from "../../../../core/kit/text_input.ts";
@@ -14,6 +15,7 @@ import { type Credentials, readCredentials } from "./credentials.ts";
 import { type Endpoint, requestUrl, resolveEndpoint } from "./endpoint.ts";
 import { checkStore, isTransient, refusalError } from "./errors.ts";
 import { formatS3Url, type S3Location } from "./location.ts";
+import { providedCredentials } from "./provided_credentials.ts";
 import { xmlElements } from "./xml.ts";
 
 const maxAttempts = 6;
@@ -32,6 +34,8 @@ export interface S3Options {
   readonly env: ReadEnv;
   /** The base of relative paths in `config`. */
   readonly baseDir: string;
+  /** Replaces the keys of files and variables. */
+  readonly provider?: S3CredentialProvider | undefined;
 }
 
 /** A request to the store. */
@@ -61,7 +65,10 @@ export class S3Client {
   readonly host: Host;
   /** The size of an upload's parts. */
   readonly partBytes: number;
-  readonly #options: S3Options;
+  /** The headers of a request that creates an object. */
+  readonly encryptionHeaders: Readonly<Record<string, string>>;
+  /** Called for each request, so that rotated keys take effect. */
+  readonly #credentials: () => Promise<Credentials>;
   readonly #endpoint: Endpoint;
   readonly #Signer: typeof AwsV4Signer;
 
@@ -69,7 +76,11 @@ export class S3Client {
     this.#Signer = Signer;
     this.host = options.host;
     this.partBytes = options.config.partSizeMiB * 1024 * 1024;
-    this.#options = options;
+    const { host, config, env, baseDir, provider } = options;
+    this.encryptionHeaders = encryptionHeaders(config);
+    this.#credentials = provider === undefined
+      ? () => readCredentials(config, env, baseDir)
+      : providedCredentials(host, provider);
     this.#endpoint = resolveEndpoint(options.config, options.env);
   }
 
@@ -77,7 +88,8 @@ export class S3Client {
   static async open(options: S3Options): Promise<S3Client> {
     const { AwsV4Signer } = await import("aws4fetch");
     const client = new S3Client(options, AwsV4Signer);
-    await client.#credentials();
+    // An outage of a provider must not keep the node from starting.
+    if (options.provider === undefined) await client.#credentials();
     return client;
   }
 
@@ -185,16 +197,17 @@ export class S3Client {
     return { "x-amz-content-sha256": sha256.digest("hex"), "content-md5": md5.digest("base64") };
   }
 
-  /** Reads the keys for each request, so that rotated ones take effect. */
-  #credentials(): Promise<Credentials> {
-    const { config, env, baseDir } = this.#options;
-    return readCredentials(config, env, baseDir);
-  }
-
   #describe({ action, location, query }: S3Request): string {
     const url = formatS3Url({ ...location, key: query?.prefix ?? location.key });
     return `cannot ${action} ${url}: ${this.#endpoint.name}`;
   }
+}
+
+function encryptionHeaders({ serverSideEncryption, kmsKeyId }: S3Config): Record<string, string> {
+  return {
+    ...serverSideEncryption && { "x-amz-server-side-encryption": serverSideEncryption },
+    ...kmsKeyId && { "x-amz-server-side-encryption-aws-kms-key-id": kmsKeyId },
+  };
 }
 
 async function textIn({ body }: Response): Promise<string> {

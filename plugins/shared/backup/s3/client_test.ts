@@ -28,7 +28,10 @@ interface Seen {
 }
 
 /** Starts a store that answers as told, and a client with parts of 4 bytes that does not sleep. */
-async function start(answer: (request: Seen, seen: Seen[]) => Response | Promise<Response>) {
+async function start(
+  answer: (request: Seen, seen: Seen[]) => Response | Promise<Response>,
+  { provider, ...settings } = {},
+) {
   const seen: Seen[] = [];
   const server = Deno.serve({ hostname: "127.0.0.1", port: 0, onListen() {} }, async (request) => {
     const { method, headers, url } = request;
@@ -38,8 +41,14 @@ async function start(answer: (request: Seen, seen: Seen[]) => Response | Promise
   const waits: number[] = [];
   const sleep = (ms: number) => Promise.resolve(void waits.push(ms));
   const host = Object.assign(createHost({ log() {} }), { sleep });
-  const config = s3Config.parse({ endpoint: `http://127.0.0.1:${server.addr.port}` });
-  const client = await S3Client.open({ host, config, env: (it) => env[it], baseDir: "/" });
+  const config = s3Config.parse({ endpoint: `http://127.0.0.1:${server.addr.port}`, ...settings });
+  const client = await S3Client.open({
+    host,
+    config,
+    env: (it) => env[it],
+    baseDir: "/",
+    provider,
+  });
   Object.assign(client, { partBytes: 4 });
   const upload = (bytes: number) =>
     uploadObject(client, location, ReadableStream.from([new Uint8Array(bytes)]), signal);
@@ -168,4 +177,33 @@ Deno.test("a listing follows its markers, and ends even if the store's pages do 
   await assert.rejects(Array.fromAsync(listObjects(endless.client, location, signal)), {
     code: "too_large",
   });
+});
+
+Deno.test("only the requests that create an object ask for encryption", async () => {
+  const settings = { serverSideEncryption: "aws:kms", kmsKeyId: "alias/shop" };
+  await using it = await start(multipart([new Response(completed)]), settings);
+  await it.upload(8);
+  await it.upload(1);
+  const sent = (name) => it.seen.map(({ headers }) => headers.get(`x-amz-server-side-${name}`));
+  assert.deepEqual(sent("encryption"), ["aws:kms", null, null, null, "aws:kms"]);
+  assert.equal(sent("encryption-aws-kms-key-id")[0], "alias/shop");
+  assert.match(it.seen[0].headers.get("authorization"), /x-amz-server-side-encryption/);
+});
+
+Deno.test("a provider is asked again after a failure, and before its keys expire", async () => {
+  const keys = (sessionToken, minutes) => ({
+    accessKeyId: "a",
+    secretAccessKey: "s",
+    sessionToken,
+    expiration: new Date(Date.now() + minutes * 60_000),
+  });
+  const answers = [undefined, keys("old", 4), keys("new", 60)];
+  const provider = () => answers.shift() ?? Promise.reject(new Error("down"));
+  await using it = await start(() => new Response(), { provider });
+  for (let count = 0; count < 3; count++) await it.client.send(get);
+  assert.deepEqual(it.seen.map(({ headers }) => headers.get("x-amz-security-token")), [
+    "old",
+    "new",
+    "new",
+  ]);
 });

@@ -44,7 +44,15 @@ export const s3Config = z.strictObject({
     .describe("Allows http:// to another machine. Default: true if MYCNET_S3_INSECURE is true."),
   partSizeMiB: z.int().min(5).max(1024).default(16)
     .describe("The size of an upload's parts. A backup may have 10,000 of them."),
+  serverSideEncryption: z.enum(["AES256", "aws:kms", "aws:kms:dsse"]).optional().describe(
+    "The encryption that uploads ask for. Default: that of the bucket.",
+  ),
+  kmsKeyId: z.string().regex(/^[!-~]{1,2048}$/, "must be the id, alias or ARN of a key").optional()
+    .describe("The KMS key for that encryption."),
 }).refine(
+  (it) => it.kmsKeyId === undefined || it.serverSideEncryption?.startsWith("aws:kms"),
+  { path: ["serverSideEncryption"], message: 'must be "aws:kms" or "aws:kms:dsse" with kmsKeyId' },
+).refine(
   (it) => it.accessKeyIdPath !== undefined || keyPaths(it).length === 0,
   { path: ["accessKeyIdPath"], message: "is required with the other key files" },
 ).refine(

@@ -1,4 +1,4 @@
-/** Reads the keys for S3 from files or the environment. No other source is ever asked. */
+/** Reads the keys for S3 from files or the environment. */
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { unquote } from "../../../../core/kit/text_input.ts";
 import { readSecret } from "../../http/client.ts";
@@ -35,7 +35,7 @@ export async function readCredentials(
     const [missing] = accessKeyId === undefined ? variables.accessKeyId : variables.secretAccessKey;
     throw new MycnetError("config_invalid", `S3 needs keys, and ${missing} is not set`, {
       remedy: "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or s3.accessKeyIdPath and " +
-        "s3.secretAccessKeyPath of mycnet.backups. Profiles and instance roles are not used.",
+        "s3.secretAccessKeyPath of mycnet.backups. For a role, provide s3Credentials.",
     });
   }
   return { accessKeyId, secretAccessKey, sessionToken: await read("sessionToken") };

@@ -33,7 +33,12 @@ export async function uploadObject(
   try {
     for await (const { body, isLast } of partsOf(chunks, client.partBytes)) {
       if (isLast && upload === undefined) {
-        await client.send({ ...target, method: "PUT", headers: contentType, body });
+        await client.send({
+          ...target,
+          method: "PUT",
+          headers: { ...contentType, ...client.encryptionHeaders },
+          body,
+        });
         return;
       }
       upload ??= await MultipartUpload.create(client, target);
@@ -106,7 +111,7 @@ class MultipartUpload {
       ...target,
       method: "POST",
       query: { uploads: "" },
-      headers: { ...contentType, [markHeader]: mark },
+      headers: { ...contentType, ...client.encryptionHeaders, [markHeader]: mark },
       body: new Uint8Array(),
       expect: "UploadId",
     });

@@ -10,9 +10,9 @@ import {
   cronRestoring,
   cronTable as table,
   readCronRecord,
-} from "../../shared/coordination/cron_records.ts";
+} from "./cron_records.ts";
 import type { CronRun } from "../../../core/contracts/cron.ts";
-import { manualTime, requestKey } from "../../shared/coordination/cron_requests.ts";
+import { manualTime, requestKey } from "./cron_requests.ts";
 
 /** How long nodes have to claim a requested run, or to take over an orphaned one, in ms. */
 export const claimMs = 5000;
