@@ -57,12 +57,22 @@ export function sendSignal<T>(
   }, context);
 }
 
-/** Adds a key, and drops the oldest. Claims follow as `<key>:<claims>`, which release 5 ignores. */
-function withKey(entries: readonly string[], key: string, claims: string | undefined): string[] {
-  const all = [...entries, key];
-  if (claims !== undefined) all.push(`${key}:${claims}`);
-  const oldest = all.filter((it) => !it.includes(":")).at(-maxSignalKeys);
-  return oldest === undefined ? all : all.slice(all.indexOf(oldest));
+/**
+ * Adds a key, and drops the oldest. Claims are entries of the form `<key>:<claims>`. They come before
+ * all keys, because release 5 counts them as keys and keeps only the last entries.
+ */
+export function withKey(
+  entries: readonly string[],
+  key: string,
+  claims: string | undefined,
+): string[] {
+  const keys = [...entries.filter((it) => !it.includes(":")), key];
+  const dropped = keys.splice(0, keys.length - maxSignalKeys);
+  const allClaims = entries
+    .filter((it) => it.includes(":"))
+    .filter((it) => !dropped.some((old) => it.startsWith(`${old}:`)));
+  if (claims !== undefined) allClaims.push(`${key}:${claims}`);
+  return [...allClaims, ...keys];
 }
 
 /** @throws `conflict` if a run has ended; `overloaded` if it has too many signals to receive. */

@@ -1,0 +1,10 @@
+import assert from "node:assert/strict";
+import { withKey } from "./signals.ts";
+
+Deno.test("release 5, which keeps the last 256 entries, loses no signal's key to the claims", () => {
+  const keys = Array.from({ length: 300 }, (_, at) => `key-${at}`);
+  const entries = keys.reduce((all: string[], key) => withKey(all, key, "claims"), []);
+  const kept = keys.slice(-256);
+  assert.deepEqual(entries.slice(-256), kept);
+  assert.deepEqual(entries.slice(0, -256), kept.map((key) => `${key}:claims`));
+});
