@@ -102,9 +102,10 @@ scenario("the runtime's errors keep their code, but not their text", once, async
   const codes = { transaction_unknown: null, closed: "unavailable", permission_denied: "internal" };
   for (const [thrown, expected] of Object.entries(codes)) {
     const { code, message } = await failure(() =>
-      Promise.reject(new MycnetError(thrown, "secret"))
+      Promise.reject(new MycnetError(thrown, `secret ${thrown}`))
     );
     assert.equal(code, expected ?? thrown);
+    assert.ok(JSON.stringify(sim.logs).includes(`secret ${thrown}`), "the log has the text");
     assert.doesNotMatch(message, /secret/);
   }
 });

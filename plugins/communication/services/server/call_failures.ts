@@ -5,7 +5,7 @@ import type { Failure } from "../../../../core/kit/failure.ts";
 import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { IncomingCall } from "./incoming_call.ts";
-import { meantForCaller } from "./handler_errors.ts";
+import { hidesCause, meantForCaller } from "./handler_errors.ts";
 
 /** Returns the failure for a thrown value. It is late only if an error's schema is asynchronous. */
 export function failureOf(call: IncomingCall, error: unknown): Failure | Promise<Failure> {
@@ -41,8 +41,11 @@ function declaredFailure(
 /** Like {@linkcode failureOf}, for an error that is not a declared one. */
 export function undeclaredFailure(call: IncomingCall, error: unknown): Failure {
   const inChain = call.sessionCall !== undefined || call.sessions !== undefined;
-  return meantForCaller(error, call.started, inChain) ??
-    internalFailure(call, "Service handler failed.", errorFields(error));
+  const line = "Service handler failed.";
+  const failure = meantForCaller(error, call.started, inChain);
+  if (failure === undefined) return internalFailure(call, line, errorFields(error));
+  if (hidesCause(failure)) call.log.warn(line, { caller: call.caller.id, ...errorFields(error) });
+  return failure;
 }
 
 /**

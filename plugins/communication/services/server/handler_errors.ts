@@ -40,6 +40,9 @@ const publicMessages: Partial<Record<ErrorCode, string>> = {
   deadline_exceeded: "the service has timed out waiting for a result",
 };
 
+/** The codes that say enough without the original message. */
+const routineCodes: ReadonlySet<string> = new Set(["unique_violation", "lock_held", "no_quorum"]);
+
 /** The original message names a session. */
 const needsNewerServer = {
   code: "unavailable",
@@ -85,6 +88,11 @@ export function meantForCaller(
   if (inChain && code === "too_deep") return failure;
   if (method === undefined) return { remedy: serviceErrorRemedy, ...failure };
   return propagatedCodes.has(code) ? failure : publicFailure(error, started);
+}
+
+/** True if the caller does not learn the cause of a failure, so that the server must log it. */
+export function hidesCause({ code, message }: Failure): boolean {
+  return message === publicMessages[code] && !routineCodes.has(code);
 }
 
 function publicFailure(error: unknown, mayHaveRun: boolean): Failure | undefined {
