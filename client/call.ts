@@ -1,6 +1,6 @@
 /** One call, with its retries and its failover between gateways. */
 import { CallError } from "./error.ts";
-import type { TokenChoice } from "./first_user.ts";
+import type { FirstUser } from "./first_user.ts";
 import { type Gateways, neverConnected, sentOnce } from "./gateways.ts";
 import { durationMs, optionsProblem } from "./options.ts";
 import type { StreamEvent } from "./socket.ts";
@@ -82,7 +82,7 @@ export class Call {
   /** True if the caller iterates the response, which may then come over the WebSocket. */
   isStream = false;
   /** Set for a call that may have an effect. A poll or a reopened stream takes any fresh token. */
-  chooseToken: TokenChoice | undefined;
+  firstUser: FirstUser | undefined;
   /** It is not sent after this time on the wall clock, which goes on while a device sleeps. */
   sendBefore = Infinity;
   readonly #abort = new AbortController();
@@ -185,7 +185,7 @@ export class Call {
         if (isAsking && !(await this.#describe()).idempotent) break;
         isAsking = false;
         gateways.pin(key, this.#url);
-        return await attempt();
+        return await this.#withValidToken(attempt);
       } catch (error) {
         const { problem, mayHaveRun, cause } = this.#failure(error);
         const { code, status } = problem;
@@ -208,6 +208,19 @@ export class Call {
       await this.#pause(pauseMs);
     }
     throw failure;
+  }
+
+  /** Makes an attempt, and makes it again if its token has expired and the user has a newer one. */
+  async #withValidToken(attempt: () => Promise<unknown>): Promise<unknown> {
+    try {
+      return await attempt();
+    } catch (error) {
+      const { code, mayHaveRun } = this.#failure(error);
+      if (code !== "unauthenticated" || mayHaveRun) throw error;
+      const isReplaced = this.firstUser?.replaceRefused();
+      if (!isReplaced) throw error;
+      return await attempt();
+    }
   }
 
   #pause(ms: number): Promise<unknown> {
@@ -233,7 +246,7 @@ export class Call {
       "mycnet-affinity": affinity && encodeURIComponent(affinity),
       "mycnet-metadata": `${new URLSearchParams(metadata)}`,
       "mycnet-timeout": timeout === undefined ? undefined : `${this.#leftMs()}`,
-    }, this.chooseToken);
+    }, this.firstUser);
     if (Date.now() >= this.sendBefore) throw new Error("it is too late to repeat the call");
     const overHttp = () =>
       this.#request(url, headers, {
@@ -278,10 +291,10 @@ export class Call {
     this.#untilMs += Math.max(0, Math.min(timeoutMs + 1000, longestTimeoutMs) - defaultTimeoutMs);
   }
 
-  async #headers(more: Record<string, string | undefined>, choose?: TokenChoice): Promise<Headers> {
+  async #headers(more: Record<string, string | undefined>, user?: FirstUser): Promise<Headers> {
     const { token } = this.#options;
     const present = await this.#unlessAborted(typeof token === "function" ? token() : token);
-    const bearer = choose ? choose(present) : present;
+    const bearer = user ? user.choose(present) : present;
     const headers = new Headers(this.#options.headers);
     if (bearer) headers.set("authorization", `Bearer ${bearer}`);
     for (const [name, value] of Object.entries(more)) if (value) headers.set(name, value);

@@ -3,26 +3,48 @@
 /** A token's times and id, which change when it is refreshed. */
 const changingClaims = /^(exp|iat|nbf|auth_time|jti)$/;
 
-/** Gets the application's present token, and returns the one to send. */
-export type TokenChoice = (present: string | undefined) => string | undefined;
+/**
+ * Chooses the token of each attempt: the first one, or a refresh of that JWT. Any other new token
+ * may be a refresh too, so it gets its turn once the gateway has refused the first.
+ */
+export class FirstUser {
+  #kept: string | undefined;
+  /** The application's latest token. */
+  #present = "";
+  /** True once the application has had no token, or a JWT of another subject. */
+  #hasLeft = false;
 
-/** Returns a choice that keeps the first token, and replaces it only by a refresh of that JWT. */
-export function firstUser(): TokenChoice {
-  let kept: string | undefined;
-  return (present) => {
+  /** Gets the application's present token, and returns the one to send. */
+  choose(present: string | undefined): string {
     const token = present ?? "";
-    if (kept === undefined || identityOf(token) === identityOf(kept)) kept = token;
-    return kept;
-  };
+    this.#present = token;
+    this.#kept ??= token;
+    this.#hasLeft ||= !token || claimsOf(token)?.sub !== claimsOf(this.#kept)?.sub;
+    if (identityOf(token) === identityOf(this.#kept)) this.#kept = token;
+    return this.#kept;
+  }
+
+  /** Replaces a token that the gateway has refused. Returns false if the user has no other. */
+  replaceRefused(): boolean {
+    if (this.#hasLeft || !this.#kept || this.#kept === this.#present) return false;
+    this.#kept = this.#present;
+    return true;
+  }
 }
 
 /** Returns the lasting claims of a JWT. Any other token is its own identity. */
 function identityOf(token: string): string {
+  const claims = claimsOf(token);
+  if (!claims?.sub) return token;
+  return JSON.stringify(
+    Object.entries(claims).filter(([name]) => !changingClaims.test(name)).sort(),
+  );
+}
+
+function claimsOf(token: string): Record<string, unknown> | undefined {
   try {
-    const claims = JSON.parse(atob(token.split(".")[1].replace(/-/g, "+").replace(/_/g, "/")));
-    const lasting = Object.entries(claims).filter(([name]) => !changingClaims.test(name));
-    return claims.sub ? JSON.stringify(lasting.sort()) : token;
+    return JSON.parse(atob(token.split(".")[1].replace(/-/g, "+").replace(/_/g, "/")));
   } catch {
-    return token;
+    return undefined;
   }
 }

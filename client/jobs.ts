@@ -1,7 +1,7 @@
 /** Adds jobs to a published queue, and waits for their results. */
 import { backoffMs, Call, checkOptions, defaultTimeoutMs, isTransient, randomKey } from "./call.ts";
 import { CallError } from "./error.ts";
-import { firstUser, type TokenChoice } from "./first_user.ts";
+import { FirstUser } from "./first_user.ts";
 import type { Gateways } from "./gateways.ts";
 import { durationMs } from "./options.ts";
 import type { AddedJob, CallOptions, ClientOptions, JobOptions } from "./types.ts";
@@ -17,7 +17,7 @@ export interface QueueCall {
   /** The call's options over those of its client. */
   readonly options: ClientOptions & CallOptions;
   readonly own: CallOptions;
-  readonly chooseToken?: TokenChoice;
+  readonly firstUser?: FirstUser;
 }
 
 /** Adds a job. Job and call have ids, so that a request with an unknown outcome can be repeated. */
@@ -25,7 +25,7 @@ export async function addJob(call: QueueCall, input: unknown, job: JobOptions): 
   const request = { ...job, input, id: job.id ?? randomKey() };
   const timeout = call.options.timeout ?? defaultTimeoutMs;
   const headers = { ...call.options.headers, "mycnet-call-id": randomKey() };
-  const adding = { ...call, options: { ...call.options, headers }, chooseToken: firstUser() };
+  const adding = { ...call, options: { ...call.options, headers }, firstUser: new FirstUser() };
   const added = await repeat<AddedJob>(adding, "add", request, timeout, () => true);
   // Only an earlier attempt of this call can have used a random id.
   return job.id === undefined ? { ...added, duplicate: false } : added;
@@ -47,7 +47,7 @@ export async function jobResult(call: QueueCall, id: string): Promise<unknown> {
 
 /** Returns the first final answer, through any transient failure. */
 async function repeat<T>(
-  { gateways, options, own, chooseToken }: QueueCall,
+  { gateways, options, own, firstUser }: QueueCall,
   method: string,
   input: { readonly id: string },
   limit: number | string,
@@ -62,7 +62,7 @@ async function repeat<T>(
     const timeout = Math.min(requestMs, untilMs - performance.now());
     try {
       const call = new Call(gateways, method, { ...options, timeout, idempotencyKey: "" });
-      call.chooseToken = chooseToken;
+      call.firstUser = firstUser;
       call.sendBefore = forgottenAt;
       const answer = await call.make(input, undefined, own, pauses && backoffMs(pauses)) as T;
       if (isFinal(answer)) return answer;

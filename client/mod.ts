@@ -12,7 +12,7 @@
  */
 import { Call, checkOptions, randomKey, StreamAnswer } from "./call.ts";
 import { CallError } from "./error.ts";
-import { firstUser } from "./first_user.ts";
+import { FirstUser } from "./first_user.ts";
 import { Gateways } from "./gateways.ts";
 import { addJob, jobResult, type QueueCall } from "./jobs.ts";
 import { ResumingStream } from "./resume.ts";
@@ -64,7 +64,7 @@ export function client<D extends Service>(
     const own: CallOptions = (uploads ? third : second) ?? {};
     const all = merged(options, own);
     const call = new Call(gateways, name, all);
-    call.chooseToken = firstUser();
+    call.firstUser = new FirstUser();
     const answer = call.make(input, uploads ? second as Items : undefined, own);
     // A loop that begins at once is in time for the WebSocket, since no call is sent at once.
     const iterate = () => new ResumingStream(call, () => answer, all);
@@ -189,7 +189,7 @@ function callSession(
   // The prefix lets an anonymous client repeat the key from another address.
   const idempotencyKey = own.idempotencyKey ?? `random-${randomKey()}`;
   const call = new Call(gateways, method, { ...all, idempotencyKey }, key);
-  call.chooseToken = firstUser();
+  call.firstUser = new FirstUser();
   return call.make(input, undefined, own);
 }
 

@@ -102,6 +102,7 @@ export class ResumingStream implements AsyncIterableIterator<unknown> {
 
   #isFinal(problem: Problem): boolean {
     if (!this.#isResumable || this.#options.resume === false) return true;
+    if (problem.reason === "authorize_undecided") return false;
     switch (problem.code) {
       case "unauthenticated":
         return this.#refusals >= maxRefusals;

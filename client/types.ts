@@ -39,7 +39,7 @@ export interface ClientOptions
   extends Pick<CallOptions, "timeout" | "attempts" | "metadata" | "resume"> {
   /**
    * The bearer token or JWT, or a function that is called for it before each request. A call's
-   * retries keep its first token, unless the new one is a JWT with the same claims.
+   * retries keep its first token while that is valid, and never take a JWT of another subject.
    */
   readonly token?: string | (() => string | Promise<string>);
   /**
@@ -255,6 +255,8 @@ export interface Problem {
   readonly detail: string;
   /** The HTTP status. Absent if there was no response. */
   readonly status?: number;
+  /** Tells apart some problems that share a code. */
+  readonly reason?: string;
   /** The suggested fix. */
   readonly remedy?: string;
   /** Whether the handler may have run. */

@@ -1,6 +1,7 @@
 /** Tells a gateway client's retry from a call on behalf of someone else, by the call's metadata. */
 import { createHash } from "node:crypto";
 import { CallError } from "../../../core/kit/failure.ts";
+import { requestIdKey } from "../../../core/kit/request_id.ts";
 import { inputBytes } from "./keyed.ts";
 
 type Metadata = Readonly<Record<string, string>>;
@@ -22,6 +23,8 @@ export function shortDigest(...values: unknown[]): string {
  */
 export function claimsDigest(metadata: Metadata, depth: number): string | undefined {
   if (depth > 0 || metadata.client === undefined) return undefined;
+  // A program may use the key `client` for metadata of its own.
+  if (metadata[requestIdKey] === undefined) return undefined;
   const claims = Object.entries(metadata).filter(([name]) => lastingClaim.test(name));
   return shortDigest(Object.fromEntries(claims));
 }

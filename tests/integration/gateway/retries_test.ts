@@ -1,9 +1,13 @@
 // A retry is the same call, and another user's call is not.
 import { client, queue, sessions, workflows } from "@mycnet/client";
 import assert from "node:assert/strict";
+import { hash } from "node:crypto";
 import { z } from "zod";
+import { coordination } from "../../../core/contracts/coordination.ts";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { defineQueue, defineService, defineSession, defineWorkflow } from "../../../mod.ts";
+import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import { problem, problemResponse } from "../../../plugins/shared/http/problem.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
 
@@ -87,11 +91,22 @@ Deno.test("an idempotency key belongs to one user", async (t) => {
   await t.step("a server compares the claims too, for a gateway that has no answer", async () => {
     const add = (tenant) =>
       it.node.client(till)
-        .add(undefined, { ...keyed, metadata: { client: "ada", "client.tenant": tenant } });
+        .add(undefined, {
+          ...keyed,
+          metadata: { client: "ada", "client.tenant": tenant, "request.id": "1" },
+        });
     assert.equal(await add("north"), await add("north"));
     await assert.rejects(add("south"), otherClaims);
   });
-  await t.step("so does a run, for a signal", async () => {
+  await t.step("a program's own metadata holds no claims", async () => {
+    for (const { add } of [it.node.client(till), it.node.session(cart, "own")]) {
+      const repeat = (metadata) => add(undefined, { idempotencyKey: "own", metadata });
+      const first = await repeat({ client: "ios", "client.address": "a" });
+      assert.equal(await repeat({ client: "ios", "client.address": "b" }), first);
+      assert.equal(await repeat({}), first);
+    }
+  });
+  await t.step("a run compares the claims of a signal", async () => {
     const run = (token) => workflows(it.url("order"), { token })("one");
     await run(north).start(1);
     await run(north).signal("note", 1, keyed);
@@ -101,6 +116,16 @@ Deno.test("an idempotency key belongs to one user", async (t) => {
   await t.step("a guest who changes networks changes a session once", async () => {
     assert.equal(await sessions(it.url("cart"), { fetch: roaming() })("guest").add(), 1);
   });
+});
+
+Deno.test("until the upgrade is finalized, a guest's retry finds a call of release 5", async () => {
+  await using it = await start();
+  await it.node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
+  const idempotencyKey = `random-${crypto.randomUUID()}`;
+  const ofRelease5 = hash("sha256", `anonymous:192.0.2.1\n${idempotencyKey}`, "base64url");
+  await it.node.session(cart, "guest").add(undefined, { idempotencyKey: ofRelease5 });
+  const guest = sessions(it.url("cart"), { headers: { "x-forwarded-for": "192.0.2.1" } });
+  assert.equal(await guest("guest").add(undefined, { idempotencyKey }), 1);
 });
 
 Deno.test("a job is added once, and swallows nobody else's", async (t) => {
@@ -156,6 +181,30 @@ Deno.test("a retry keeps its first token, unless that JWT was refreshed", async 
     assert.deepEqual(sent, [first, expected]);
   }
   await Promise.all(calls.flatMap((call) => cases.map((it) => check(call, it))));
+});
+
+Deno.test("a retry whose first token has expired takes the new one, but not another user's", async () => {
+  const withNonce = jwt({ sub: "ada", tenant: "north", nonce: "2" });
+  const cases = [
+    { tokens: ["opaque", "rotated"], expected: "Bearer rotated" },
+    { tokens: [north, withNonce], expected: `Bearer ${withNonce}` },
+    { tokens: [north, bob] },
+    { tokens: ["opaque", "", "of the next user"] },
+    { tokens: ["opaque", "rotated"], mayHaveRun: true },
+  ];
+  await Promise.all(cases.map(async ({ tokens, expected, mayHaveRun = false }) => {
+    let requests = 0;
+    const fetch = (_url, { headers }) => {
+      requests++;
+      if (requests < tokens.length) throw new TypeError("offline");
+      const sent = headers.get("authorization");
+      if (sent !== `Bearer ${tokens[0]}`) return Response.json(sent);
+      return problemResponse({ ...problem("unauthenticated", "expired"), mayHaveRun });
+    };
+    const token = () => tokens[requests] ?? tokens.at(-1);
+    const answer = sessions("", { fetch, token, attempts: tokens.length })("key").add();
+    assert.equal(await answer.catch((error) => error.code), expected ?? "unauthenticated");
+  }));
 });
 
 Deno.test("a device that has slept does not repeat an add that its queue has forgotten", async () => {

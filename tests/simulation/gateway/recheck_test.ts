@@ -1,6 +1,7 @@
 // Open streams and subscriptions when their client's permission changes.
 import assert from "node:assert/strict";
-import { CallError, serviceError } from "../../../mod.ts";
+import { z } from "zod";
+import { CallError, defineService, MycnetError, serviceError } from "../../../mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 import { asClient } from "../../../testing.ts";
 import { desk, hostStreams, room } from "./guarded_app.ts";
@@ -148,4 +149,56 @@ streamTest("a subscription that middleware filters is rechecked too", async (it)
   it.verdicts.bob = () => false;
   await it.sim.run(1000);
   assert.equal(seen.error, "permission_denied");
+});
+
+streamTest("a recheck asks for no history that the subscriber has not asked for", async (it) => {
+  hostStreams(it.node, ({ input }) => input?.after === undefined);
+  await it.sim.run(3000);
+  const lobby = asClient(it.node, { name: "guest" }, { recheckInterval: "1s" }).session(
+    room,
+    "lobby",
+  );
+  setTimeout(it.talk, 2000);
+  assert.equal((await lobby.subscribe()[Symbol.asyncIterator]().next()).value.value, 0);
+  const invalid = await Array.fromAsync(lobby.subscribe({ after: -1 })).catch((error) => error);
+  assert.equal(invalid.problem.errors.length, 1);
+});
+
+const watch = {
+  input: z.object({ rooms: z.array(z.string()) }),
+  stream: z.int(),
+  endless: true,
+  idempotent: true,
+};
+const feed = defineService("feed", { version: 1, methods: { watch } });
+
+streamTest("a recheck gets the input as it was before the handler changed it", async ({ node }) => {
+  const allowed = new Set(["lobby"]);
+  node.serve(feed, {
+    async *watch({ rooms }) {
+      allowed.delete(rooms.pop());
+      yield await new Promise((resolve) => setTimeout(resolve, 2000, 1));
+    },
+  }, { authorize: ({ input }) => input.rooms.every((it) => allowed.has(it)) });
+  const page = asClient(node, { name: "bob" }, { recheckInterval: "1s" }).client(feed);
+  await assert.rejects(Array.fromAsync(page.watch({ rooms: ["lobby"] })), {
+    code: "permission_denied",
+  });
+});
+
+streamTest("a client reopens its stream through any failure of authorize", async ({ node }) => {
+  const failures = [undefined, "lock_held", "transaction_aborted", "state_lost"];
+  node.serve(feed, {
+    *watch() {
+      yield failures.length;
+      if (failures.length > 0) throw new CallError("unavailable", "a deploy");
+    },
+  }, {
+    authorize() {
+      const code = failures.shift();
+      return code === undefined || Promise.reject(new MycnetError(code, "no answer"));
+    },
+  });
+  const page = asClient(node, { name: "bob" }).client(feed);
+  assert.deepEqual(await Array.fromAsync(page.watch({ rooms: [] })), [3, 0]);
 });

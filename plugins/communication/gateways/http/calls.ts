@@ -20,6 +20,7 @@
  * A disconnect cancels the call, unless it has an idempotency key with which the client may fetch
  * the result later. A stopping gateway waits for in-flight calls (in_flight.ts).
  */
+import { isUndecided } from "../../../shared/calls/recheck.ts";
 import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
 import {
   chunksOf,
@@ -67,7 +68,7 @@ import { Feeds } from "./feeds.ts";
 import { openServiceStream, ResponseStream, type StreamRequest } from "./response_stream.ts";
 import { sessionKey, subscribeInput } from "./sessions.ts";
 import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flight.ts";
-import { enterKey, replayedResponse, scopedKey } from "./idempotency.ts";
+import { enterKey, replayedResponse, scopedKey, scopeOf } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
 import type { KeyedRequest, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { errorReason } from "../../../../core/kit/error_reason.ts";
@@ -137,6 +138,8 @@ interface HttpCallsDependencies {
   readonly namesNodes: boolean;
   /** Returns true until the program has registered its `authorize` functions. */
   readonly isStarting?: () => boolean;
+  /** Default: a guest's random key holds at every address. */
+  readonly guestKeys?: { holdEverywhere(): Promise<boolean> };
   /** See `unpublishedQueues`. */
   readonly isUnpublishedQueue?: ((name: string) => boolean) | undefined;
 }
@@ -151,6 +154,7 @@ export class HttpCalls implements AsyncDisposable {
   readonly #namesNodes: boolean;
   readonly #isUnpublishedQueue: HttpCallsDependencies["isUnpublishedQueue"];
   readonly #isStarting: HttpCallsDependencies["isStarting"];
+  readonly #guestKeys: HttpCallsDependencies["guestKeys"];
   readonly #catalog: Catalog;
   readonly #feeds: Feeds;
   readonly #routes = new Routes();
@@ -160,6 +164,7 @@ export class HttpCalls implements AsyncDisposable {
     const { host, services, limits, once, namesNodes } = dependencies;
     this.#isUnpublishedQueue = dependencies.isUnpublishedQueue;
     this.#isStarting = dependencies.isStarting;
+    this.#guestKeys = dependencies.guestKeys;
     this.#host = host;
     this.#log = new RateLimitedLogger(host);
     this.#services = services;
@@ -402,8 +407,9 @@ export class HttpCalls implements AsyncDisposable {
       if (timeout !== undefined) all.timeout = left();
       if (upload !== undefined) all.upload = upload;
       if (isSession) all.key = sessionKey(request, service);
-      // A session deduplicates calls itself, whichever gateway they come through.
-      if (isSession && key !== undefined) all.idempotencyKey = scopedKey(caller.name, key);
+      if (isSession && key !== undefined) {
+        all.idempotencyKey = await this.#keyAtSession(caller, key);
+      }
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
       call.isEndless = method.endless === true;
       call.uploads = upload !== undefined;
@@ -419,7 +425,7 @@ export class HttpCalls implements AsyncDisposable {
         const value = toJsonValue(await this.#services.call(service, name, input, all), encoding);
         return call.deliver(`${JSON.stringify(value)}\n`);
       }
-      all.idempotencyKey = scopedKey(caller.name, key);
+      all.idempotencyKey = scopedKey(scopeOf(caller.name, key), key);
       const answer = await this.#answerOnce(
         enterKey(this.#idempotencyCache, caller.name, subject, key, input, all.metadata!),
         request.signal,
@@ -483,6 +489,13 @@ export class HttpCalls implements AsyncDisposable {
       return { ...found, data: undefined }; // The code and the message still say most of it.
     }
   }
+
+  /** A session deduplicates calls itself, so every gateway must give it the same key. */
+  async #keyAtSession({ name }: Caller, key: string): Promise<string> {
+    const scope = scopeOf(name, key);
+    const isByName = scope === name || await this.#guestKeys?.holdEverywhere() === false;
+    return scopedKey(isByName ? name : scope, key);
+  }
 }
 
 /** True for a response stream with a short input. A stream keeps its input while it is open. */
@@ -501,7 +514,10 @@ function lacksMethod(error: unknown): boolean {
  * only their code.
  */
 function withoutNodes(error: unknown): Problem {
-  const found = problemOf(error);
+  const found = {
+    ...(isUndecided(error) && { reason: "authorize_undecided" }),
+    ...problemOf(error),
+  };
   const { method, node } = partsOf(error, "method", "node");
   const ofCall = method !== undefined;
   if (found.status === 500 || (ofCall && found.status >= 429)) {

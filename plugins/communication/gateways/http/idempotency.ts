@@ -27,7 +27,7 @@ import { toJsonValue } from "../../../shared/http/json_values.ts";
 const randomKey = /^random-.{22}/;
 
 /** An anonymous client is named by its address, which may change between two attempts. */
-function scopeOf(client: string, key: string): string {
+export function scopeOf(client: string, key: string): string {
   return client.startsWith("anonymous:") && randomKey.test(key) ? "anonymous:" : client;
 }
 
@@ -45,8 +45,8 @@ export function enterKey(
 }
 
 /** Returns the idempotency key that a client's key becomes in the cluster, at every gateway. */
-export function scopedKey(client: string, key: string): string {
-  return createHash("sha256").update(`${scopeOf(client, key)}\n${key}`).digest("base64url");
+export function scopedKey(scope: string, key: string): string {
+  return createHash("sha256").update(`${scope}\n${key}`).digest("base64url");
 }
 
 /** Creates a gateway's response cache, in which a failure is a JSON problem document. */

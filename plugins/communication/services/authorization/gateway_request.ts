@@ -68,23 +68,27 @@ export class GatewayRequest {
       return this.#authorizeThrew(check, error);
     }
     if (this.#call.over) return this.#call.finish();
-    // Middleware may go on to change the call's metadata.
+    if (this.#call.terms?.recheckMs !== undefined) this.#recheckAsAdmitted(check, parsed);
+    this.#call.proceed(input, parsed);
+  }
+
+  /** Middleware and the handler may go on to change the call's metadata and input. */
+  #recheckAsAdmitted(check: CallCheck, parsed: SchemaResult<unknown> | undefined): void {
     const admitted = new BackgroundCall(this.#call);
-    const value = parsed?.issues === undefined ? parsed?.value : undefined;
+    const value = parsed?.issues === undefined ? copyPlainData(parsed?.value) : undefined;
     this.#recheckBy(
       () => runIn(admitted, () => check.recheck(admitted, value)),
       (error) => check.isRefusal(error),
     );
-    this.#call.proceed(input, parsed);
   }
 
-  /** A gateway that resumes a subscription must tell a failed check from the end of its session. */
+  /** A gateway or client that resumes a stream must tell a failed check from a final answer. */
   #authorizeThrew(check: CallCheck, error: unknown): void {
-    const isSubscription = this.#call.method.isSession && this.#call.method.streaming;
-    if (this.#call.over || !isSubscription || check.isRefusal(error)) {
+    if (this.#call.over || !this.#call.method.streaming || check.isRefusal(error)) {
       return this.#call.threw(error);
     }
     const failure = undeclaredFailure(this.#call, error);
+    if (failure.code === "invalid_argument") return this.#call.fail(failure);
     this.#call.fail({ ...failure, details: { ...Object(failure.details), ...undecided } });
   }
 
@@ -99,4 +103,15 @@ export class GatewayRequest {
     }
     this.#call.sessionCall = { ...sessionCall, refusal };
   }
+}
+
+/** Copies arrays and plain objects deeply. `structuredClone` would drop a schema's own classes. */
+function copyPlainData(value: unknown, copies: Map<object, object> = new Map()): unknown {
+  if (typeof value !== "object" || value === null) return value;
+  if (!Array.isArray(value) && Object.getPrototypeOf(value) !== Object.prototype) return value;
+  if (copies.has(value)) return copies.get(value);
+  const copy = Array.isArray(value) ? [...value] : { ...value };
+  copies.set(value, copy);
+  for (const [key, it] of Object.entries(copy)) Reflect.set(copy, key, copyPlainData(it, copies));
+  return copy;
 }

@@ -232,7 +232,7 @@ export class Caller {
 
   #beginStream(plan: CallPlan, args: CallArguments): AsyncIterableIterator<unknown> {
     if (args.session !== undefined) {
-      args.recheckable?.(subscriptionCheck(this.#deps, plan, args.session));
+      args.recheckable?.(subscriptionCheck(this.#deps, plan, args));
       return new Subscription(this.#deps, plan, args).items;
     }
     return new StreamCall(this.#deps, plan, args, encodeInput(args.input)).items;

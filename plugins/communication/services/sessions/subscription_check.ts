@@ -1,6 +1,6 @@
 /** Asks a session's owner whether the client of a gateway's subscription is still allowed. */
+import { partsOf } from "../../../../core/kernel/errors.ts";
 import type { CallError } from "../../../../core/kit/failure.ts";
-import type { SessionAddress } from "../../../../core/kit/session_call.ts";
 import { recheckTimeoutMs } from "../../../shared/calls/recheck.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import { encodeMetadata } from "../wire.ts";
@@ -16,7 +16,7 @@ const terms = { isRequired: true, isRecheck: true };
 export function subscriptionCheck(
   deps: SessionCallDependencies,
   subscription: CallPlan,
-  session: SessionAddress,
+  { session, input: requested }: CallArguments,
 ): (after: number) => Promise<void> | undefined {
   const { service } = subscription.target;
   const plan: CallPlan = {
@@ -30,7 +30,9 @@ export function subscriptionCheck(
     if (!deps.guardedNames.has(service)) return undefined;
     const refusal = deps.guardedNames.refusal(service);
     if (refusal !== undefined) return Promise.reject(refusal);
-    return new SubscriptionCheck(deps, plan, { input: { after }, session }).outcome.promise;
+    // A rule may allow new events and refuse the history.
+    const input = partsOf(requested, "after").after === undefined ? requested : { after };
+    return new SubscriptionCheck(deps, plan, { input, session }).outcome.promise;
   };
 }
 

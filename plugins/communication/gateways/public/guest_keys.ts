@@ -1,0 +1,49 @@
+/**
+ * Decides whether a guest's random idempotency key holds at every address.
+ *
+ * A gateway of release 5 scopes it to the address. Until the upgrade is finalized, all gateways must
+ * do so, or a retry that moves between the releases would change its session twice.
+ */
+import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import type { Upgrade } from "../../../shared/node/cluster_format.ts";
+
+const guestKeysFormat = 6;
+/** How long an older format is believed, in ms. */
+const cacheMs = 1000;
+/** How long calls wait for one read of the format, in ms. Sessions work without a quorum. */
+const patienceMs = 2000;
+
+/** Reads the cluster's format on demand, until it is new enough. */
+export class GuestKeys {
+  readonly #host: Host;
+  readonly #upgrades: Iterable<Upgrade>;
+  #format: number | undefined;
+  #reading: Promise<void> | undefined;
+  #nextReadMs = -Infinity;
+
+  constructor(host: Host, upgrades: Iterable<Upgrade>) {
+    this.#host = host;
+    this.#upgrades = upgrades;
+  }
+
+  /** Returns true unless the cluster is known to have the format of release 5. Never rejects. */
+  async holdEverywhere(): Promise<boolean> {
+    const isFinalized = (this.#format ?? 0) >= guestKeysFormat;
+    if (!isFinalized && this.#host.now() >= this.#nextReadMs) {
+      this.#reading = inCleanContext(() =>
+        raceTimeout(this.#host, patienceMs, this.#read(), () => {})
+      );
+    }
+    await this.#reading;
+    return (this.#format ?? Infinity) >= guestKeysFormat;
+  }
+
+  async #read(): Promise<void> {
+    this.#nextReadMs = Infinity;
+    const [upgrade] = this.#upgrades;
+    const status = await upgrade?.status().catch(() => undefined);
+    this.#format = status?.format ?? this.#format;
+    this.#nextReadMs = this.#host.now() + cacheMs;
+  }
+}
