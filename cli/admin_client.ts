@@ -21,6 +21,15 @@ import { stateFolder } from "./state_folder.ts";
 import { onAbort } from "../core/kit/timeout.ts";
 import { unquote } from "../core/kit/text_input.ts";
 import { errorReason } from "../core/kit/error_reason.ts";
+import type {
+  AnyInput,
+  ArgumentsOf,
+  ItemOf,
+  JsonRoute,
+  ResultOf,
+  RouteName,
+  StreamRoute,
+} from "../plugins/admin_api.ts";
 
 /** The options of every command that connects to a node. */
 export const adminOptions = {
@@ -236,8 +245,7 @@ async function responseError(response: Response, url: string): Promise<MycnetErr
   // If the body is no problem document, only the status is reported.
   const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
-  // Some route groups of release 3 answer an unknown path without a problem document.
-  if (errorReason(error) === "no_route" || (status === 404 && document === undefined)) {
+  if (errorReason(error) === "no_route") {
     return new MycnetError("not_found", error.message, {
       details: { reason: "no_route" },
       remedy: "The node runs an older release, or the plugin for this command is disabled on it.",
@@ -266,22 +274,45 @@ export function explainMissingRoute(feature: string): (error: unknown) => never 
   };
 }
 
+/** A rejection handler that reports the 404 of an optional plugin's route as `plugin_missing`. */
+export function explainMissingPlugin(message: string, remedy: string): (error: unknown) => never {
+  return (error) => {
+    if (codeOf(error) !== "not_found") throw error;
+    throw new MycnetError("plugin_missing", message, { remedy });
+  };
+}
+
+/** Fills in a route's path parameters, and appends the query without its undefined values. */
+export function pathOf(pattern: string, { params = {}, query = {} }: AnyInput): string {
+  const [path, fixedQuery] = pattern.split("?");
+  const search = new URLSearchParams(fixedQuery);
+  for (const [name, value] of Object.entries(query)) {
+    if (value !== undefined) search.set(name, `${value}`);
+  }
+  const filled = path.replace(/:(\w+)/g, (_, name) => encodeURIComponent(params[name]));
+  return search.size === 0 ? filled : `${filled}?${search}`;
+}
+
 /** Options of one request. */
 export interface RequestOptions {
-  readonly method?: "GET" | "POST" | "PUT" | "DELETE";
-  readonly body?: BodyInit;
+  /** Sent as it is, in place of `body`. Text counts as JSON unless `headers` say otherwise. */
+  readonly rawBody?: BodyInit;
   readonly headers?: Readonly<Record<string, string>>;
   /** The timeout for the response headers, in ms. Default 30 s. */
   readonly limitMs?: number;
 }
 
-/** A client of one node's admin endpoint. Error responses are thrown with their code and remedy. */
+/** The arguments that follow a route's name. */
+export type CallArguments<Name extends RouteName> = ArgumentsOf<Name, RequestOptions>;
+
+/** A client of one node's  admin endpoint. Error responses are thrown with their code and remedy.  */
 export class AdminClient {
   /** `http://host:port`. */
   readonly address: string;
   readonly #target: AdminTarget;
   readonly #host: Host;
   readonly #signal: AbortSignal;
+  #limitMs = responseTimeoutMs;
   #http2Probe: Promise<boolean> | undefined;
 
   /** `signal` cancels every request of the client. */
@@ -297,16 +328,43 @@ export class AdminClient {
     return new AdminClient(await findAdmin(context, choice), context.runtime.host, context.signal);
   }
 
-  /** Sends a request and returns a successful response with its body unread. */
-  async ask(path: string, options: RequestOptions = {}): Promise<Response> {
-    const { method = "GET", body, headers, limitMs = responseTimeoutMs } = options;
+  /** Returns a client of the same node whose requests have another default timeout. */
+  withTimeout(limitMs: number): AdminClient {
+    const client = new AdminClient(this.#target, this.#host, this.#signal);
+    client.#limitMs = limitMs;
+    return client;
+  }
+
+  /** Calls a route and returns its JSON result, which is not validated at run time. */
+  async call<Name extends JsonRoute>(
+    name: Name,
+    ...[input]: CallArguments<Name>
+  ): Promise<ResultOf<Name>> {
+    const response = await this.#send(name, input as AnyInput);
+    return response.status === 204 ? undefined as ResultOf<Name> : await response.json();
+  }
+
+  /** Calls a route and returns its successful response with the body unread. */
+  request<Name extends RouteName>(name: Name, ...[input]: CallArguments<Name>): Promise<Response> {
+    return this.#send(name, input as AnyInput);
+  }
+
+  async #send(
+    name: RouteName,
+    input: AnyInput & RequestOptions = {},
+    accept = "application/json",
+  ): Promise<Response> {
+    const [method, pattern] = name.split(" ");
+    const { headers, limitMs = this.#limitMs } = input;
+    const body: BodyInit | undefined = input.rawBody ?? JSON.stringify(input.body);
     const { token } = this.#target;
-    const url = `${this.address}${path}`;
+    const url = `${this.address}${pathOf(pattern, input)}`;
     const http1 = !(body instanceof ReadableStream && await this.#speaksPlainHttp2());
     const response = await fetchWithTimeout(this.#host, limitMs, this.#signal, url, {
       method,
       headers: {
-        accept: "application/json",
+        accept,
+        ...(typeof body === "string" ? { "content-type": "application/json" } : {}),
         ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
         ...headers,
       },
@@ -338,26 +396,15 @@ export class AdminClient {
     return this.#http2Probe ??= probe().catch(() => false);
   }
 
-  /** Gets a JSON response. Its shape is not validated. */
-  async get<T>(path: string, limitMs?: number): Promise<T> {
-    return await (await this.ask(path, { limitMs })).json() as T;
-  }
-
-  /** Like `get`, for a route that not every node has. @throws `plugin_missing` if it is absent. */
-  getFromPlugin<T>(path: string, missing: string, remedy: string): Promise<T> {
-    return this.get<T>(path).catch((error) => {
-      if (codeOf(error) !== "not_found") throw error;
-      throw new MycnetError("plugin_missing", missing, { remedy });
-    });
-  }
-
   /**
    * Yields the items of an endless event stream until the signal aborts. Iteration throws
    * `node_unreachable` if the node stops or the stream is idle for too long.
    */
-  async follow<T>(path: string, options: RequestOptions = {}): Promise<AsyncIterable<T>> {
-    const headers = { accept: "text/event-stream", ...options.headers };
-    const { body } = await this.ask(path, { ...options, headers });
+  async follow<Name extends StreamRoute>(
+    name: Name,
+    ...[input]: CallArguments<Name>
+  ): Promise<AsyncIterable<ItemOf<Name>>> {
+    const { body } = await this.#send(name, input as AnyInput, "text/event-stream");
     return this.#items(body!);
   }
 
@@ -394,17 +441,6 @@ export class AdminClient {
     throw new MycnetError("node_unreachable", `the node at ${this.address} closed the stream`, {
       remedy,
     });
-  }
-
-  /** Posts a JSON body and returns the JSON response. */
-  async post<T>(path: string, body: unknown, limitMs?: number): Promise<T> {
-    const response = await this.ask(path, {
-      method: "POST",
-      body: JSON.stringify(body),
-      headers: { "content-type": "application/json" },
-      limitMs,
-    });
-    return await response.json() as T;
   }
 }
 

@@ -67,7 +67,9 @@ async function upload(port: number): Promise<unknown> {
   const host = { after: () => ({ [Symbol.dispose]() {} }) };
   const target = { address: `http://127.0.0.1:${port}`, token: undefined };
   const client = new AdminClient(target, host as never, new AbortController().signal);
-  return await (await client.ask("/", { method: "POST", body: body([new Uint8Array(5)]) })).json();
+  return await client.call("POST /api/v1/coordination/state", {
+    rawBody: body([new Uint8Array(5)]),
+  });
 }
 
 Deno.test("a stream is not sent in chunks of HTTP/1.1, which a node would buffer", async () => {

@@ -23,12 +23,12 @@ export interface OutageListener {
 }
 
 /**
- * Yields the items at `path` until the command's signal aborts.
+ * Yields the items of the stream that `open` requests, until the command's signal aborts.
  * @throws any error of the first request; later only `unauthenticated`.
  */
 export async function* following<T>(
   context: CommandContext<typeof adminOptions>,
-  path: string,
+  open: (client: AdminClient) => Promise<AsyncIterable<T>>,
   outages: OutageListener,
 ): AsyncGenerator<T> {
   const { runtime: { host }, signal } = context;
@@ -42,7 +42,7 @@ export async function* following<T>(
         await host.sleep(pauseMs, signal);
         client = await AdminClient.open(context).catch(() => client);
       }
-      items = await client.follow<T>(path);
+      items = await open(client);
       hasBegun = true;
       for await (const item of items) {
         if (isLost) outages.back?.();

@@ -1,5 +1,4 @@
-/** Finds out which release each node runs, also through a node that is too old to know. */
-import { releaseOfStats } from "../plugins/shared/node/release.ts";
+/** Finds out which release each node runs. */
 import type { AdminClient } from "./admin_client.ts";
 
 const concurrentRequests = 16;
@@ -13,8 +12,8 @@ export interface NodeRelease {
 
 /** Asks a node for its release. Undefined if it does not answer. */
 export function askRelease(client: AdminClient, id: string): Promise<number | undefined> {
-  const path = `/api/v1/cluster/nodes/${encodeURIComponent(id)}/stats`;
-  return client.get<{ release?: number }>(path, answerMs).then(releaseOfStats, () => undefined);
+  return client.call("GET /api/v1/cluster/nodes/:id/stats", { params: { id }, limitMs: answerMs })
+    .then((stats) => stats.release, () => undefined);
 }
 
 /** Fills in the unknown releases of the nodes that `canAnswer` selects. */

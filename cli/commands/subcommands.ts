@@ -1,9 +1,15 @@
 /** The common parts of `mycnet queues` and `mycnet workflows`. */
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { didYouMean } from "../../core/kernel/nearest.ts";
-import { AdminClient, adminOptions, explainMissingRoute } from "../admin_client.ts";
+import {
+  AdminClient,
+  adminOptions,
+  type CallArguments,
+  explainMissingRoute,
+} from "../admin_client.ts";
 import { type CommandContext, exitCodes } from "../command.ts";
 import { limitOf } from "./sessions/session_data.ts";
+import type { JsonRoute, ResultOf } from "../../plugins/admin_api.ts";
 
 export const listOptions = {
   ...adminOptions,
@@ -35,68 +41,57 @@ export function refuseOtherOptions(
   }
 }
 
-/** A command of the form `<command> <verb> <name> …`, whose routes are under its own name. */
+/** Calls a route of queues or workflows. */
+export async function ask<Name extends JsonRoute>(
+  context: ListContext,
+  name: Name,
+  ...input: CallArguments<Name>
+): Promise<ResultOf<Name>> {
+  const client = await AdminClient.open(context);
+  const command = name.split("/")[3];
+  return await client.withTimeout(limitMs).call(name, ...input).catch(
+    explainMissingRoute(`mycnet ${command}`),
+  );
+}
+
+/** Prints jobs or runs page by page, up to `--limit`. */
+export async function printPages<Row>(
+  context: ListContext,
+  readPage: (after: string, limit: number) => Promise<{ rows: readonly Row[]; next?: string }>,
+  showTable: (context: ListContext, rows: readonly Row[]) => void,
+): Promise<void> {
+  const { out, io } = context;
+  let left = limitOf(context);
+  let after = "";
+  while (!io.stdout.broken) {
+    const { rows, next } = await readPage(after, Math.min(left, 1000));
+    if (out.json) rows.forEach((it) => out.value(it));
+    else if (rows.length > 0) showTable(context, rows);
+    else if (after === "") out.note("None were found.");
+    if (next === undefined) return;
+    left -= rows.length;
+    after = next;
+    if (left === 0) return out.note("There may be more. Raise --limit.");
+  }
+}
+
+/** Says whether a request changed anything. One without an answer always does. */
+export function printChange(
+  { out }: ListContext,
+  answer: { readonly changed: boolean } | undefined,
+  [done, notDone]: readonly string[],
+): void {
+  const changed = answer?.changed ?? true;
+  if (out.json) out.value({ changed });
+  else out.note(changed ? done : notDone);
+}
+
+/** A command of the form `<command> <verb> <name> …`. */
 export class Subcommands {
   readonly #command: string;
 
   constructor(command: string) {
     this.#command = command;
-  }
-
-  /** Sends a request about the named queue or workflow or, without a path, about all. */
-  async ask<T>(
-    context: ListContext,
-    method: "GET" | "POST",
-    path?: string,
-    query: object = {},
-    body?: string,
-  ): Promise<T> {
-    const own = path === undefined ? "" : `/${encodeURIComponent(context.positionals[1])}/${path}`;
-    const given = Object.entries(query).filter(([, value]) => value !== undefined);
-    const url = `/api/v1/${this.#command}${own}?${new URLSearchParams(given)}`;
-    const headers = { "content-type": "application/json" };
-    // Nodes of an earlier release have the command, but not all of its routes.
-    const isBulk = path === "count" || path === "bulk";
-    const feature = ["mycnet", this.#command, context.positionals[0], isBulk && "--state"];
-    const response = await (await AdminClient.open(context))
-      .ask(url, { method, limitMs, ...(body && { body, headers }) })
-      .catch(explainMissingRoute(feature.filter(Boolean).join(" ")));
-    return response.status === 204 ? undefined as T : await response.json();
-  }
-
-  /** Prints the jobs or runs of a state page by page, up to `--limit`. */
-  async list<T>(
-    context: ListContext,
-    path: "jobs" | "runs",
-    state: string,
-    showTable: (context: ListContext, rows: readonly T[]) => void,
-  ): Promise<void> {
-    type Page = Record<typeof path, T[]> & { next?: string };
-    const { out, io } = context;
-    for (let [left, after] = [limitOf(context), ""]; !io.stdout.broken;) {
-      const query = { state, after, limit: Math.min(left, 1000) };
-      const { [path]: rows, next } = await this.ask<Page>(context, "GET", path, query);
-      if (out.json) rows.forEach((it) => out.value(it));
-      else if (rows.length > 0) showTable(context, rows);
-      else if (after === "") out.note("None were found.");
-      if (next === undefined) return;
-      [left, after] = [left - rows.length, next];
-      if (left === 0) return out.note("There may be more. Raise --limit.");
-    }
-  }
-
-  /** Posts to the verb's route, and says whether that changed anything. */
-  async change(
-    context: ListContext,
-    query: object,
-    [done, notDone]: readonly string[],
-    body?: string,
-  ): Promise<void> {
-    const { out, positionals: [verb] } = context;
-    const answer = await this.ask<{ changed: boolean }>(context, "POST", verb, query, body);
-    const changed = answer?.changed ?? true;
-    if (out.json) out.value({ changed });
-    else out.note(changed ? done : notDone);
   }
 
   usage(verbs: Verbs<never>): string[] {

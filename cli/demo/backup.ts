@@ -7,7 +7,6 @@ import { codeOf } from "../../core/kernel/errors.ts";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import { defineSession } from "../../core/kit/define_session.ts";
 import { untilAborted } from "../../core/kit/timeout.ts";
-import type { SessionPage } from "../../plugins/shared/backup/json.ts";
 import { download, upload } from "../commands/backup/transfer.ts";
 import { formatBytes } from "../commands/cp/progress.ts";
 import { DemoCluster, type DemoEnvironment, type Drill } from "./cluster.ts";
@@ -65,8 +64,10 @@ const drill: Drill<State> = {
     const admin = await cluster.admin("fir");
     await upload(admin, ReadableStream.from(file));
     say(`restore   into a new cluster of ${newIds.join(" and ")}`);
-    const path = `/api/v1/sessions/account/keys?states=true&limit=${keys.length}`;
-    const { sessions } = await admin.get<SessionPage>(path);
+    const { sessions } = await admin.call("GET /api/v1/sessions/:type/keys", {
+      params: { type: "account" },
+      query: { states: true, limit: keys.length },
+    });
     const balances = sessions.map((it) => (it.state as { balance: number }).balance);
     const total = balances.reduce((sum, it) => sum + it, 0);
     const changed = balances.filter((it) => it !== openingBalance).length;

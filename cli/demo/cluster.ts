@@ -201,12 +201,8 @@ export class DemoCluster<State = never> implements AsyncDisposable {
     blocked: { readonly apart: readonly string[]; readonly hosts?: readonly string[] },
   ): Promise<void> {
     await Promise.all(ids.map(async (id) => {
-      const answer = await (await this.admin(id)).ask("/api/v1/network/partition", {
-        method: "PUT",
-        headers: { "content-type": "application/json" },
-        body: JSON.stringify(blocked),
-      });
-      await answer.body?.cancel();
+      const admin = await this.admin(id);
+      await admin.call("PUT /api/v1/network/partition", { body: blocked });
     }));
   }
 

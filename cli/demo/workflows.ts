@@ -79,12 +79,11 @@ const drill: Drill<State> = {
       say(`orders    ${totals().booked} booked, ${totals().refunded} refunded`);
     };
     const enter = async (stage: Stage): Promise<void> => {
-      const response = await (await cluster.admin(shop)).ask("/services/outside/stage", {
-        method: "POST",
-        headers: { "content-type": "application/json" },
-        body: JSON.stringify(stage),
+      const admin = await cluster.admin(shop);
+      await admin.call("POST /services/:service/:method", {
+        params: { service: "outside", method: "stage" },
+        body: stage,
       });
-      await response.body?.cancel();
     };
 
     say(`starting three hosts, and ${customers} customers who decline every fifth order`);

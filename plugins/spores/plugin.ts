@@ -4,7 +4,7 @@
  */
 import { defaultSporeTableConfig as usual } from "@mycnet/protocols/spore";
 import { z } from "zod";
-import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
+import { adminRoutes } from "../../core/contracts/admin.ts";
 import { type Identity, identity, policy } from "../../core/contracts/identity.ts";
 import {
   type SporeExchange,
@@ -21,28 +21,29 @@ import { Divergence } from "./divergence.ts";
 import { SporePersistence } from "./persistence.ts";
 import { NodeSpores } from "./spores.ts";
 import { LatentTables } from "../shared/stores/latent_tables.ts";
-import { route, routeGroup } from "../shared/http/router.ts";
+import { type RawQueryInput, typedGroup, typedRoute } from "../shared/http/router.ts";
 
 /** Creates the admin routes. Their handlers are loaded with the first request. */
-function sporeRoutes(
+export function sporeRoutes(
   node: Spores,
   exchanges: Iterable<SporeExchange>,
   identity: Identity,
-): AdminRoutes {
+) {
   const path = "/api/v1/spores";
   const handlers = () => import("./routes.ts");
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Shows the spore tiers and the nodes they list.",
       view: "spores",
       handler: async () =>
         (await handlers()).overview(node, [...exchanges], identity.credentials !== undefined),
     }),
-    route("GET", `${path}/explain`, {
+    typedRoute("GET", `${path}/explain`, {
       summary: "Explains which spore won for a ?subject=.",
-      handler: async ({ query }) => (await handlers()).explain(node, query.subject ?? ""),
+      handler: async ({ query }: RawQueryInput<"subject">) =>
+        (await handlers()).explain(node, query.subject ?? ""),
     }),
-    route("POST", `${path}/exchange`, {
+    typedRoute("POST", `${path}/exchange`, {
       summary: "Triggers a spore exchange now.",
       handler: async ({ request }) => (await handlers()).exchangeNow(exchanges, request.signal),
     }),

@@ -38,6 +38,9 @@ const layers: readonly Layer[] = [
   { name: "templates", holds: /^cli\/new\/templates\//, packages: ["*"] },
 ];
 
+const adminApi = "plugins/admin_api.ts";
+const dashboardTypes = "plugins/operations/admin/dashboard/types.ts";
+
 /** The Node object and its factory. A plugin uses capabilities instead. */
 const nodeObject = /^core\/node\/(node|create_node|public)\.ts$/;
 
@@ -172,6 +175,10 @@ export function checkLayers(
         say(`imports "${target}" by path: a template uses only public exports`);
       } else if (file.path.startsWith("cli/new/") && layers[below]?.name === "templates") {
         continue; // As text.
+      } else if (target === adminApi && !typeOnly) {
+        say(`loads "${target}": use \`import type\``);
+      } else if (target === adminApi && file.path === dashboardTypes) {
+        continue; // The dashboard is a client of every plugin.
       } else if (below > layer) {
         say(`imports "${target}" from a higher layer: pass it in from there, or move it down`);
       } else if (/^plugins\/(?!conformance\/)/.test(file.path) && nodeObject.test(target)) {

@@ -1,7 +1,6 @@
 /** Backups in S3, as the commands name them: an object ends in `.backup`, and all else is a prefix. */
 import { existsSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import type { ClusterView } from "../../../core/contracts/views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { formatIssues } from "../../../core/kit/parsing.ts";
 import { magic } from "../../../plugins/shared/backup/file.ts";
@@ -57,7 +56,7 @@ export async function saveObject(
   const client = await openS3(context);
   let location = parseS3Url(url);
   if (!namesObject(url)) {
-    const { cluster } = await admin.get<ClusterView>("/api/v1/cluster");
+    const { cluster } = await admin.call("GET /api/v1/cluster");
     location = inPrefix(location, backupName(cluster, host.wallTime()));
   } else if (!await isBackupOrMissing(downloadObject(client, location, signal))) {
     throw new MycnetError("usage", `${url} exists and is not a backup: name another object`);

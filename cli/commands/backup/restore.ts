@@ -1,12 +1,12 @@
 /** `mycnet restore`. */
-import type { RestoredData } from "../../../core/contracts/backups.ts";
+import type { RestoredData, RestoreReport } from "../../../core/contracts/backups.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 import { progressBar, showSummary } from "./display.ts";
 import { chunksOf, sizeOf } from "./source.ts";
-import { type Restored, stalledMs, upload } from "./transfer.ts";
+import { stalledMs, upload } from "./transfer.ts";
 
 function namesOf(data: readonly RestoredData[]): string {
   return printable(
@@ -16,7 +16,7 @@ function namesOf(data: readonly RestoredData[]): string {
 
 function showConsequences(
   out: Output,
-  { leftAlone = [], warnings = [] }: Restored,
+  { leftAlone, warnings }: RestoreReport,
   label = "Left alone",
 ): void {
   if (leftAlone.length > 0) out.line(`${label}: ${namesOf(leftAlone)}.`);
@@ -24,7 +24,7 @@ function showConsequences(
 }
 
 /** Prints the report of a dry run, and returns the exit code. */
-function showDryRun(out: Output, report: Restored): number {
+function showDryRun(out: Output, report: RestoreReport): number {
   const { checks = [], replaced = [] } = report;
   const hasFailed = checks.some((it) => it.outcome === "failed");
   showSummary(out, "Checked", report);
@@ -86,7 +86,7 @@ export const restore: Command = defineCommand({
     }
     const client = await AdminClient.open(context);
     if (unpause) {
-      await client.ask("/api/v1/backup/unpause", { method: "POST", limitMs: stalledMs })
+      await client.call("POST /api/v1/backup/unpause", { limitMs: stalledMs })
         .catch(explainMissingRoute("mycnet restore"));
       if (out.json) out.value({ paused: false });
       else out.note("Timers, queues and cron jobs are running.");

@@ -2,7 +2,6 @@
 import { textOf } from "@mycnet/protocols/text";
 import type {
   BackupOptions,
-  BackupSummary,
   RestoreOptions,
   RestoreReport,
 } from "../../../core/contracts/backups.ts";
@@ -10,8 +9,8 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { readParts } from "../../../plugins/shared/backup/file.ts";
 import { type AdminClient, explainMissingRoute } from "../../admin_client.ts";
 import { bodyOf } from "../../sized_body.ts";
+import type { QueryOf } from "../../../plugins/admin_api.ts";
 
-const path = "/api/v1/backup";
 /** How long a node may take to start a backup, or to send its next part, in ms. */
 export const stalledMs: number = 3 * 60_000;
 /** How long an upload may take, in ms. */
@@ -27,7 +26,7 @@ export async function* download(
   client: AdminClient,
   { onProgress, onOmitted }: DownloadOptions = {},
 ): AsyncGenerator<Uint8Array> {
-  const { body, headers } = await client.ask(path, { limitMs: stalledMs })
+  const { body, headers } = await client.request("GET /api/v1/backup", { limitMs: stalledMs })
     .catch(explainMissingRoute("mycnet backup"));
   const total = Number(headers.get("mycnet-sessions"));
   const omitted = headers.get("mycnet-omitted-types");
@@ -46,9 +45,6 @@ export async function* download(
   }
 }
 
-/** The result of a restore. A node of release 4 sends only the summary. */
-export type Restored = BackupSummary & Partial<RestoreReport>;
-
 /** Uploads a file, and waits until it is restored. @param size that of the file, if it is known. */
 export async function upload(
   client: AdminClient,
@@ -56,16 +52,17 @@ export async function upload(
   { types, key, overwrite = false, paused = false, dryRun, onProgress, signal }: RestoreOptions =
     {},
   size?: number,
-): Promise<Restored> {
-  const query = new URLSearchParams({ overwrite: `${overwrite}`, paused: `${paused}` });
-  if (types !== undefined) query.set("types", types.join(","));
-  // Only if it is set, because a node of release 4 refuses the parameter.
-  if (dryRun) query.set("dryRun", "true");
-  if (key !== undefined) query.set("key", key);
+): Promise<RestoreReport> {
+  const query: QueryOf<"POST /api/v1/backup/restore"> = {
+    overwrite,
+    paused,
+    dryRun,
+    key,
+    types: types?.join(","),
+  };
   // A node that refuses an upload may close the connection before its reason can be read.
-  await client.get(`${path}/restore?${query}`)
-    .catch(explainMissingRoute("mycnet restore"))
-    .catch(explainMissingDryRun);
+  await client.call("GET /api/v1/backup/restore", { query })
+    .catch(explainMissingRoute("mycnet restore"));
   let unreadable: unknown;
   async function* checked() {
     try {
@@ -74,10 +71,9 @@ export async function upload(
       throw unreadable = error;
     }
   }
-  type Item = { restored: Restored } | { done: number; total: number };
-  const items = await client.follow<Item>(`${path}/restore?${query}`, {
-    method: "POST",
-    body: bodyOf(ReadableStream.from(checked()), size),
+  const items = await client.follow("POST /api/v1/backup/restore", {
+    query,
+    rawBody: bodyOf(ReadableStream.from(checked()), size),
     headers: { "content-type": "application/octet-stream" },
     limitMs: uploadMs,
   }).catch((error) => Promise.reject(unreadable ?? error));
@@ -90,13 +86,5 @@ export async function upload(
     remedy: dryRun
       ? "Nothing was changed."
       : "Run it again, or restore another file with --overwrite. Until then, the data that it restores may not be served.",
-  });
-}
-
-function explainMissingDryRun(cause: unknown): never {
-  if (!textOf(cause).includes('key: "dryRun"')) throw cause;
-  throw new MycnetError("not_found", "this node runs an older release, which has no dry runs", {
-    cause,
-    remedy: "Nothing was changed. Ask an up-to-date node with --node or --admin.",
   });
 }

@@ -1,7 +1,6 @@
 /** `mycnet config`: reads, changes and compares the configuration of running nodes. */
 import { textOf } from "@mycnet/protocols/text";
-import type { NodeHealth } from "../../../core/contracts/telemetry.ts";
-import type { ClusterView, ConfigView } from "../../../core/contracts/views.ts";
+import type { ConfigView } from "../../../core/contracts/views.ts";
 import { isRecord } from "../../../core/kernel/plugins_config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
@@ -13,8 +12,6 @@ import { jsonOr } from "../../../core/kit/parsing.ts";
 import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts";
 
 const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-node]"];
-
-const pathOf = (node: string) => `/api/v1/cluster/nodes/${encodeURIComponent(node)}`;
 
 function valueAt(config: unknown, key: string): unknown {
   return key.split(/(?<!^plugins\.mycnet)\./).reduce((value, part) => {
@@ -46,7 +43,7 @@ function pendingText({ key, reason, isOverride }: Pending[number]): string {
 
 /** A node knows only the last file that it has accepted. */
 async function warnOfRefusedFile(client: AdminClient, out: Output): Promise<void> {
-  const { node } = await client.get<{ node: NodeHealth }>("/api/v1/network/health");
+  const { node } = await client.call("GET /api/v1/network/health");
   const problem = node.reports.node?.reason;
   if (problem !== undefined) out.note(`This is the node's last valid file: ${printable(problem)}.`);
 }
@@ -127,9 +124,10 @@ export const config: Command = defineCommand({
     const value = verb === "set" ? parseValue(words[1]) : undefined;
     const actsOnNode = !reads && !all && target === undefined;
     const client = await AdminClient.open(context, { actsOnNode });
-    const { seenFrom, nodes } = await client.get<ClusterView>("/api/v1/cluster");
+    const { seenFrom, nodes } = await client.call("GET /api/v1/cluster");
     const node = target ?? seenFrom;
-    const read = (id: string) => client.get<ConfigView>(`${pathOf(id)}/config`);
+    const read = (id: string) =>
+      client.call("GET /api/v1/cluster/nodes/:id/config", { params: { id } });
     if (reads) {
       const { declared, running, pending = [] } = await read(node);
       const word = words.at(0);
@@ -146,10 +144,10 @@ export const config: Command = defineCommand({
     // others.
     const others = all ? live.map((it) => it.id).filter((it) => it !== node) : [];
     for (const id of [...others, node]) {
-      const { pending = [] } = await client.post<Pick<ConfigView, "pending">>(
-        `${pathOf(id)}/actions`,
-        { do: "config", key, value },
-      );
+      const { pending = [] } = await client.call("POST /api/v1/cluster/nodes/:id/actions", {
+        params: { id },
+        body: { do: "config", key, value },
+      });
       printChange(out, { node: id, key, isSet: verb === "set" }, pending);
     }
     return exitCodes.ok;

@@ -10,6 +10,7 @@ import { type Command, type CommandContext, defineCommand, keyValue } from "../.
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
 import { releaseOfTags } from "../../../plugins/shared/node/release.ts";
 import { type NodeRelease, withReleases } from "../../releases.ts";
+import type { BodyOf, ItemOf } from "../../../plugins/admin_api.ts";
 
 const stateStyles: Readonly<Record<NodeState, Style>> = {
   alive: "green",
@@ -60,14 +61,15 @@ export const members: Command = defineCommand({
     const { out, options, positionals: [id] } = context;
     const client = await AdminClient.open(context);
     if (id !== undefined) {
-      out.value(await client.get(`/api/v1/network/members/${encodeURIComponent(id)}`));
+      out.value(await client.call("GET /api/v1/network/members/:id", { params: { id } }));
       return exitCodes.ok;
     }
-    const found = await client.get<{ members: readonly Member[] }>("/api/v1/network/members");
+    const found = await client.call("GET /api/v1/network/members");
     const listed = found.members
       .filter((it) => options.state === undefined || it.state === options.state)
       .toSorted((a, b) => a.id < b.id ? -1 : 1)
       .map((it) => ({ ...it, release: it.node && releaseOfTags(it.tags) }));
+    // The release is left out of tags that are too long.
     const shown = await withReleases(client, listed, (it) => !!it.node && it.state === "alive");
     if (out.json) out.value({ members: shown });
     else {
@@ -81,13 +83,6 @@ export const members: Command = defineCommand({
   },
 });
 
-/** The response of the rtt route. */
-interface Distance {
-  readonly from: string;
-  readonly to: string;
-  readonly distanceMs: number;
-}
-
 export const rtt: Command = defineCommand({
   summary: "Estimate the round-trip time between two members.",
   usage: ["rtt <a> [b] [options]"],
@@ -100,9 +95,10 @@ export const rtt: Command = defineCommand({
     const { out, positionals: [a, b] } = context;
     if (a === undefined) throw new MycnetError("usage", "name a member: mycnet rtt <a> [b]");
     const client = await AdminClient.open(context);
-    const other = b ?? (await client.get<{ node: string }>("/api/v1/network/gossip")).node;
-    const search = new URLSearchParams({ from: a, to: other });
-    const found = await client.get<Distance>(`/api/v1/network/gossip/rtt?${search}`);
+    const other = b ?? (await client.call("GET /api/v1/network/gossip")).node;
+    const found = await client.call("GET /api/v1/network/gossip/rtt", {
+      query: { from: a, to: other },
+    });
     if (out.json) out.value(found);
     else out.line(`${found.from} to ${found.to}: ${found.distanceMs.toFixed(3)} ms`);
     return exitCodes.ok;
@@ -127,10 +123,12 @@ export const event: Command = defineCommand({
     const { out, options, positionals: [name, payload = ""] } = context;
     if (name === undefined) throw new MycnetError("usage", "name the event: mycnet event <name>");
     const client = await AdminClient.open(context);
-    const sent = await client.post("/api/v1/network/gossip/event", {
-      name,
-      payload,
-      coalesce: !options["no-coalesce"],
+    const sent = await client.call("POST /api/v1/network/gossip/event", {
+      body: {
+        name,
+        payload,
+        coalesce: !options["no-coalesce"],
+      },
     });
     if (out.json) out.value(sent);
     else out.note(`Sent the event ${JSON.stringify(name)}.`);
@@ -161,15 +159,9 @@ const specs = {
   },
 } as const;
 
-/** One reply, as the endpoint sends it. */
-interface Reply {
-  readonly kind: "ack" | "response";
-  readonly from: string;
-  readonly payload?: string;
-  readonly payloadBase64?: string;
-}
-
-function bodyOf({ options, positionals }: CommandContext<typeof specs>): Record<string, unknown> {
+function bodyOf(
+  { options, positionals }: CommandContext<typeof specs>,
+): BodyOf<"POST /api/v1/network/gossip/query"> {
   const [name, payload = ""] = positionals;
   if (name === undefined) throw new MycnetError("usage", "name the query: mycnet query <name>");
   const { to, tag, ack, timeout } = options;
@@ -203,10 +195,9 @@ export const query: Command = defineCommand({
     const { io, out, signal } = context;
     const body = bodyOf(context);
     const client = await AdminClient.open(context);
-    const response = await client.ask("/api/v1/network/gossip/query", {
-      method: "POST",
-      body: JSON.stringify(body),
-      headers: { accept: "text/event-stream", "content-type": "application/json" },
+    const response = await client.request("POST /api/v1/network/gossip/query", {
+      body,
+      headers: { accept: "text/event-stream" },
     });
     let responses = 0, acks = 0;
     try {
@@ -214,7 +205,7 @@ export const query: Command = defineCommand({
         if (name === "error") throw failure(data);
         if (name === "end") break;
         if (name !== "item") continue;
-        const reply = JSON.parse(data) as Reply;
+        const reply = JSON.parse(data) as ItemOf<"POST /api/v1/network/gossip/query">;
         if (reply.kind === "ack") acks++;
         else responses++;
         if (out.json) out.line(data);
@@ -236,7 +227,6 @@ export const query: Command = defineCommand({
   },
 });
 
-const path = "/api/v1/network/gossip/keyring";
 const operations = ["list", "install", "use", "remove"] as const;
 
 function show(reply: KeyringReply, operation: string, out: Output): void {
@@ -273,12 +263,13 @@ export const keyring: Command = defineCommand({
   maxPositionals: 2,
   options: adminOptions,
   async run(context) {
-    const { out, positionals: [operation = "list", key] } = context;
-    if (!(operations as readonly string[]).includes(operation)) {
-      const hint = didYouMean(operation, operations);
+    const { out, positionals: [word = "list", key] } = context;
+    const operation = operations.find((it) => it === word);
+    if (operation === undefined) {
+      const hint = didYouMean(word, operations);
       throw new MycnetError(
         "usage",
-        `keyring ${operation}: expected ${operations.join(", ")}${hint}`,
+        `keyring ${word}: expected ${operations.join(", ")}${hint}`,
       );
     }
     if (operation === "list" && key !== undefined) {
@@ -289,8 +280,8 @@ export const keyring: Command = defineCommand({
     }
     const client = await AdminClient.open(context);
     const reply = operation === "list"
-      ? await client.get<KeyringReply>(path)
-      : await client.post<KeyringReply>(path, { operation, key });
+      ? await client.call("GET /api/v1/network/gossip/keyring")
+      : await client.call("POST /api/v1/network/gossip/keyring", { body: { operation, key } });
     if (out.json) out.value(reply);
     else show(reply, operation, out);
     const complete = reply.replies === reply.members && Object.keys(reply.failures).length === 0;
@@ -315,8 +306,10 @@ export const forceLeave: Command = defineCommand({
       throw new MycnetError("usage", "name the member: mycnet force-leave <id>");
     }
     const client = await AdminClient.open(context, { actsOnNode: true });
-    const body = { id, prune: options.prune };
-    const done = await client.post("/api/v1/network/gossip/force-leave", body);
+
+    const done = await client.call("POST /api/v1/network/gossip/force-leave", {
+      body: { id, prune: options.prune },
+    });
     if (out.json) out.value(done);
     else out.note(`Marked ${id} as left.`);
     return exitCodes.ok;

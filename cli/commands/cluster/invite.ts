@@ -9,8 +9,6 @@ import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts
 import { type Output, printable } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 
-const path = "/api/v1/network/invitations";
-
 function show(all: readonly Invitation[], nowMs: number, out: Output): void {
   if (all.length === 0) {
     return out.note("There are no join tokens. Create one with `mycnet invite`.");
@@ -97,25 +95,29 @@ export const invite: Command = defineCommand({
     }
     const client = await AdminClient.open(context);
     if (options.list) {
-      const all = await client.get<{ readonly invitations: readonly Invitation[] }>(path);
+      const all = await client.call("GET /api/v1/network/invitations");
       if (out.json) out.value(all);
       else show(all.invitations, runtime.host.wallTime(), out);
       return exitCodes.ok;
     }
     if (revoke !== undefined) {
       const token = revoke.startsWith("mycnet_") ? parseToken(revoke).id.toHex() : revoke;
-      const revoked = await client.post<Invitation>(`${path}/revoke`, { token });
+      const revoked = await client.call("POST /api/v1/network/invitations/revoke", {
+        body: { token },
+      });
       if (out.json) out.value(revoked);
       else out.note(`Revoked ${printable(token)}.`);
       return exitCodes.ok;
     }
-    const made = await client.post<Invitation & { readonly token: string }>(path, {
-      ...(type === undefined ? {} : { type }),
-      ...(id === undefined ? {} : { id }),
-      ...(uses === undefined ? {} : { uses: Number(uses) }),
-      ...(tag.length === 0 ? {} : { tags: tagsIn(tag) }),
-      ...(expires === undefined ? {} : { expires }),
-      ...(address.length === 0 ? {} : { addresses: address }),
+    const made = await client.call("POST /api/v1/network/invitations", {
+      body: {
+        type: nodeTypes.find((it) => it === type),
+        id,
+        uses: uses === undefined ? undefined : Number(uses),
+        tags: tag.length === 0 ? undefined : tagsIn(tag),
+        expires,
+        addresses: address.length === 0 ? undefined : address,
+      },
     });
     if (out.json) out.value(made);
     else {

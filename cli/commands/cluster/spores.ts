@@ -2,12 +2,10 @@
  * `mycnet spores`: shows a node's spores (signed replicated records) and explains their conflicts.
  */
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Explanation, SessionView, SporesView } from "../../../plugins/spores/routes.ts";
+import type { SporesView } from "../../../plugins/spores/routes.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
-
-const path = "/api/v1/spores";
 
 const verdicts = {
   tier: "lost to a higher tier",
@@ -20,7 +18,7 @@ const verdicts = {
 const timeOf = (ms: number) => new Date(ms).toISOString().slice(0, 23).replace("T", " ");
 
 async function show(client: AdminClient, out: Output): Promise<void> {
-  const view = await client.get<SporesView>(path);
+  const view = await client.call("GET /api/v1/spores");
   if (out.json) return out.value(view);
   out.table(
     ["TIER", "SPORES", "VALIDATION", "EXCHANGE"],
@@ -59,10 +57,9 @@ async function show(client: AdminClient, out: Output): Promise<void> {
 }
 
 async function explain(client: AdminClient, out: Output, subject: string): Promise<void> {
-  const query = new URLSearchParams({ subject });
-  const { subjects, more } = await client.get<{ subjects: Explanation[]; more: number }>(
-    `${path}/explain?${query}`,
-  );
+  const { subjects, more } = await client.call("GET /api/v1/spores/explain", {
+    query: { subject },
+  });
   if (out.json) return out.value({ subjects, more });
   const rows = subjects.flatMap(({ key, says, spores }) =>
     spores.map(({ tier, origin, clock, sequence, trust, hash, lostBy }, at): Cell[] => [
@@ -77,8 +74,7 @@ async function explain(client: AdminClient, out: Output, subject: string): Promi
 
 /** Runs an exchange on every tier. @returns true if none failed and nothing was refused. */
 async function exchange(client: AdminClient, out: Output): Promise<boolean> {
-  const answer = await client.ask(`${path}/exchange`, { method: "POST", limitMs: 60_000 });
-  const { sessions } = await answer.json() as { sessions: SessionView[] };
+  const { sessions } = await client.call("POST /api/v1/spores/exchange", { limitMs: 60_000 });
   if (out.json) out.value({ sessions });
   else {
     const rows = sessions.flatMap((it): Cell[][] =>

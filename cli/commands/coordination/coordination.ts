@@ -1,6 +1,6 @@
 /** `mycnet coordination` and `mycnet cron`: the cluster's Raft group and its cron jobs. */
 import type { CoordinationStatus } from "../../../core/contracts/coordination.ts";
-import type { CronRecord, CronRun } from "../../../core/contracts/cron.ts";
+import type { CronRun } from "../../../core/contracts/cron.ts";
 import { isManual } from "../../../plugins/shared/coordination/cron_requests.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
@@ -17,10 +17,10 @@ import { formatTimeSpan } from "../../time_span.ts";
 
 /** The timeout for transferring the coordination state, in ms. */
 const stateTimeoutMs = 600_000;
-const path = "/api/v1/coordination";
+const untilSettled = { query: { wait: true }, limitMs: stateTimeoutMs };
 
 async function show(client: AdminClient, out: Output): Promise<number> {
-  const status = await client.get<CoordinationStatus>(path);
+  const status = await client.call("GET /api/v1/coordination");
   const { leader, voters, learners, spare, term } = status;
   if (out.json) out.value(status);
   else {
@@ -68,11 +68,41 @@ function showDatacenters(out: Output, { voters, datacenters = [] }: Coordination
 }
 
 async function backup(client: AdminClient, out: Output, file: string): Promise<number> {
-  const { body } = await client.ask(`${path}/state`, { limitMs: stateTimeoutMs });
+  const { body } = await client.request("GET /api/v1/coordination/state", {
+    limitMs: stateTimeoutMs,
+  });
   await writeFileAtomic(file, body!, privateMode, `${Deno.pid}`);
   if (out.json) out.value({ file });
   else out.note(`Saved the coordination state to ${file}.`);
   return exitCodes.ok;
+}
+
+async function restore(client: AdminClient, out: Output, file: string): Promise<number> {
+  const rawBody = bodyOf((await Deno.open(file)).readable, await sizeOfFile(file));
+  const restored = await client.call("POST /api/v1/coordination/state", {
+    ...untilSettled,
+    rawBody,
+  })
+    .catch((error) => {
+      if (!isKeyMissing(error)) throw error;
+      throw new MycnetError(error.code, `${file}: ${error.message}`, {
+        remedy: "Add the key that the backup was made with to the node's state keys, after its " +
+          "own, and restart the node.",
+      });
+    });
+  announceNewGroup(out, restored.formerMembers);
+  printLostWrites(out, await client.call("GET /api/v1/spores"), restored);
+  return exitCodes.ok;
+}
+
+function announceNewGroup(out: Output, formerMembers: readonly string[] = []): void {
+  out.note(
+    "Started a new Raft group on this node. The others will join it: see `mycnet coordination`.",
+  );
+  out.note("Locks and elections are blocked for about 15 s, until the old leases have expired.");
+  if (formerMembers.length === 0) return;
+  const nodes = printable(formerMembers.join(", "));
+  out.note(`Warning: ${nodes} may still be in the old Raft group, whose writes will be lost.`);
 }
 
 async function bootstrap(client: AdminClient, out: Output, yes: boolean): Promise<number> {
@@ -83,7 +113,7 @@ async function bootstrap(client: AdminClient, out: Output, yes: boolean): Promis
         "If it never had one, add --yes, on one node only.",
     });
   }
-  const answer = await (await client.ask(`${path}/state/bootstrap`, { method: "POST" })).json();
+  const answer = await client.call("POST /api/v1/coordination/state/bootstrap");
   if (out.json) out.value(answer);
   else out.note("Bootstrapped the Raft group on this node. The other full nodes join it.");
   return exitCodes.ok;
@@ -142,29 +172,10 @@ export const coordination: Command = defineCommand({
           "it does not have would be lost. To proceed, add --yes.",
       });
     }
-    const at = operation === "recover" ? `${path}/state/recover` : `${path}/state`;
-    const body = operation === "recover"
-      ? undefined
-      : bodyOf((await Deno.open(named!)).readable, await sizeOfFile(named!));
-    const answer = await client.ask(`${at}?wait`, { method: "POST", body, limitMs: stateTimeoutMs })
-      .catch((error) => {
-        if (named === undefined || !isKeyMissing(error)) throw error;
-        throw new MycnetError(error.code, `${named}: ${error.message}`, {
-          remedy: "Add the key that the backup was made with to the node's state keys, after its " +
-            "own, and restart the node.",
-        });
-      });
-    out.note(
-      "Started a new Raft group on this node. The others will join it: see `mycnet coordination`.",
-    );
-    out.note("Locks and elections are blocked for about 15 s, until the old leases have expired.");
-    const restored = await answer.json();
-    if (restored.formerMembers?.length > 0) {
-      const nodes = printable(restored.formerMembers.join(", "));
-      out.note(`Warning: ${nodes} may still be in the old Raft group, whose writes will be lost.`);
-    }
-    if (operation === "restore") printLostWrites(out, await client.get("/api/v1/spores"), restored);
-    else if (out.json) out.value(restored);
+    if (named !== undefined) return await restore(client, out, named);
+    const recovered = await client.call("POST /api/v1/coordination/state/recover", untilSettled);
+    announceNewGroup(out, recovered.formerMembers);
+    if (out.json) out.value(recovered);
     return exitCodes.ok;
   },
 });
@@ -193,7 +204,7 @@ export const cron: Command = defineCommand({
     const misuse = new MycnetError("usage", "to start a job, use: mycnet cron run <job>");
     if (job !== undefined || options.detach || options.timeout !== undefined) throw misuse;
     const client = await AdminClient.open(context);
-    const { jobs } = await client.get<{ jobs: CronRecord[] }>("/api/v1/coordination/jobs");
+    const { jobs } = await client.call("GET /api/v1/coordination/jobs");
     const shown = jobs.filter((it) => name === undefined || it.name === name);
     if (name !== undefined && shown.length === 0) {
       if (name === "run") throw misuse; // Checked this late because a job may be named "run".

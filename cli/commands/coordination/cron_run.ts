@@ -6,7 +6,6 @@ import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_clie
 import type { CommandContext, OptionSpecs } from "../../command.ts";
 import { exitCodes, printable, printableJson } from "../../output.ts";
 
-const path = "/api/v1/coordination/jobs/run";
 /** How long one request waits for the end of the run, in ms. */
 const pollMs = 15_000;
 /** How long the node may take to answer, in ms: it may have to wait for a quorum several times. */
@@ -48,7 +47,10 @@ export async function runJob(
   const limitMs = timeout === undefined ? Infinity : parseDuration(timeout, "--timeout");
   const client = await AdminClient.open(context);
   const title = `Job ${printableJson(job)}`;
-  let { run } = await client.post<{ run: CronRun }>(path, { job }, responseTimeoutMs)
+  let { run } = await client.call("POST /api/v1/coordination/jobs/run", {
+    body: { job },
+    limitMs: responseTimeoutMs,
+  })
     .catch(explainMissingRoute("mycnet cron run"));
   const untilMs = host.now() + limitMs;
   if (!detach && !out.json && run.state === "running") {
@@ -63,8 +65,10 @@ export async function runJob(
       } is still running on ${run.node} after ${timeout}`;
       throw new MycnetError("timeout", message, { remedy });
     }
-    const query = new URLSearchParams({ job, at: `${run.at}`, waitMs: `${waitMs}` });
-    ({ run } = await client.get<{ run: CronRun }>(`${path}?${query}`, responseTimeoutMs).catch(
+    ({ run } = await client.call("GET /api/v1/coordination/jobs/run", {
+      query: { job, at: run.at, waitMs },
+      limitMs: responseTimeoutMs,
+    }).catch(
       (cause) => {
         if (!(cause instanceof MycnetError)) throw cause;
         throw new MycnetError(cause.code, cause.message, { cause, remedy });

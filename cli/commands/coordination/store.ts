@@ -1,9 +1,8 @@
 /** `mycnet store`: reads and changes shared stores through a running node. */
 import { textOf } from "@mycnet/protocols/text";
 import { parseJson } from "../../../plugins/shared/http/json_values.ts";
-import type { ClusterView } from "../../../core/contracts/views.ts";
-import { maxPageRecords, type WriteReceipt } from "../../../plugins/data/stores/routes/messages.ts";
-import type { JsonRecord, RecordPage } from "../../../plugins/shared/views/store_views.ts";
+import { maxPageRecords } from "../../../plugins/data/stores/routes/messages.ts";
+import type { JsonRecord } from "../../../plugins/shared/views/store_views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
@@ -56,15 +55,8 @@ interface Operation {
   run(context: Context, ...args: string[]): Promise<void>;
 }
 
-/** The path of a route. Parameters that are undefined or false are left out. */
-function pathOf(
-  { options: { latent } }: Context,
-  route: string,
-  query: Readonly<Record<string, string | boolean | undefined>>,
-): string {
-  const given = Object.entries(query).filter(([, it]) => it !== undefined && it !== false);
-  const search = new URLSearchParams(given.map(([name, it]) => [name, `${it}`]));
-  return `/api/v1/stores/${latent ? "latent" : "primary"}/${route}?${search}`;
+function tierOf({ options }: Context): "latent" | "primary" {
+  return options.latent ? "latent" : "primary";
 }
 
 async function listStores(context: Context): Promise<void> {
@@ -72,10 +64,10 @@ async function listStores(context: Context): Promise<void> {
   const extra = Object.keys(storeOptions).find((it) => options[it as keyof typeof storeOptions]);
   if (extra) throw new MycnetError("usage", `store list --${extra}: name the store`);
   const client = await AdminClient.open(context);
-  const { seenFrom } = await client.get<ClusterView>("/api/v1/cluster");
-  const view = await client.get<{ stores: { name: string; size: number }[] }>(
-    `/api/v1/cluster/nodes/${encodeURIComponent(seenFrom)}/stores`,
-  );
+  const { seenFrom } = await client.call("GET /api/v1/cluster");
+  const view = await client.call("GET /api/v1/cluster/nodes/:id/stores", {
+    params: { id: seenFrom },
+  });
   const stores = view.stores.map(({ name, size }) => ({ name, keys: size }));
   if (out.json) out.value({ stores });
   else if (stores.length === 0) {
@@ -93,8 +85,9 @@ async function list(context: Context, store?: string): Promise<void> {
   const shown = (it: JsonRecord) => it.error ? `(${it.error})` : printableJson(it.value);
   let { after } = context.options;
   do {
-    const query = { store, prefix, after, limit, values };
-    const page = await client.get<RecordPage>(pathOf(context, "records", query));
+    const page = await client.call(`GET /api/v1/stores/${tierOf(context)}/records`, {
+      query: { store, prefix, after, limit, values: values || undefined },
+    });
     if (out.json) out.value(page);
     else if (page.records.length === 0) out.note(`No keys found in store ${printableJson(store)}.`);
     else {
@@ -113,7 +106,9 @@ async function list(context: Context, store?: string): Promise<void> {
 
 async function get(context: Context, store: string, key: string): Promise<void> {
   const client = await AdminClient.open(context);
-  const record = await client.get<JsonRecord>(pathOf(context, "record", { store, key }));
+  const record = await client.call(`GET /api/v1/stores/${tierOf(context)}/record`, {
+    query: { store, key },
+  });
   context.out.value(context.out.json ? record : record.value);
 }
 
@@ -135,12 +130,10 @@ async function set(context: Context, store: string, key: string, value: string):
   const { out, options: { expect, force, ttl } } = context;
   const body = await valueText(context, value);
   const client = await AdminClient.open(context);
-  const response = await client.ask(pathOf(context, "record", { store, key, expect, force, ttl }), {
-    method: "PUT",
-    body,
-    headers: { "content-type": "application/json" },
+  const receipt = await client.call(`PUT /api/v1/stores/${tierOf(context)}/record`, {
+    query: { store, key, expect, force: force || undefined, ttl },
+    rawBody: body,
   });
-  const receipt: WriteReceipt = await response.json();
   if (out.json) return out.value(receipt);
   out.line(`Set ${printableJson(key)} at revision ${receipt.revision}.`);
   if (receipt.validated || force) return;
@@ -150,8 +143,9 @@ async function set(context: Context, store: string, key: string, value: string):
 async function remove(context: Context, store: string, key: string): Promise<void> {
   const { out, options: { expect } } = context;
   const client = await AdminClient.open(context);
-  const path = pathOf(context, "record", { store, key, expect });
-  const result: { existed: boolean } = await (await client.ask(path, { method: "DELETE" })).json();
+  const result = await client.call(`DELETE /api/v1/stores/${tierOf(context)}/record`, {
+    query: { store, key, expect },
+  });
   if (out.json) out.value(result);
   else if (result.existed) out.line(`Deleted ${printableJson(key)}.`);
   else out.line(`${printableJson(key)} did not exist.`);
@@ -159,7 +153,14 @@ async function remove(context: Context, store: string, key: string): Promise<voi
 
 async function watch(context: Context, store: string, key?: string): Promise<void> {
   const { prefix, latent } = context.options;
-  await watchStore(context, pathOf(context, "watch", { store, key, prefix }), latent);
+  await watchStore(
+    context,
+    (client) =>
+      client.follow(`GET /api/v1/stores/${tierOf(context)}/watch`, {
+        query: { store, key, prefix },
+      }),
+    latent,
+  );
 }
 
 const operations = new Map<string, Operation>([

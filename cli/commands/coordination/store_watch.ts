@@ -1,6 +1,6 @@
 /** `mycnet store watch`: prints a store's values and then each change, across reconnects. */
 import type { WatchItem } from "../../../plugins/data/stores/routes/messages.ts";
-import type { adminOptions } from "../../admin_client.ts";
+import type { AdminClient, adminOptions } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { following } from "../../following.ts";
 import { printable, printableJson } from "../../output.ts";
@@ -51,7 +51,7 @@ function lineOf(change: Change): string {
  */
 export async function watchStore(
   context: CommandContext<typeof adminOptions>,
-  path: string,
+  open: (client: AdminClient) => Promise<AsyncIterable<WatchItem>>,
   isLatent: boolean,
 ): Promise<void> {
   const { io, out } = context;
@@ -60,7 +60,7 @@ export async function watchStore(
     if (isLatent) filter.forgetRevisions();
     out.note(notice);
   };
-  for await (const item of following<WatchItem>(context, path, { lost })) {
+  for await (const item of following(context, open, { lost })) {
     for (const change of filter.take(item)) {
       out.line(out.json ? printableJson(change) : lineOf(change));
     }

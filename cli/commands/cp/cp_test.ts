@@ -6,9 +6,10 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { FakeIo, inFolder } from "../../fakes.ts";
 import { retrying, RunningHash } from "./copying.ts";
-import { parseCopy, routeOf } from "./paths.ts";
+import { parseCopy } from "./paths.ts";
 import { formatBytes, formatTime, ProgressLine } from "./progress.ts";
 import { openLocal } from "./upload.ts";
+import { pathOf } from "../../admin_client.ts";
 
 Deno.test("a line names a local and a remote place, one each", () => {
   const read = (...args: string[]) => parseCopy(args, "/desk", false);
@@ -76,7 +77,10 @@ Deno.test("a folder keeps its name where it has one and none is given", () => {
 Deno.test("whatever a path holds arrives in the query as it is", () => {
   fc.assert(fc.property(fc.string({ minLength: 1, unit: "grapheme" }), (path) => {
     const url = new URL(
-      routeOf({ node: "bob", path }, { op: "stat", offset: 5, total: undefined }),
+      pathOf("/api/v1/files/:node?op=stat", {
+        params: { node: "bob" },
+        query: { path, offset: 5, total: undefined },
+      }),
       "http://h",
     );
     assert.equal(url.pathname, "/api/v1/files/bob");

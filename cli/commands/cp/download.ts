@@ -19,7 +19,7 @@ import {
   retryRequest,
   RunningHash,
 } from "./copying.ts";
-import { type RemotePath, routeOf } from "./paths.ts";
+import type { RemotePath } from "./paths.ts";
 import { copyTree, type Entry, joinRelative, type Page, type TreeProgress } from "./tree.ts";
 import { isFolderError, openLocal, wholeFileTimeoutMs } from "./upload.ts";
 
@@ -46,10 +46,10 @@ export async function downloadTo(
   from: RemotePath,
   place: string,
 ): Promise<CopyResult> {
-  const { client, progress } = copying;
+  const { progress } = copying;
   let resumedAt: number | undefined;
   const { value, attempts } = await retrying(copying, async () => {
-    const stat = await client.get<Stat>(routeOf(from, { op: "stat" }));
+    const stat = await requestStat(copying, from);
     if (stat.kind === "folder") throw isFolderError(`${from.node}:${from.path}`);
     progress.total = stat.size;
     if (copying.skipEqual) {
@@ -88,8 +88,12 @@ async function digestOf(
   from: RemotePath,
   { version }: Stat,
 ): Promise<string> {
-  const route = routeOf(from, { op: "digest", version });
-  return (await client.get<{ sha256: string }>(route, wholeFileTimeoutMs)).sha256;
+  const { sha256 } = await client.call("GET /api/v1/files/:node?op=digest", {
+    params: { node: from.node },
+    query: { path: from.path, version },
+    limitMs: wholeFileTimeoutMs,
+  });
+  return sha256;
 }
 
 /** Returns the SHA-256 of the local file if it equals that of the remote file. */
@@ -118,7 +122,9 @@ async function receive(
 ): Promise<void> {
   let at = hash.bytes;
   if (at === size) return;
-  const response = await client.ask(routeOf(from, { op: "read", version, offset: at }), {
+  const response = await client.request("GET /api/v1/files/:node?op=read", {
+    params: { node: from.node },
+    query: { path: from.path, version, offset: at },
     headers: { accept: "application/octet-stream" },
   });
   for await (const piece of response.body ?? []) {
@@ -179,7 +185,7 @@ interface RemotePage extends Page {
 
 /** Fetches the metadata of a remote path, with retries. */
 export function statOf(copying: CopyContext, from: RemotePath): Promise<Stat> {
-  return retryRequest(copying, () => copying.client.get<Stat>(routeOf(from, { op: "stat" })));
+  return retryRequest(copying, () => requestStat(copying, from));
 }
 
 /**
@@ -205,7 +211,7 @@ export async function downloadTree(
     pages: (folder) => remotePages(copying, place(folder)),
     make: (folder, mode) => makeFolder(join(root, folder), mode),
     copy: (copying, file) => downloadTo(copying, place(file), join(root, file)),
-    probe: () => copying.client.get(routeOf(from, { op: "stat" })),
+    probe: () => requestStat(copying, from),
   });
   if (note !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {
     await Deno.remove(note).catch(ignoreNotFound);
@@ -261,11 +267,15 @@ export async function* remotePages(
 ): AsyncGenerator<Page> {
   let after: string | undefined;
   do {
-    const route = routeOf(from, { op: "list", after });
     // The node reads the whole folder, which can take long.
     const page = await retryRequest(
       copying,
-      () => copying.client.get<RemotePage>(route, wholeFileTimeoutMs),
+      () =>
+        copying.client.call("GET /api/v1/files/:node?op=list", {
+          params: { node: from.node },
+          query: { path: from.path, after },
+          limitMs: wholeFileTimeoutMs,
+        }),
     );
     if (page.next !== undefined && after !== undefined && page.next <= after) {
       throw new MycnetError("corrupted", `the listing of ${from.path} repeats itself`);
@@ -281,4 +291,11 @@ export async function* remotePages(
 function isValidName({ name }: Entry): boolean {
   const unfit = Deno.build.os === "windows" ? /[\p{Cc}\\/:*?"<>|]|[. ]$/u : /[\0/]/;
   return name !== "" && name !== "." && name !== ".." && !unfit.test(name);
+}
+
+function requestStat({ client }: CopyContext, from: RemotePath): Promise<Stat> {
+  return client.call("GET /api/v1/files/:node?op=stat", {
+    params: { node: from.node },
+    query: { path: from.path },
+  });
 }

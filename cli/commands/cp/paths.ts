@@ -108,15 +108,3 @@ export function parseCopy(positionals: readonly string[], cwd: string, recursive
   }
   throw new MycnetError("usage", "the source or the destination must be <node>:<path>");
 }
-
-/** Returns the admin route for a remote file. */
-export function routeOf(
-  { node, path }: RemotePath,
-  query: Readonly<Record<string, string | number | undefined>>,
-): string {
-  const search = new URLSearchParams({ path });
-  for (const [key, value] of Object.entries(query)) {
-    if (value !== undefined) search.set(key, `${value}`);
-  }
-  return `/api/v1/files/${encodeURIComponent(node)}?${search}`;
-}

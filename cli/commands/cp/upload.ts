@@ -25,8 +25,9 @@ import {
   retryRequest,
   RunningHash,
 } from "./copying.ts";
-import { type RemotePath, routeOf } from "./paths.ts";
+import type { RemotePath } from "./paths.ts";
 import { copyTree, type Entry, joinRelative, type Page, type TreeProgress } from "./tree.ts";
+import type { BodyOf } from "../../../plugins/admin_api.ts";
 
 /** The timeout for the receiver to verify and sync a whole file, in ms. */
 export const wholeFileTimeoutMs: number = 10 * 60_000;
@@ -143,13 +144,19 @@ async function send(
   const { piece, total, hash } = source;
   let resumedAt: number | undefined;
   let hasSent = false;
-  const commit = (whole: object) =>
-    client.post(routeOf(to, { transfer }), whole, wholeFileTimeoutMs);
-  const { value, attempts } = await retrying(copying, async () => {
-    const response = await client.ask(routeOf(to, { op: "have", transfer, total }), {
+  const commit = (body: BodyOf<"POST /api/v1/files/:node">) =>
+    client.call("POST /api/v1/files/:node", {
+      params: { node: to.node },
+      query: { path: to.path, transfer },
+      body,
       limitMs: wholeFileTimeoutMs,
     });
-    let { bytes: offset, inPlace } = await response.json() as { bytes: number; inPlace?: number };
+  const { value, attempts } = await retrying(copying, async () => {
+    let { bytes: offset, inPlace } = await client.call("GET /api/v1/files/:node?op=have", {
+      params: { node: to.node },
+      query: { path: to.path, transfer, total },
+      limitMs: wholeFileTimeoutMs,
+    });
     resumedAt ??= offset;
     const wholeOf = async (bytes: number) => {
       const mode = await finished();
@@ -186,13 +193,13 @@ async function put(
   query: { readonly transfer: string; readonly offset: number; readonly end: number },
   body: Chunk,
 ): Promise<void> {
-  const response = await client.ask(routeOf(to, query), {
-    method: "PUT",
-    body,
+  await client.call("PUT /api/v1/files/:node", {
+    params: { node: to.node },
+    query: { path: to.path, ...query },
+    rawBody: body,
     headers: { "content-type": "application/octet-stream" },
     limitMs: chunkTimeoutMs,
   });
-  await response.body?.cancel();
 }
 
 /** Returns false for the errors of a commit whose destination is missing or differs. */
@@ -271,8 +278,12 @@ export async function uploadTree(
   const { ino, mode } = await Deno.stat(from);
   const make = async ({ node, path }: RemotePath, mode: number | null, transfer?: string) => {
     const bits = mode === null ? {} : { mode: mode & 0o777 };
-    const route = routeOf({ node, path }, { op: "make", transfer });
-    return (await client.post<{ made: boolean }>(route, bits)).made;
+    const { made } = await client.call("POST /api/v1/files/:node?op=make", {
+      params: { node },
+      query: { path, transfer },
+      body: bits,
+    });
+    return made;
   };
   const transfer = keep === undefined ? undefined : folderTransferId(from, ino, to);
   let root = to;
@@ -295,7 +306,14 @@ export async function uploadTree(
     probe: () => make(root, null),
   });
   if (transfer !== undefined && root === to && copied.failed === 0 && copied.ended === undefined) {
-    await retryRequest(copying, () => client.post(routeOf(to, { op: "finish", transfer }), {}));
+    await retryRequest(
+      copying,
+      () =>
+        client.call("POST /api/v1/files/:node?op=finish", {
+          params: { node: to.node },
+          query: { path: to.path, transfer },
+        }),
+    );
   }
   return copied;
 }

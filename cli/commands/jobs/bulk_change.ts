@@ -2,11 +2,12 @@
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { type BulkCounts, isoTime } from "../../../plugins/shared/http/bulk_routes.ts";
+import { isoTime } from "../../../plugins/shared/http/bulk_routes.ts";
 import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { progressBar } from "../backup/display.ts";
-import type { listOptions, Subcommands } from "../subcommands.ts";
+import { ask, type listOptions } from "../subcommands.ts";
+import type { QueryOf } from "../../../plugins/admin_api.ts";
 
 export const bulkOptions = {
   state: {
@@ -24,6 +25,7 @@ export const bulkOptions = {
 } as const;
 
 type Context = CommandContext<typeof listOptions & typeof bulkOptions>;
+type Filter = QueryOf<"GET /api/v1/queues/:queue/count">;
 type Noun = "jobs" | "runs";
 
 const wordings = {
@@ -55,15 +57,14 @@ export function countOf(count: number, plural: string): string {
 /** Applies a change through the routes `count` and `bulk`. */
 export async function changeMany(
   context: Context,
-  command: Subcommands,
   { action, noun, states, key, version }: BulkChange,
 ): Promise<void> {
   const { out, options, positionals: [, name] } = context;
   const state = checkState(options.state, action, states);
   const since = timeOf(context, "since");
   const until = timeOf(context, "until");
-  const filter = { state, key, version, since, until };
-  const total = await count(context, command, filter);
+  const filter: Filter = { state, key, version, since, until };
+  const total = await count(context, noun, filter);
   const describe = (count: number): string =>
     [
       `${countOf(count, `${state} ${noun}`)} of ${name}`,
@@ -78,7 +79,12 @@ export async function changeMany(
     let after: string | undefined;
     changed = await withProgress(context, total, noun, async () => {
       const query = { action, ...filter, after };
-      const page = await command.ask<BulkCounts>(context, "POST", "bulk", query);
+      const page = noun === "jobs"
+        ? await ask(context, "POST /api/v1/queues/:queue/bulk", { params: { queue: name }, query })
+        : await ask(context, "POST /api/v1/workflows/:workflow/bulk", {
+          params: { workflow: name },
+          query,
+        });
       after = page.next;
       return { changed: page.changed, isDone: after === undefined };
     });
@@ -111,12 +117,19 @@ export async function withProgress(
   }
 }
 
-async function count(context: Context, command: Subcommands, filter: object): Promise<number> {
+async function count(context: Context, noun: Noun, filter: Filter): Promise<number> {
+  const [, name] = context.positionals;
   using _bar = progressBar(context, "Counting…");
   let total = 0;
   let after: string | undefined;
   do {
-    const page = await command.ask<BulkCounts>(context, "GET", "count", { ...filter, after });
+    const query: Filter = { ...filter, after };
+    const page = noun === "jobs"
+      ? await ask(context, "GET /api/v1/queues/:queue/count", { params: { queue: name }, query })
+      : await ask(context, "GET /api/v1/workflows/:workflow/count", {
+        params: { workflow: name },
+        query,
+      });
     total += page.matched;
     after = page.next;
   } while (after !== undefined);

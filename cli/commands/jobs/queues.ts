@@ -1,5 +1,5 @@
 /** `mycnet queues`: shows job queues, and manages their jobs. */
-import type { AddedJob, JobInfo, QueueStatus } from "../../../core/contracts/queues.ts";
+import type { JobInfo, QueueStatus } from "../../../core/contracts/queues.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { bulkStates, jobStates } from "../../../plugins/data/queues/wire.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
@@ -9,7 +9,16 @@ import { type Cell, printable, printableJson } from "../../output.ts";
 import { bulkOptions, changeMany, countOf, hasFilter, withProgress } from "./bulk_change.ts";
 import { checkJson } from "../services/call.ts";
 import { showKey } from "../sessions/session_data.ts";
-import { listOptions, refuseOtherOptions, Subcommands, type Verbs } from "../subcommands.ts";
+import {
+  ask,
+  listOptions,
+  printChange,
+  printPages,
+  refuseOtherOptions,
+  Subcommands,
+  type Verbs,
+} from "../subcommands.ts";
+import type { AsJson } from "../../../plugins/shared/http/route_types.ts";
 
 const options = {
   ...listOptions,
@@ -36,6 +45,20 @@ const maxInputBytes = 1024 * 1024;
 
 const command = new Subcommands("queues");
 
+function paramsOf({ positionals: [, queue] }: Context): { queue: string } {
+  return { queue };
+}
+
+function list(context: Context, state: string): Promise<void> {
+  return printPages(context, async (after, limit) => {
+    const { jobs, next } = await ask(context, "GET /api/v1/queues/:queue/jobs", {
+      params: paramsOf(context),
+      query: { state, after, limit },
+    });
+    return { rows: jobs, next };
+  }, showJobs);
+}
+
 function noteOf({ paused, heldUntil, unreadable }: QueueStatus): string {
   return [
     paused && "paused",
@@ -46,7 +69,7 @@ function noteOf({ paused, heldUntil, unreadable }: QueueStatus): string {
 
 async function overview(context: Context): Promise<void> {
   const { out } = context;
-  const all = await command.ask<{ queues: QueueStatus[] }>(context, "GET");
+  const all = await ask(context, "GET /api/v1/queues");
   if (out.json) return out.value(all);
   if (all.queues.length === 0) return out.note("There are no queues.");
   const head = [
@@ -68,7 +91,7 @@ async function overview(context: Context): Promise<void> {
   );
 }
 
-function showJobs({ out }: Pick<Context, "out">, jobs: readonly JobInfo[]): void {
+function showJobs({ out }: Pick<Context, "out">, jobs: readonly AsJson<JobInfo>[]): void {
   const time = jobs[0].state === "delayed" ? "DUE" : "SINCE";
   out.table(
     ["ID", "KEY", "STATE", time, "ATTEMPTS", "NODE", "PROBLEM"],
@@ -86,7 +109,10 @@ function showJobs({ out }: Pick<Context, "out">, jobs: readonly JobInfo[]): void
 
 async function get(context: Context, id: string): Promise<void> {
   const { out } = context;
-  const job = await command.ask<JobInfo>(context, "GET", "job", { id });
+  const job = await ask(context, "GET /api/v1/queues/:queue/job", {
+    params: paramsOf(context),
+    query: { id },
+  });
   if (out.json) return out.value(job);
   showJobs(context, [job]);
   const { input, progress, result, unreadable, failures } = job;
@@ -109,8 +135,11 @@ async function add(context: Context, json: string): Promise<void> {
   const body = json === "-"
     ? checkJson(await readStdin(io, maxInputBytes), "standard input")
     : checkJson(json, "the job's input");
-  const query = { id, key, delay, priority, replace };
-  const added = await command.ask<AddedJob>(context, "POST", "add", query, body);
+  const added = await ask(context, "POST /api/v1/queues/:queue/add", {
+    params: paramsOf(context),
+    query: { id, key, delay, priority, replace },
+    rawBody: body,
+  });
   if (out.json) return out.value(added);
   out.line(printable(added.id));
   if (added.duplicate) out.note("Nothing was added: the queue already knows this id.");
@@ -118,7 +147,11 @@ async function add(context: Context, json: string): Promise<void> {
 
 async function deleteOne(context: Context, id: string): Promise<void> {
   await confirm(context, `Delete the job ${showKey(id)} for good`);
-  await command.change(context, { id }, [
+  const answer = await ask(context, "POST /api/v1/queues/:queue/delete", {
+    params: paramsOf(context),
+    query: { id },
+  });
+  printChange(context, answer, [
     "Deleted the job.",
     "Nothing was deleted: the job is running. Cancel it first.",
   ]);
@@ -126,15 +159,13 @@ async function deleteOne(context: Context, id: string): Promise<void> {
 
 async function destroy(context: Context): Promise<void> {
   const { out, positionals: [, name] } = context;
-  const { counts } = await command.ask<QueueStatus>(context, "GET", "");
+  const { counts } = await ask(context, "GET /api/v1/queues/:queue", { params: paramsOf(context) });
   const total = Object.values(counts).reduce((sum, it) => sum + it, 0);
   await confirm(context, `Delete the queue ${name} and its ${countOf(total, "jobs")} for good`);
   const deleted = await withProgress(context, total, "jobs", async () => {
-    const page = await command.ask<{ deleted: number; isDone: boolean }>(
-      context,
-      "POST",
-      "destroy",
-    );
+    const page = await ask(context, "POST /api/v1/queues/:queue/destroy", {
+      params: paramsOf(context),
+    });
     return { changed: page.deleted, isDone: page.isDone };
   });
   if (out.json) out.value({ deleted });
@@ -149,7 +180,7 @@ function oneOrMany(
   const run = (context: Context, id?: string): Promise<void> => {
     const { key } = context.options;
     if (id === undefined) {
-      return changeMany(context, command, {
+      return changeMany(context, {
         action,
         noun: "jobs",
         states: bulkStates[action],
@@ -162,24 +193,49 @@ function oneOrMany(
   return ["<queue> [id] [--state=STATE]", run];
 }
 
-/** Returns a subcommand that changes a queue or a job, and then says one of two things. */
-function change(...notes: string[]): (context: Context, id?: string) => Promise<void> {
-  return (context, id) => command.change(context, id === undefined ? {} : { id }, notes);
+/** Returns a subcommand that changes a job, and then says one of two things. */
+function changeJob(
+  verb: "retry" | "cancel",
+  ...notes: string[]
+): (context: Context, id: string) => Promise<void> {
+  return async (context, id) => {
+    const answer = await ask(context, `POST /api/v1/queues/:queue/${verb}`, {
+      params: paramsOf(context),
+      query: { id },
+    });
+    printChange(context, answer, notes);
+  };
+}
+
+function changeQueue(verb: "pause" | "resume", note: string): (context: Context) => Promise<void> {
+  return async (context) => {
+    const answer = await ask(context, `POST /api/v1/queues/:queue/${verb}`, {
+      params: paramsOf(context),
+    });
+    printChange(context, answer, [note]);
+  };
 }
 
 const verbs: Verbs<Context> = {
-  list: ["<queue> <state>", (context, state) => command.list(context, "jobs", state, showJobs)],
+  list: ["<queue> <state>", list],
   get: ["<queue> <id>", get],
   add: ["<queue> <json>", add],
   retry: oneOrMany(
     "retry",
-    change("The job is waiting again.", "Nothing to do: the job is waiting, running or completed."),
+    changeJob(
+      "retry",
+      "The job is waiting again.",
+      "Nothing to do: the job is waiting, running or completed.",
+    ),
   ),
-  cancel: oneOrMany("cancel", change("Cancelled the job.", "Nothing to do: the job has finished.")),
+  cancel: oneOrMany(
+    "cancel",
+    changeJob("cancel", "Cancelled the job.", "Nothing to do: the job has finished."),
+  ),
   delete: oneOrMany("delete", deleteOne),
   destroy: ["<queue>", destroy],
-  pause: ["<queue>", change("Paused. Running jobs finish, and no others start.")],
-  resume: ["<queue>", change("Resumed.")],
+  pause: ["<queue>", changeQueue("pause", "Paused. Running jobs finish, and no others start.")],
+  resume: ["<queue>", changeQueue("resume", "Resumed.")],
 };
 
 const bulkVerbs = ["retry", "cancel", "delete"];

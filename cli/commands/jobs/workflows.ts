@@ -1,7 +1,7 @@
 /** `mycnet workflows`: shows workflows, and manages their runs. */
 import type { RunSummary, StepInfo, StepProgress } from "../../../core/contracts/workflows.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { RunPage, WorkflowListing } from "../../../plugins/shared/views/workflow_views.ts";
+import type { RunPage } from "../../../plugins/shared/views/workflow_views.ts";
 import { bulkStates } from "../../../plugins/data/workflows/bulk_wire.ts";
 import { runStates } from "../../../plugins/data/workflows/records.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
@@ -11,12 +11,16 @@ import { bulkOptions, changeMany, hasFilter } from "./bulk_change.ts";
 import { checkJson } from "../services/call.ts";
 import { showKey } from "../sessions/session_data.ts";
 import {
+  ask,
   type ListContext,
   listOptions,
+  printChange,
+  printPages,
   refuseOtherOptions,
   Subcommands,
   type Verbs,
 } from "../subcommands.ts";
+import type { AsJson } from "../../../plugins/shared/http/route_types.ts";
 
 const options = {
   ...listOptions,
@@ -33,9 +37,23 @@ type Context = CommandContext<typeof options>;
 
 const command = new Subcommands("workflows");
 
+function paramsOf({ positionals: [, workflow] }: Context): { workflow: string } {
+  return { workflow };
+}
+
+function list(context: Context, state: string): Promise<void> {
+  return printPages(context, async (after, limit) => {
+    const { runs, next } = await ask(context, "GET /api/v1/workflows/:workflow/runs", {
+      params: paramsOf(context),
+      query: { state, after, limit },
+    });
+    return { rows: runs, next };
+  }, showRuns);
+}
+
 async function overview(context: Context): Promise<void> {
   const { out } = context;
-  const all = await command.ask<{ workflows: WorkflowListing[] }>(context, "GET");
+  const all = await ask(context, "GET /api/v1/workflows");
   if (out.json) return out.value(all);
   if (all.workflows.length === 0) return out.note("No node hosts a workflow.");
   out.table(
@@ -50,7 +68,7 @@ async function overview(context: Context): Promise<void> {
   );
 }
 
-function showRuns({ out }: ListContext, runs: readonly RunSummary[]): void {
+function showRuns({ out }: ListContext, runs: readonly AsJson<RunSummary>[]): void {
   out.table(
     ["ID", "VERSION", "STATE", "SINCE", "WAKES", "REASON"],
     runs.map((it) => [
@@ -65,10 +83,13 @@ function showRuns({ out }: ListContext, runs: readonly RunSummary[]): void {
 }
 
 /** Reads a run with all its steps. */
-async function readRun(context: Context, id: string): Promise<RunPage> {
-  const steps: StepInfo[] = [];
-  for (let [from, first]: [number, RunPage?] = [0];;) {
-    const page: RunPage = await command.ask(context, "GET", "run", { id, from });
+async function readRun(context: Context, id: string): Promise<AsJson<RunPage>> {
+  const steps: AsJson<StepInfo>[] = [];
+  for (let [from, first]: [number, AsJson<RunPage>?] = [0];;) {
+    const page: AsJson<RunPage> = await ask(context, "GET /api/v1/workflows/:workflow/run", {
+      params: paramsOf(context),
+      query: { id, from },
+    });
     if (page.incarnation !== (first ??= page).incarnation) return readRun(context, id);
     steps.push(...page.steps);
     if (page.next === undefined) return { ...page, steps };
@@ -82,13 +103,13 @@ function stepLabel(name: string): string {
   return signal === undefined ? showKey(name) : `wait for ${showKey(signal)}`;
 }
 
-function stateCell({ state, timedOut }: StepProgress & Partial<StepInfo>): Cell {
+function stateCell({ state, timedOut }: AsJson<StepProgress> & Partial<AsJson<StepInfo>>): Cell {
   if (timedOut) return ["yellow", "timed out"];
   return state === "failed" || state === "stuck" ? ["red", state] : state;
 }
 
 /** Returns the row of a step or an undo, and one for each of its failed attempts. */
-function timelineRows(step: StepProgress & Partial<StepInfo>): Cell[][] {
+function timelineRows(step: AsJson<StepProgress> & Partial<AsJson<StepInfo>>): Cell[][] {
   const { name, kind = "", attempts, endedAt, dueAt, error, target, undo } = step;
   const outcome = [
     target && `${target.name}/${showKey(target.id)}`,
@@ -127,27 +148,46 @@ async function show(context: Context, id: string): Promise<void> {
   out.table(["TIME", "STEP", "KIND", "STATE", "ATTEMPTS", "OUTCOME"], steps.flatMap(timelineRows));
 }
 
-function signal(context: Context, id: string, name: string, json?: string): Promise<void> {
+async function signal(context: Context, id: string, name: string, json?: string): Promise<void> {
   const body = json === undefined ? undefined : checkJson(json, "the signal's value");
-  return command.change(context, { id, name }, ["Sent the signal."], body);
+  const answer = await ask(context, "POST /api/v1/workflows/:workflow/signal", {
+    params: paramsOf(context),
+    query: { id, name },
+    rawBody: body,
+  });
+  printChange(context, answer, ["Sent the signal."]);
 }
 
-function cancel(context: Context, id: string): Promise<void> {
+async function cancel(context: Context, id: string): Promise<void> {
   const { force = false } = context.options;
-  return command.change(context, { id, force }, [
+  const answer = await ask(context, "POST /api/v1/workflows/:workflow/cancel", {
+    params: paramsOf(context),
+    query: { id, force },
+  });
+  printChange(context, answer, [
     force ? "Cancelled the run, without undoing its steps." : "The run is being cancelled.",
     "Nothing to do: the run has ended, or is already being undone.",
   ]);
 }
 
-function resume(states: string): typeof show {
+function resume(verb: "retry" | "skip", states: string): typeof show {
   const notes = ["Resumed the run.", `Nothing to do: the run is not ${states}.`];
-  return (context, id) => command.change(context, { id }, notes);
+  return async (context, id) => {
+    const answer = await ask(context, `POST /api/v1/workflows/:workflow/${verb}`, {
+      params: paramsOf(context),
+      query: { id },
+    });
+    printChange(context, answer, notes);
+  };
 }
 
 async function deleteOne(context: Context, id: string): Promise<void> {
   await confirm(context, `Delete the run ${showKey(id)} for good`);
-  await command.change(context, { id }, [
+  const answer = await ask(context, "POST /api/v1/workflows/:workflow/delete", {
+    params: paramsOf(context),
+    query: { id },
+  });
+  printChange(context, answer, [
     "Deleted the run.",
     "Nothing to do: there is no such run.",
   ]);
@@ -163,7 +203,7 @@ function oneOrMany(
     if (id === undefined) {
       if (force) throw new MycnetError("usage", "--force: applies only to one run; give its id");
       const states = bulkStates[action];
-      return changeMany(context, command, { action, noun: "runs", states, version });
+      return changeMany(context, { action, noun: "runs", states, version });
     }
     if (version === undefined && !hasFilter(context)) return changeOne(context, id);
     throw new MycnetError("usage", `workflows ${action}: give an id or a filter, but not both`);
@@ -174,13 +214,13 @@ function oneOrMany(
 const bulkVerbs = ["retry", "cancel", "delete"] as const;
 
 const verbs: Verbs<Context> = {
-  list: ["<workflow> <state>", (context, state) => command.list(context, "runs", state, showRuns)],
+  list: ["<workflow> <state>", list],
   show: ["<workflow> <id>", show],
   signal: ["<workflow> <id> <name> [json]", signal],
   cancel: oneOrMany("cancel", cancel),
-  retry: oneOrMany("retry", resume("failed, cancelled, stuck or blocked")),
+  retry: oneOrMany("retry", resume("retry", "failed, cancelled, stuck or blocked")),
   delete: oneOrMany("delete", deleteOne),
-  skip: ["<workflow> <id>", resume("stuck")],
+  skip: ["<workflow> <id>", resume("skip", "stuck")],
 };
 
 export const workflows: Command = defineCommand({

@@ -4,8 +4,6 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { printable } from "../../output.ts";
 
-/** The base path of the maintenance routes. */
-export const maintenancePath = "/api/v1/network/upkeep";
 /** The interval at which a node's state is polled, in ms. */
 export const pollIntervalMs = 200;
 
@@ -29,15 +27,16 @@ export const drain: Command = defineCommand({
     const { out, runtime, signal, options: { timeout }, positionals: [id] } = context;
     const client = await AdminClient.open(context, { actsOnNode: true });
     const { self } = id === undefined
-      ? await client.get<{ readonly self: string }>(maintenancePath)
+      ? await client.call("GET /api/v1/network/upkeep")
       : { self: id };
-    await client.post(`${maintenancePath}/drain`, { id: self, timeout });
+    await client.call("POST /api/v1/network/upkeep/drain", { body: { id: self, timeout } });
     if (!out.json) out.note(`"${self}" is draining. Waiting for work in flight.`);
-    const path = `${maintenancePath}/${encodeURIComponent(self)}`;
-    let report = await client.get<NodeReport>(path);
+    const readReport = (): Promise<NodeReport> =>
+      client.call("GET /api/v1/network/upkeep/:id", { params: { id: self } });
+    let report = await readReport();
     while (report.state !== "drained") {
       await runtime.host.sleep(pollIntervalMs, signal);
-      report = await client.get<NodeReport>(path);
+      report = await readReport();
     }
     if (out.json) out.value(report);
     else if (report.stopBlocker !== undefined) {

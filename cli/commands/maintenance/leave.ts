@@ -6,7 +6,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { printable } from "../../output.ts";
-import { maintenancePath, pollIntervalMs } from "./drain.ts";
+import { pollIntervalMs } from "./drain.ts";
 import { errorReason } from "../../../core/kit/error_reason.ts";
 
 /** How long the node has to drain and stop after its handover, in ms. */
@@ -14,12 +14,6 @@ const stopMs = 120_000;
 
 /** How long a node may be silent during its handover, in ms. */
 const silenceMs = 15_000;
-
-/** The answer to a request to leave. */
-interface Accepted extends Pick<NodeReport, "leaveProgress"> {
-  /** The id of the node that has answered. */
-  readonly self: string;
-}
 
 /** Restores the remedy, which is lost when another node relays the error. */
 function explainRefusal(cause: unknown): never {
@@ -113,15 +107,16 @@ export const leave: Command = defineCommand({
     if (force && cancel) throw new MycnetError("usage", "pass either --force or --cancel");
     const client = await AdminClient.open(context, { actsOnNode: true });
     if (cancel) {
-      await client.post(`${maintenancePath}/cancel-leave`, { id }).catch(
+      await client.call("POST /api/v1/network/upkeep/cancel-leave", { body: { id } }).catch(
         explainMissingRoute("leave --cancel"),
       );
       if (out.json) out.value({ id, left: false });
       else out.note(`"${id}" stays in the cluster.`);
       return exitCodes.ok;
     }
-    const path = `${maintenancePath}/${encodeURIComponent(id)}`;
-    const { generation } = await client.get<NodeReport>(path).catch((cause) => {
+    const readReport = (): Promise<NodeReport> =>
+      client.call("GET /api/v1/network/upkeep/:id", { params: { id } });
+    const { generation } = await readReport().catch((cause) => {
       if (!hasTrait(cause, "silent")) throw cause;
       throw new MycnetError(
         "unreachable",
@@ -135,14 +130,16 @@ export const leave: Command = defineCommand({
         },
       );
     });
-    const { self, leaveProgress } = await client.post<Accepted>(`${maintenancePath}/leave`, {
-      id,
-      force,
+    const { self, leaveProgress } = await client.call("POST /api/v1/network/upkeep/leave", {
+      body: {
+        id,
+        force,
+      },
     }).catch(explainRefusal);
     if (!out.json) out.note(`"${id}" is leaving. Waiting for it to stop.`);
     await awaitStop(context, id, leaveProgress, async () => {
       try {
-        const report = await client.get<NodeReport>(path);
+        const report = await readReport();
         return report.generation === generation ? report : undefined;
       } catch (error) {
         context.signal.throwIfAborted();

@@ -1,12 +1,11 @@
 /** `mycnet remove`: bans a node from the cluster permanently. */
 import type { RemovedNode } from "@mycnet/protocols/removals";
-import type { RemovalPlan, RemovalResult } from "../../../core/contracts/identity.ts";
+import type { RemovalPlan } from "../../../core/contracts/identity.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
 
-const path = "/api/v1/network/removal";
 /** The most nodes that a message lists by name. The rest are counted. */
 const maxNamed = 20;
 
@@ -67,13 +66,13 @@ export const remove: Command = defineCommand({
     const { out, options: { yes, certified, unknown }, positionals: [id] } = context;
     const client = await AdminClient.open(context, { actsOnNode: id !== undefined });
     if (id === undefined) {
-      const all = await client.get<{ readonly removed: readonly RemovedNode[] }>(path);
+      const all = await client.call("GET /api/v1/network/removal");
       if (out.json) out.value(all);
       else list(all.removed, out);
       return exitCodes.ok;
     }
     if (!yes) {
-      const plan = await client.get<RemovalPlan>(`${path}/${encodeURIComponent(id)}`);
+      const plan = await client.call("GET /api/v1/network/removal/:id", { params: { id } });
       if (out.json) out.value(plan);
       else if (plan.isRemoved) out.note(`"${printable(id)}" has already been removed.`);
       else announce(plan, certified, out);
@@ -82,7 +81,9 @@ export const remove: Command = defineCommand({
         remedy: "To proceed, add --yes.",
       });
     }
-    const done = await client.post<RemovalResult>(path, { id, certified, unknown });
+    const done = await client.call("POST /api/v1/network/removal", {
+      body: { id, certified, unknown },
+    });
     if (out.json) out.value(done);
     else {
       out.note(`${done.told.length + 1} nodes have banned "${id}".`);

@@ -4,7 +4,6 @@
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { NodeReport, RollingRestartProgress } from "../../../core/contracts/node.ts";
-import type { ServiceListing } from "../../../core/contracts/services.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import {
   mayBeRetired,
@@ -14,11 +13,9 @@ import {
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
-import { maintenancePath } from "./drain.ts";
 import { askRelease } from "../../releases.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
-import { isOutdated, type UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
-import { upgradePath } from "./upgrade.ts";
+import { isOutdated } from "../../../plugins/shared/node/cluster_format.ts";
 
 const options = {
   ...adminOptions,
@@ -62,7 +59,7 @@ async function awaitsUnobtainableCopies(
   if (!owes?.startsWith("to bring the copies") || !isOutdated(release, currentRelease)) {
     return false;
   }
-  return await client.get<UpgradeStatus>(upgradePath).then(
+  return await client.call("GET /api/v1/upgrade").then(
     (it) => isOutdated(release, it.format),
     () => false,
   );
@@ -77,12 +74,12 @@ async function adminChannel(
   const firstGenerations = new Map<string, number>();
   return {
     async nodes() {
-      const found = await client.get<Awaited<ReturnType<RestartChannel["nodes"]>>>(maintenancePath);
+      const found = await client.call("GET /api/v1/network/upkeep");
       for (const { id, generation } of found.nodes) firstGenerations.set(id, generation);
       return found;
     },
     async report(id) {
-      const report = await client.get<NodeReport>(`${maintenancePath}/${encodeURIComponent(id)}`);
+      const report = await client.call("GET /api/v1/network/upkeep/:id", { params: { id } });
       const isFirst = firstGenerations.get(id) === report.generation;
       // An older node would drop a new field from the reports that it relays.
       const release = releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??=
@@ -91,10 +88,11 @@ async function adminChannel(
         ? { ...report, owes: undefined }
         : report;
     },
-    restart: async (id, turn) => void await client.post(`${maintenancePath}/restart`, { id, turn }),
-    hold: async (turn, ms) => void await client.post(`${maintenancePath}/hold`, { turn, ms }),
-    services: async () =>
-      (await client.get<{ services: readonly ServiceListing[] }>("/api/v1/services")).services,
+    restart: async (id, turn) =>
+      void await client.call("POST /api/v1/network/upkeep/restart", { body: { id, turn } }),
+    hold: async (turn, ms) =>
+      void await client.call("POST /api/v1/network/upkeep/hold", { body: { turn, ms } }),
+    services: async () => (await client.call("GET /api/v1/services")).services,
     async reconnect(node) {
       // An explicit endpoint does not move, and its token can be found only while the node runs.
       if (context.options.admin ?? context.io.env("MYCNET_ADMIN")) return;

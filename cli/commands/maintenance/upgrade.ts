@@ -1,16 +1,13 @@
 /** `mycnet upgrade`: shows which nodes still need an upgrade, and finalizes it. */
-import type { ClusterView } from "../../../core/contracts/views.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import type { UpgradeBlocker, UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
+import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 import { type NodeRelease, withReleases } from "../../releases.ts";
 
-/** The admin route of the upgrade's status. */
-export const upgradePath = "/api/v1/upgrade";
 const finalizeMs = 45_000;
 /** Long enough for the node to give up dialling another, in ms. */
 const blockersMs = 6000;
@@ -24,8 +21,8 @@ interface ListedNode extends NodeRelease {
 /** The error for a node that does not have the route. */
 function explain(error: unknown): never {
   if (codeOf(error) !== "not_found") throw error;
-  const message = "the connected node runs an older release, or has no `upgrade` plugin";
-  throw new MycnetError("not_found", message, { remedy: useUpgradedNode });
+  const message = "the connected node has no `upgrade` plugin";
+  throw new MycnetError("not_found", message, { remedy: "Run the command on a full node." });
 }
 
 function nextStep(status: UpgradeStatus | Error, target: number, pending: number): string {
@@ -47,8 +44,8 @@ function nextStep(status: UpgradeStatus | Error, target: number, pending: number
 /** Lists the nodes. One that has stopped is left out, unless finalizing waits for it. */
 async function listNodes(client: AdminClient): Promise<ListedNode[]> {
   const [view, { blockers }] = await Promise.all([
-    client.get<ClusterView>("/api/v1/cluster"),
-    client.get<{ blockers: UpgradeBlocker[] }>(`${upgradePath}/blockers`, blockersMs)
+    client.call("GET /api/v1/cluster"),
+    client.call("GET /api/v1/upgrade/blockers", { limitMs: blockersMs })
       .catch(() => ({ blockers: [] })), // The status request reports the cause.
   ]);
   const nodes = new Map<string, ListedNode>();
@@ -67,9 +64,9 @@ async function show(client: AdminClient, out: Output): Promise<void> {
   const [nodes, status] = await Promise.all([
     listNodes(client),
     // The list of nodes is useful without a quorum too.
-    client.get<UpgradeStatus>(upgradePath, blockersMs).catch(explain).catch((error: Error) =>
-      error
-    ),
+    client.call("GET /api/v1/upgrade", { limitMs: blockersMs }).catch(explain).catch((
+      error: Error,
+    ) => error),
   ]);
   const target = nodes.reduce((most, it) => Math.max(most, it.release ?? 0), currentRelease);
   const pending = nodes.filter((it) => it.release !== target).map((it) => it.id);
@@ -93,13 +90,15 @@ async function show(client: AdminClient, out: Output): Promise<void> {
 
 async function finalize(client: AdminClient, out: Output): Promise<void> {
   // An older node would finalize its own release, and report success.
-  const { release } = await client.get<UpgradeStatus>(upgradePath, finalizeMs).catch(explain);
+  const { release } = await client.call("GET /api/v1/upgrade", { limitMs: finalizeMs }).catch(
+    explain,
+  );
   if (release < currentRelease) {
     const message = `the connected node runs an older release, ${release}, ` +
       `and cannot finalize release ${currentRelease}`;
     throw new MycnetError("conflict", message, { remedy: useUpgradedNode });
   }
-  const status = await client.post<UpgradeStatus>(`${upgradePath}/finalize`, {}, finalizeMs)
+  const status = await client.call("POST /api/v1/upgrade/finalize", { limitMs: finalizeMs })
     .catch(explain);
   if (out.json) out.value(status);
   else out.line(`Release ${status.format} is finalized, and cannot be rolled back.`);

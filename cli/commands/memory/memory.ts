@@ -2,12 +2,11 @@
 import type { MemoryStatus } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";
 
-const path = "/api/v1/memory";
 const operations = ["show", "failover", "remove"];
 const ms = (value: number) => `${value.toFixed(1)} ms`;
 const percent = (part: number) => `${Math.floor(part * 100)}%`;
@@ -59,7 +58,8 @@ function showOne(out: Output, memory: MemoryStatus): void {
 
 function list(client: AdminClient): Promise<{ memories: MemoryStatus[] }> {
   const remedy = 'Add "replication": {} to mycnet.plugins.';
-  return client.getFromPlugin(path, "memory replication is not enabled on this node", remedy);
+  return client.call("GET /api/v1/memory")
+    .catch(explainMissingPlugin("memory replication is not enabled on this node", remedy));
 }
 
 export const memory: Command = defineCommand({
@@ -101,7 +101,9 @@ export const memory: Command = defineCommand({
         remedy: `The contents of "${name}" would be deleted permanently. To proceed, add --yes.`,
       });
     }
-    if (operation !== "show") await client.post(`${path}/${operation}`, { name });
+    if (operation === "failover" || operation === "remove") {
+      await client.call(`POST /api/v1/memory/${operation}`, { body: { name } });
+    }
     if (out.json) out.value(operation === "show" ? found : { name });
     else if (operation === "show") showOne(out, found);
     else out.note(`"${name}" was ${operation === "remove" ? "removed" : "failed over"}.`);

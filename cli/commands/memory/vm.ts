@@ -8,7 +8,6 @@ import { type Command, type CommandContext, defineCommand } from "../../command.
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 import { formatBytes, ProgressLine } from "../cp/progress.ts";
 
-const path = "/api/v1/vms";
 /** The polling interval, in ms. */
 const pollIntervalMs = 200;
 /** The timeout for copying a disk, in ms. */
@@ -52,8 +51,8 @@ const operations: Readonly<Record<string, (context: Context) => Promise<number>>
   list,
   status: async (context) => show(context.out, await statusOf(context)),
   console: printConsole,
-  migrate: (context) => move(context, "migrate", { to: context.options.to }),
-  failover: (context) => move(context, "failover", {}),
+  migrate: (context) => move(context, "migrate"),
+  failover: (context) => move(context, "failover"),
   stop,
 };
 
@@ -86,7 +85,7 @@ export const vm: Command = defineCommand({
       return await operations[operation]({ ...context, client, name });
     } catch (error) {
       const isServed = codeOf(error) !== "not_found" ||
-        await client.get(path).catch(codeOf) !== "not_found";
+        await client.call("GET /api/v1/vms").catch(codeOf) !== "not_found";
       throw isServed
         ? error
         : new MycnetError("plugin_missing", "virtual machines are not enabled on this node", {
@@ -97,18 +96,8 @@ export const vm: Command = defineCommand({
   },
 });
 
-const pathOf = (name: string) => `${path}/${encodeURIComponent(name)}`;
-const statusOf = ({ client, name }: Context) => client.get<VmStatus>(pathOf(name));
-
-async function post({ client }: Context, to: string, body: object): Promise<void> {
-  const headers = { "content-type": "application/json" };
-  await client.ask(to, {
-    method: "POST",
-    body: JSON.stringify(body),
-    headers,
-    limitMs: copyTimeoutMs,
-  });
-}
+const statusOf = ({ client, name }: Context) =>
+  client.call("GET /api/v1/vms/:name", { params: { name } });
 
 async function run(context: Context): Promise<number> {
   const { io, out, name, options } = context;
@@ -129,7 +118,10 @@ async function run(context: Context): Promise<number> {
     publish,
     backup,
   };
-  const started = post(context, path, wanted satisfies VmOptions);
+  const started = context.client.call("POST /api/v1/vms", {
+    body: wanted satisfies VmOptions,
+    limitMs: copyTimeoutMs,
+  });
   const status = await watch(
     context,
     started,
@@ -143,8 +135,12 @@ async function run(context: Context): Promise<number> {
   return show(out, status);
 }
 
-async function move(context: Context, how: string, body: object): Promise<number> {
-  const moved = post(context, `${pathOf(context.name)}/${how}`, body);
+async function move(context: Context, how: "migrate" | "failover"): Promise<number> {
+  const { client, name, options: { to } } = context;
+  const input = { params: { name }, limitMs: copyTimeoutMs };
+  const moved = how === "migrate"
+    ? client.call("POST /api/v1/vms/:name/migrate", { ...input, body: { to } })
+    : client.call("POST /api/v1/vms/:name/failover", input);
   return show(context.out, await watch(context, moved, (it) => it.guest !== undefined));
 }
 
@@ -177,7 +173,11 @@ async function watch(
 async function stop(context: Context): Promise<number> {
   const { out, name, options: { force } } = context;
   const { primary, guest } = await statusOf(context);
-  await post(context, `${pathOf(name)}/stop`, { force });
+  await context.client.call("POST /api/v1/vms/:name/stop", {
+    params: { name },
+    body: { force },
+    limitMs: copyTimeoutMs,
+  });
   const disk = guest?.disk;
   const left = disk ? ` Its disk is ${disk} on ${primary}.` : "";
   if (out.json) out.value({ name, node: primary, disk });
@@ -189,7 +189,10 @@ async function printConsole(context: Context): Promise<number> {
   const { client, io, out, name, options: { follow }, runtime: { host }, signal } = context;
   const decoder = new TextDecoder();
   for (let next = 0; !io.stdout.broken; await host.sleep(pollIntervalMs, signal)) {
-    const answer = await client.ask(`${pathOf(name)}/console?offset=${next}`).catch((error) => {
+    const answer = await client.request("GET /api/v1/vms/:name/console", {
+      params: { name },
+      query: { offset: next },
+    }).catch((error) => {
       // Other errors may come from a failover, and are transient.
       const isFinal = ["not_found", "node_unreachable", "unauthenticated"].includes(
         codeOf(error) ?? "",
@@ -211,7 +214,7 @@ async function printConsole(context: Context): Promise<number> {
 }
 
 async function list({ client, out }: Context): Promise<number> {
-  const { vms } = await client.get<{ vms: VmStatus[] }>(path);
+  const { vms } = await client.call("GET /api/v1/vms");
   if (out.json) out.value({ vms });
   else if (vms.length === 0) {
     out.line("There are no virtual machines. Start one with `mycnet vm run`.");

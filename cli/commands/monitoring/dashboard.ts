@@ -5,7 +5,7 @@ import { type Command, defineCommand, exitCodes } from "../../command.ts";
 
 /** Creates a sign-in URL. The code is in the fragment, so it reaches no server and no log. */
 export async function dashboardAddress(client: AdminClient, scope?: AdminScope): Promise<string> {
-  const { code } = await client.post<{ code: string }>("/api/v1/session/code", { scope });
+  const { code } = await client.call("POST /api/v1/session/code", { body: { scope } });
   return `${client.address}/#code=${code}`;
 }
 

@@ -6,7 +6,7 @@ import type {
   FailoverStatus,
   FailoversView,
 } from "../../../plugins/shared/views/failover_views.ts";
-import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 
@@ -52,8 +52,9 @@ function showOne(out: Output, record: FailoverStatus): void {
 }
 
 function list(client: AdminClient): Promise<FailoversView> {
-  const remedy = "Connect to a node of this release that runs a coordination plugin.";
-  return client.getFromPlugin("/api/v1/failovers", "this node does not record failovers", remedy);
+  const remedy = "Connect to a node that runs a coordination plugin.";
+  return client.call("GET /api/v1/failovers")
+    .catch(explainMissingPlugin("this node does not record failovers", remedy));
 }
 
 export const failovers: Command = defineCommand({

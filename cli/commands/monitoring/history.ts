@@ -1,6 +1,6 @@
 /** `mycnet events` and `mycnet logs`: print past and live entries of all nodes, one a line. */
 import type { ClusterEvent, LogLine } from "../../../core/contracts/views.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { printableStack } from "../../../core/kernel/printable.ts";
 import type { NodeEvent } from "../../../core/node/events.ts";
@@ -9,6 +9,7 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { Bookmarks, following } from "../../following.ts";
 import { printable, type Style } from "../../output.ts";
+import type { QueryOf } from "../../../plugins/admin_api.ts";
 
 const historyOptions = {
   follow: { type: "boolean", short: "f", description: "Keep printing new entries until Ctrl-C." },
@@ -17,8 +18,15 @@ const historyOptions = {
 } as const;
 
 type Context = CommandContext<typeof historyOptions>;
-/** The parameters of a query. */
-type Filter = Readonly<Record<string, string | undefined>>;
+
+/** The requests for one kind of entry. */
+interface Source<T> {
+  /** True if it starts after a given entry, so that `--tail` does not apply. */
+  readonly isResumed?: boolean;
+  /** Returns at least the last `tail` entries. */
+  past(client: AdminClient, tail: number): Promise<readonly T[]>;
+  follow(client: AdminClient): Promise<AsyncIterable<T>>;
+}
 
 const levelStyles: Readonly<Record<string, Style>> = { debug: "dim", warn: "yellow", error: "red" };
 
@@ -57,11 +65,29 @@ const eventTypes = Object.keys(
   } satisfies Record<NodeEvent["type"] | "node_started" | "config_changed" | "operator_action", 0>,
 );
 
+function eventSource(after: string | undefined): Source<ClusterEvent> {
+  const route = "GET /api/v1/cluster/events";
+  // All are requested, because the command filters them.
+  const query: QueryOf<typeof route> = { tail: maxTail, after };
+  return {
+    isResumed: Boolean(after),
+    past: async (client) => (await client.call(route, { query })).events,
+    follow: (client) => client.follow(route, { query: { ...query, follow: true } }),
+  };
+}
+
+function logSource(filter: QueryOf<"GET /api/v1/cluster/logs">): Source<LogLine> {
+  const route = "GET /api/v1/cluster/logs";
+  return {
+    past: async (client, tail) => (await client.call(route, { query: { ...filter, tail } })).lines,
+    follow: (client) => client.follow(route, { query: { ...filter, tail: maxTail, follow: true } }),
+  };
+}
+
 /** Yields the last `--tail` matching entries, and with `--follow` every later one. */
 async function* read<T extends { readonly at: number }>(
   context: Context,
-  name: "events" | "logs",
-  filter: Filter,
+  source: Source<T>,
   whose: (item: T) => string,
   isWanted: (item: T) => boolean = () => true,
 ): AsyncGenerator<T> {
@@ -69,19 +95,16 @@ async function* read<T extends { readonly at: number }>(
   if (!/^\d+$/.test(tail) || Number(tail) > maxTail) {
     throw new MycnetError("usage", `--tail: expected a number from 0 to ${maxTail}`);
   }
-  const query = new URLSearchParams({ tail: follow || name === "events" ? `${maxTail}` : tail });
-  for (const [key, value] of Object.entries(filter)) if (value !== undefined) query.set(key, value);
-  const path = `/api/v1/cluster/${name}?${query}`;
   const client = await AdminClient.open(context);
-  const past = (await client.get<Record<string, T[]>>(path))[name === "logs" ? "lines" : name];
+  const past = await source.past(client, follow ? maxTail : Number(tail));
   const wanted = past.filter(isWanted);
-  yield* filter.after ? wanted : wanted.slice(Math.max(0, wanted.length - Number(tail)));
+  yield* source.isResumed ? wanted : wanted.slice(Math.max(0, wanted.length - Number(tail)));
   if (!follow || context.io.stdout.broken) return;
 
   const marks = new Bookmarks();
   for (const item of past) marks.isNew(whose(item), item.at);
   marks.rewind();
-  const items = following<T>(context, `${path}&follow=true`, {
+  const items = following(context, source.follow, {
     lost(notice) {
       out.note(notice);
       marks.rewind();
@@ -154,7 +177,7 @@ export const events: Command = defineCommand({
         (target === undefined || target === node || target === seenBy));
     // A gap has the time at which it was noticed, so it must not advance its node's bookmark.
     const whose = ({ type, seenBy }: ClusterEvent) => type === "lagged" ? `${seenBy} gaps` : seenBy;
-    for await (const event of read(context, "events", { after }, whose, isWanted)) {
+    for await (const event of read(context, eventSource(after), whose, isWanted)) {
       const { id: _, at, seenBy, type, ...fields } = event;
       if (context.out.json) context.out.value(event);
       else print(context, at, seenBy, "cyan", type, fields);
@@ -162,22 +185,6 @@ export const events: Command = defineCommand({
     return exitCodes.ok;
   },
 });
-
-async function* readLogs(
-  context: Context,
-  filter: Filter,
-  request: string | undefined,
-): AsyncGenerator<LogLine> {
-  const whose = (line: LogLine): string => line.node;
-  try {
-    yield* read(context, "logs", { ...filter, request }, whose);
-  } catch (error) {
-    if (request === undefined || codeOf(error) !== "invalid_argument") throw error;
-    // A node of release 4 refuses the parameter.
-    const isWanted = (line: LogLine): boolean => line.fields.requestId === request;
-    yield* read(context, "logs", { ...filter, tail: `${maxTail}` }, whose, isWanted);
-  }
-}
 
 /** Prints a line, with its stack on lines of its own. */
 function printLine(context: Context, { at, node, level, message, fields }: LogLine): void {
@@ -217,7 +224,8 @@ export const logs: Command = defineCommand({
       throw new MycnetError("usage", message);
     }
     let isFound = false;
-    for await (const line of readLogs(context, { level, node: target }, request)) {
+    const source = logSource({ level, node: target, request });
+    for await (const line of read(context, source, (it) => it.node)) {
       // The others are notices, such as of nodes that could not be asked.
       if (line.fields.requestId === request) isFound = true;
       if (context.out.json) context.out.value(line);

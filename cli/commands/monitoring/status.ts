@@ -2,49 +2,22 @@
  * `mycnet status`, `peers`, `services` and `version`: the state of a node, its links and services.
  */
 import type { NodeCapacity } from "@mycnet/protocols/identity";
-import type { NetworkHealth } from "../../../plugins/operations/admin/summaries.ts";
 import type { StallSummary } from "../../../plugins/shared/node/loop_stalls.ts";
 import type { NodeReport } from "../../../core/contracts/node.ts";
 import type { PeerInfo } from "../../../core/contracts/peers.ts";
-import type { MethodDescription, Services } from "../../../core/contracts/services.ts";
+import type { MethodDescription } from "../../../core/contracts/services.ts";
 import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
 import { codeOf } from "../../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
 import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
-import { currentRelease, releaseOfStats } from "../../../plugins/shared/node/release.ts";
-import { upgradePath } from "../maintenance/upgrade.ts";
-import type { ApplicationStatus } from "../../../plugins/shared/views/application_status.ts";
+import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { applicationRows } from "./status_application.ts";
 import { formatTimeSpan } from "../../time_span.ts";
+import type { ResultOf } from "../../../plugins/admin_api.ts";
 
-/** The fields of the statistics route that this command reads. */
-interface Stats {
-  readonly node: string;
-  readonly type: string;
-  readonly cluster: string;
-  readonly version: string;
-  /** Absent from releases 1 to 3. */
-  readonly release?: number;
-  readonly uptimeMs: number;
-  readonly addresses: readonly string[];
-  /** Measured. Absent from earlier releases. */
-  readonly resources?: NodeCapacity;
-  /** Configured. */
-  readonly capacity?: NodeCapacity;
-  readonly encryptedAtRest: boolean;
-  /** Whether Raft files and spores are encrypted too. Absent from earlier releases. */
-  readonly recordsEncrypted?: boolean;
-  /** Absent from earlier releases, and from nodes that do not gossip. */
-  readonly eventLoop?: StallSummary;
-  readonly links: {
-    readonly up: number;
-    readonly messagesSent: number;
-    readonly messagesReceived: number;
-    readonly averageRoundTripMs: number | null;
-  };
-}
+type Stats = ResultOf<"GET /api/v1/network/stats">;
 
 /** The colour of a status. */
 export function healthStyle(status: HealthStatus): Style {
@@ -60,10 +33,9 @@ function stallReason({ stalledMs, longestMs }: StallSummary): string | undefined
     "a CPU limit or a paused process";
 }
 
-function releaseText(stats: Stats, upgrade: UpgradeStatus | undefined | null): string {
-  const release = releaseOfStats(stats);
+function releaseText({ release }: Stats, upgrade: UpgradeStatus | undefined | null): string {
   if (upgrade === null) return `${release} (finalization unknown: no answer from a quorum)`;
-  if (upgrade?.finalized !== false) return release > 2 ? `${release}` : "1 or 2";
+  if (upgrade?.finalized !== false) return `${release}`;
   return `${release}, not finalized: when \`mycnet upgrade\` shows all nodes done, ` +
     "run `mycnet upgrade finalize`";
 }
@@ -106,17 +78,18 @@ export const status: Command = defineCommand({
     const { out } = context;
     const client = await AdminClient.open(context);
     const [health, stats, upgrade, application] = await Promise.all([
-      client.get<NetworkHealth>("/api/v1/network/health"),
-      client.get<Stats>("/api/v1/network/stats"),
-      // Older nodes and those without coordination lack the route. Without a quorum it times out.
-      client.get<UpgradeStatus>(upgradePath, 2000)
+      client.call("GET /api/v1/network/health"),
+      client.call("GET /api/v1/network/stats"),
+      // Nodes without coordination lack the route. Without a quorum it times out.
+      client.call("GET /api/v1/upgrade", { limitMs: 2000 })
         .catch((error) => codeOf(error) === "not_found" ? undefined : null),
-      // Older nodes lack the route. It answers within 2 s, and names what it could not read.
-      client.get<ApplicationStatus>("/api/v1/cluster/application", 3000)
-        .catch((error) => codeOf(error) === "not_found" ? undefined : null),
+      // It answers within 2 s, and names what it could not read.
+      client.call("GET /api/v1/cluster/application", { limitMs: 3000 }).catch(() => null),
     ]);
-    // Older nodes lack the route.
-    const report = await client.get<NodeReport>(`/api/v1/network/upkeep/${stats.node}`, 2000)
+    const report = await client.call("GET /api/v1/network/upkeep/:id", {
+      params: { id: stats.node },
+      limitMs: 2000,
+    })
       .catch(() => undefined);
     const { owes: waitingFor, holdings, leaveProgress } = report ?? {};
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
@@ -194,10 +167,10 @@ export const peers: Command = defineCommand({
     const { out, positionals: [id] } = context;
     const client = await AdminClient.open(context);
     if (id !== undefined) {
-      out.value(await client.get(`/api/v1/network/peers/${encodeURIComponent(id)}`));
+      out.value(await client.call("GET /api/v1/network/peers/:id", { params: { id } }));
       return exitCodes.ok;
     }
-    const found = await client.get<{ peers: readonly PeerInfo[] }>("/api/v1/network/peers");
+    const found = await client.call("GET /api/v1/network/peers");
     if (out.json) out.value(found);
     else if (found.peers.length === 0) {
       out.note("No peers are known; `mycnet invite` adds a machine.");
@@ -238,11 +211,10 @@ export const services: Command = defineCommand({
     const { out, positionals: [name] } = context;
     const client = await AdminClient.open(context);
     if (name !== undefined) {
-      out.value(await client.get(`/services/${encodeURIComponent(name)}`));
+      out.value(await client.call("GET /services/:service", { params: { service: name } }));
       return exitCodes.ok;
     }
-    type Found = { readonly services: ReturnType<Services["list"]> };
-    const found = await client.get<Found>("/api/v1/services");
+    const found = await client.call("GET /api/v1/services");
     if (out.json) out.value(found);
     else if (found.services.length === 0) out.note("No node offers a service.");
     else {

@@ -11,13 +11,12 @@ const maxRows = 5;
 
 type Row = readonly [name: string, value: string];
 
-/** @param status undefined if the node has no such route, and null if it has not answered. */
+/** @param status null if the node has not answered. */
 export function applicationRows(
   out: Output,
-  status: ApplicationStatus | undefined | null,
+  status: ApplicationStatus | null,
   now: number,
 ): Row[] {
-  if (status === undefined) return [];
   if (status === null) {
     return [["jobs", "unknown, as are runs and backups: the node did not answer"]];
   }

@@ -6,7 +6,7 @@ async function statusWith(
   eventLoop: object | undefined,
   upgrade?: Response,
   owes?: string,
-  application = Response.json({ code: "not_found", detail: "none" }, { status: 404 }),
+  application = Response.json({ unavailable: [] }),
 ): Promise<string> {
   const health = { status: "healthy", reasons: [], node: { ready: true }, members: {}, owes };
   const stats = {

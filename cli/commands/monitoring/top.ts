@@ -98,9 +98,9 @@ export const top: Command = defineCommand({
   },
   async run(context) {
     const { io, io: { stdout }, out, options } = context;
-    const path = "/api/v1/cluster/watch";
+    const route = "GET /api/v1/cluster/watch";
     if (options.once || out.json || !stdout.isTerminal || io.env("TERM") === "dumb") {
-      const views = await (await AdminClient.open(context)).follow<ClusterView>(path);
+      const views = await (await AdminClient.open(context)).follow(route);
       let firstAt;
       for await (const view of views) {
         if (view.at === (firstAt ??= view.at)) continue; // A rate needs two samples.
@@ -110,7 +110,7 @@ export const top: Command = defineCommand({
       }
       return exitCodes.interrupted;
     }
-    const views = following<ClusterView>(context, path, {
+    const views = following(context, (client) => client.follow(route), {
       // Written to the empty line below the header, whose time shows how stale the screen is.
       lost: (notice) => stdout.write(`\x1b[2H${out.style("red", notice)}`),
     });

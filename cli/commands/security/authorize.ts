@@ -1,12 +1,11 @@
 /** `mycnet authorize`: the names whose servers need an `authorize` function. */
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type GuardedName, guardedNamesPath } from "../../../plugins/shared/calls/guarded_names.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, type Output } from "../../output.ts";
 
 async function list(client: AdminClient, out: Output): Promise<void> {
-  const { names } = await client.get<{ names: GuardedName[] }>(guardedNamesPath);
+  const { names } = await client.call("GET /api/v1/authorize");
   if (out.json) return out.value({ names });
   if (names.length === 0) return out.line("No name needs an authorize function.");
   out.table(
@@ -16,7 +15,7 @@ async function list(client: AdminClient, out: Output): Promise<void> {
 }
 
 async function forget(client: AdminClient, out: Output, name: string): Promise<void> {
-  const answer = await client.post<object>(`${guardedNamesPath}/forget`, { name });
+  const answer = await client.call("POST /api/v1/authorize/forget", { body: { name } });
   if (out.json) return out.value(answer);
   out.line(`Gateways without requireAuthorize now forward requests for ${name} unchecked.`);
 }

@@ -55,7 +55,7 @@ async function reportFile(path: string): Promise<CertificateReport | undefined> 
 async function askNode(context: Context): Promise<NetworkCertificates | string> {
   try {
     const client = await AdminClient.open(context);
-    return await client.get<NetworkCertificates>("/api/v1/network/certificates");
+    return await client.call("GET /api/v1/network/certificates");
   } catch (error) {
     if (codeOf(error) !== "node_unreachable") throw error;
     return textOf(error);

@@ -189,19 +189,16 @@ export const call: Command = defineCommand({
     const input = await inputText(io, given);
     const body = upload ? ReadableStream.from(uploadLines(io, input)) : input;
     const client = await AdminClient.open(context);
-    const query = key === undefined ? "" : `?${new URLSearchParams({ key })}`;
-    const response = await client.ask(
-      `/services/${match.slice(1).map(encodeURIComponent).join("/")}${query}`,
-      {
-        method: "POST",
-        body,
-        headers: {
-          ...headers,
-          "content-type": upload ? "application/x-ndjson" : "application/json",
-        },
-        limitMs: timeoutMs + marginMs,
+    const response = await client.request("POST /services/:service/:method", {
+      params: { service: match[1], method: match[2] },
+      query: { key },
+      rawBody: body,
+      headers: {
+        ...headers,
+        "content-type": upload ? "application/x-ndjson" : "application/json",
       },
-    );
+      limitMs: timeoutMs + marginMs,
+    });
     if (response.headers.get("content-type")?.startsWith("text/event-stream") && response.body) {
       return await printStream(context, response.body);
     }

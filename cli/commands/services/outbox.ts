@@ -1,16 +1,12 @@
 /** `mycnet outbox`: pending guaranteed messages and the dead letter queue. */
-import type {
-  DeadLetter,
-  RetriedLetter,
-  WaitingMessages,
-} from "../../../core/contracts/messenger.ts";
+import type { RetriedLetter } from "../../../core/contracts/messenger.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, type Output, printable } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
+import type { ResultOf } from "../../../plugins/admin_api.ts";
 
-const path = "/api/v1/network/outbox";
 const operations = ["list", "retry", "delete", "drop"] as const;
 /**
  * The number of dead letters retried in one request. Each may keep its handler busy for a while.
@@ -18,14 +14,7 @@ const operations = ["list", "retry", "delete", "drop"] as const;
 const retryBatchSize = 20;
 
 /** The response of the outbox route. */
-interface Outbox {
-  /** Wall-clock time of the node in ms. */
-  readonly now: number;
-  readonly waiting: readonly WaitingMessages[];
-  readonly deadLetters: { readonly count: number; readonly letters: readonly DeadLetter[] };
-  /** The reason from the delivery health check, if it is not healthy. */
-  readonly problem?: string;
-}
+type Outbox = ResultOf<"GET /api/v1/network/outbox">;
 
 function show(
   { now, waiting, deadLetters: { count, letters }, problem }: Outbox,
@@ -59,7 +48,9 @@ function show(
 /** Parses dead letter ids. `all` expands to the listed ones. */
 async function letterIds(client: AdminClient, operation: string, texts: readonly string[]) {
   if (texts.length === 1 && texts[0] === "all") {
-    return (await client.get<Outbox>(path)).deadLetters.letters.map(({ id }) => id);
+    return (await client.call("GET /api/v1/network/outbox")).deadLetters.letters.map(({ id }) =>
+      id
+    );
   }
   const ids = texts.map(Number);
   if (ids.length > 0 && ids.every((id) => Number.isSafeInteger(id) && id > 0)) return ids;
@@ -72,7 +63,7 @@ async function retry(client: AdminClient, ids: readonly number[], out: Output): 
   for (let at = 0; at < ids.length; at += retryBatchSize) {
     const body = { ids: ids.slice(at, at + retryBatchSize) };
     results.push(
-      ...(await client.post<{ results: RetriedLetter[] }>(`${path}/retry`, body)).results,
+      ...(await client.call("POST /api/v1/network/outbox/retry", { body })).results,
     );
   }
   const failed = results.filter(({ ok }) => !ok);
@@ -108,7 +99,7 @@ export const outbox: Command = defineCommand({
     }
     const client = await AdminClient.open(context, { actsOnNode: operation !== "list" });
     if (operation === "list") {
-      const all = await client.get<Outbox>(path);
+      const all = await client.call("GET /api/v1/network/outbox");
       if (out.json) out.value(all);
       else show(all, out);
       return exitCodes.ok;
@@ -116,10 +107,11 @@ export const outbox: Command = defineCommand({
     if (operation === "retry") {
       return await retry(client, await letterIds(client, operation, rest), out);
     }
-    const body = operation === "drop"
-      ? { node: rest[0] }
-      : { ids: await letterIds(client, operation, rest) };
-    const result = await client.post<{ readonly count: number }>(`${path}/${operation}`, body);
+    const result = operation === "drop"
+      ? await client.call("POST /api/v1/network/outbox/drop", { body: { node: rest[0] } })
+      : await client.call("POST /api/v1/network/outbox/delete", {
+        body: { ids: await letterIds(client, operation, rest) },
+      });
     if (out.json) out.value(result);
     else out.note(`${result.count} message${result.count === 1 ? "" : "s"} deleted.`);
     return exitCodes.ok;

@@ -3,7 +3,6 @@ import type {
   RouteCandidate,
   RouteExplanation,
   RouteRule,
-  Services,
 } from "../../../core/contracts/services.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
@@ -151,27 +150,24 @@ export const route: Command = defineCommand({
       ...(weight.length > 0 && { weights: weightsOf(weight) }),
     };
     const client = await AdminClient.open(context, { actsOnNode: changes });
-    const path = service === undefined
-      ? "/api/v1/route"
-      : `/api/v1/services/${encodeURIComponent(service)}/route`;
+    const params = { name: service };
     if (changes) {
-      const changed = await client.post(path, rule);
+      const changed = service === undefined
+        ? await client.call("POST /api/v1/route", { body: rule })
+        : await client.call("POST /api/v1/services/:name/route", { params, body: rule });
       if (service === undefined || out.json) {
         if (out.json) out.value(changed);
         else out.note("Updated the route.");
         return exitCodes.ok;
       }
     }
-    const about = new URLSearchParams({
-      ...(affinity !== undefined && { affinity }),
-      ...(method !== undefined && { method }),
-      ...(call !== undefined && { call }),
+    const found = await client.call("GET /api/v1/services/:name/route", {
+      params,
+      query: { affinity, method, call },
     });
-    const found = await client.get<RouteExplanation>(`${path}?${about}`);
     if (out.json) out.value(found);
     else if (found.nodes.length === 0) {
-      type All = { readonly services: ReturnType<Services["list"]> };
-      const { services } = await client.get<All>("/api/v1/services");
+      const { services } = await client.call("GET /api/v1/services");
       const hint = didYouMean(service ?? "", services.map((it) => it.service.name));
       out.note(`No node serves ${service}${hint || "."}`);
     } else if (found.nodes.every((it) => it.standing === "lacks the method")) {

@@ -1,5 +1,5 @@
 /** `mycnet route --paths`: the network paths to a peer, and why each is or is not in use. */
-import type { PathInfo, PeerInfo } from "../../../core/contracts/peers.ts";
+import type { PathInfo } from "../../../core/contracts/peers.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";
@@ -21,9 +21,9 @@ function row(it: PathInfo): readonly Cell[] {
 
 /** Prints the paths from the connected node to a peer. */
 export async function showPaths(client: AdminClient, out: Output, node: string): Promise<number> {
-  const { paths = [], links } = await client.get<PeerInfo>(
-    `/api/v1/network/peers/${encodeURIComponent(node)}`,
-  );
+  const { paths = [], links } = await client.call("GET /api/v1/network/peers/:id", {
+    params: { id: node },
+  });
   if (out.json) out.value({ node, paths });
   else if (paths.length > 0) {
     const columns = ["PATH", "FROM", "STATE", "LINKS", "RTT", "LOSS", "BANDWIDTH", "REASON"];

@@ -11,8 +11,8 @@ import { AdminClient } from "../../admin_client.ts";
 import { keyValue } from "../../command.ts";
 import { type CliIo, readStdin } from "../../io.ts";
 import { exitCodes, type Output, printable } from "../../output.ts";
+import type { BodyOf } from "../../../plugins/admin_api.ts";
 
-const path = "/api/v1/routing";
 const maxBytes = 1024 * 1024;
 const columns = ["RULE", "SOURCE", "MATCH", "SPLIT", "STICKY", "FALLBACK"];
 
@@ -120,11 +120,14 @@ export async function ruleCommand(
   }
   const changes = source !== undefined || clears;
   if (changes && service === undefined) throw new MycnetError("usage", "name the service");
-  const rules = source === undefined ? [] : await rulesIn(source, io);
+  // The node validates them.
+  const rules = source === undefined
+    ? []
+    : await rulesIn(source, io) as BodyOf<"POST /api/v1/routing">["rules"];
   const client = await AdminClient.open(context);
-  const services = changes
-    ? [await client.post<ServiceRules>(path, { service, rules })]
-    : (await client.get<{ readonly services: readonly ServiceRules[] }>(path)).services
+  const services: readonly ServiceRules[] = changes && service !== undefined
+    ? [await client.call("POST /api/v1/routing", { body: { service, rules } })]
+    : (await client.call("GET /api/v1/routing")).services
       .filter((it) => service === undefined || it.service === service);
   if (out.json) {
     out.value({ services });

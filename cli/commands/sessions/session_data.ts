@@ -1,14 +1,16 @@
 /** The subcommands of `mycnet sessions` that list, show and delete the sessions of a type. */
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import type {
-  SessionDetails,
-  SessionPage,
-  TimerJson,
-} from "../../../plugins/shared/backup/json.ts";
-import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
+import type { SessionPage, TimerJson } from "../../../plugins/shared/backup/json.ts";
+import {
+  AdminClient,
+  adminOptions,
+  type CallArguments,
+  explainMissingRoute,
+} from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Cell, printable, printableJson } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";
+import type { JsonRoute, QueryOf, ResultOf } from "../../../plugins/admin_api.ts";
 
 /** The options of these subcommands. */
 export const dataOptions = {
@@ -59,18 +61,15 @@ export const dataCommands: Readonly<Record<string, DataCommand>> = {
   drop: { options: ["yes"], run: drop },
 };
 
-/** Sends a request about the type that the subcommand names. */
-export async function ask<T>(
+/** Calls a route of sessions. */
+export async function ask<Name extends JsonRoute>(
   context: Context,
-  method: "GET" | "POST" | "DELETE",
-  path: string,
-): Promise<T> {
-  const [verb, type] = context.positionals;
+  name: Name,
+  ...input: CallArguments<Name>
+): Promise<ResultOf<Name>> {
   const client = await AdminClient.open(context);
-  const response = await client
-    .ask(`/api/v1/sessions/${encodeURIComponent(type)}${path}`, { method, limitMs })
-    .catch(explainMissingRoute(`mycnet sessions ${verb}`));
-  return response.status === 204 ? undefined as T : await response.json();
+  return await client.withTimeout(limitMs).call(name, ...input)
+    .catch(explainMissingRoute(`mycnet sessions ${context.positionals[0]}`));
 }
 
 /** A key that could be mistaken for another is shown as a JSON string. */
@@ -93,7 +92,7 @@ export function limitOf(
 /** Prints a listing page by page, as tables or as one JSON object for each session. */
 async function printPages(
   context: Context,
-  more: Record<string, string>,
+  more: QueryOf<"GET /api/v1/sessions/:type/keys">,
   head: readonly string[],
   rowsOf: (session: Listed) => Cell[][],
 ): Promise<void> {
@@ -102,8 +101,10 @@ async function printPages(
   let after: string | undefined = context.options.after ?? "";
   while (after !== undefined && left > 0 && !io.stdout.broken) {
     const limit = `${Math.min(left, pageKeys)}`;
-    const query: URLSearchParams = new URLSearchParams({ prefix, after, limit, ...more });
-    const { sessions, next }: SessionPage = await ask(context, "GET", `/keys?${query}`);
+    const { sessions, next }: SessionPage = await ask(context, "GET /api/v1/sessions/:type/keys", {
+      params: { type: context.positionals[1] },
+      query: { prefix, after, limit, ...more },
+    });
     if (out.json) sessions.forEach((it) => out.value(it));
     else if (sessions.length === 0) out.note("None were found.");
     else out.table(head, sessions.flatMap(rowsOf));
@@ -141,14 +142,17 @@ function timers(context: Context): Promise<void> {
 
 async function count(context: Context, type: string): Promise<void> {
   const { out } = context;
-  const size = await ask<{ count: number; bytes: number }>(context, "GET", "/size");
+  const size = await ask(context, "GET /api/v1/sessions/:type/size", { params: { type } });
   if (out.json) out.value(size);
   else out.table(["TYPE", "SESSIONS", "SIZE"], [[type, `${size.count}`, formatBytes(size.bytes)]]);
 }
 
 async function get(context: Context, type: string, key: string): Promise<void> {
   const { out } = context;
-  const it = await ask<SessionDetails>(context, "GET", `/session?${new URLSearchParams({ key })}`);
+  const it = await ask(context, "GET /api/v1/sessions/:type/session", {
+    params: { type },
+    query: { key },
+  });
   if (out.json) return out.value(it);
   const [size, owner] = [formatBytes(it.bytes), `${it.owner} (shard ${it.shard})`];
   out.table(["TYPE", "KEY", "OWNER", "SIZE", "STATE VERSION", "LAST CHANGE"], [
@@ -168,8 +172,10 @@ async function get(context: Context, type: string, key: string): Promise<void> {
 
 async function retry(context: Context, type: string, key: string): Promise<void> {
   const { out } = context;
-  const path = `/session/retry?${new URLSearchParams({ key })}`;
-  const { timers } = await ask<{ timers: string[] }>(context, "POST", path);
+  const { timers } = await ask(context, "POST /api/v1/sessions/:type/session/retry", {
+    params: { type },
+    query: { key },
+  });
   if (timers.length === 0) {
     const message = `the session ${printableJson(key)} of "${type}" has no parked timer`;
     throw new MycnetError("not_found", message, {
@@ -180,23 +186,37 @@ async function retry(context: Context, type: string, key: string): Promise<void>
   else out.note(`These timers run again: ${timers.map(showKey).join(", ")}.`);
 }
 
-async function deleteConfirmed(context: Context, path: string, what: string): Promise<void> {
+async function deleteConfirmed(
+  context: Context,
+  what: string,
+  remove: () => Promise<unknown>,
+): Promise<void> {
   const { out, options, positionals: [, type, key] } = context;
   if (!options.yes) {
     throw new MycnetError("usage", "confirmation required; nothing was changed", {
       remedy: `This deletes ${what} for good. To proceed, add --yes.`,
     });
   }
-  await ask(context, "DELETE", path);
+  await remove();
   if (out.json) out.value({ type, key, deleted: true });
   else out.note(printable(`Deleted ${what}.`));
 }
 
 function remove(context: Context, type: string, key: string): Promise<void> {
   const what = `the session ${printableJson(key)} of "${type}" with its timers and events`;
-  return deleteConfirmed(context, `/session?${new URLSearchParams({ key })}`, what);
+  return deleteConfirmed(
+    context,
+    what,
+    () =>
+      ask(context, "DELETE /api/v1/sessions/:type/session", { params: { type }, query: { key } }),
+  );
 }
 
 function drop(context: Context, type: string): Promise<void> {
-  return deleteConfirmed(context, "", `"${type}" with all its sessions on every node`);
+  const what = `"${type}" with all its sessions on every node`;
+  return deleteConfirmed(
+    context,
+    what,
+    () => ask(context, "DELETE /api/v1/sessions/:type", { params: { type } }),
+  );
 }

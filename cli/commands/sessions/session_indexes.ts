@@ -4,7 +4,6 @@ import { indexLimits } from "../../../core/contracts/session_indexes.ts";
 import type { ClusterLog } from "../../../plugins/shared/views/failover_views.ts";
 import type {
   IndexCheckView,
-  IndexesView,
   IndexFault,
   IndexPageView,
   IndexView,
@@ -60,11 +59,9 @@ const stateStyles: Record<IndexView["state"], Style> = {
   blocked: "red",
 };
 
-const pathOf = (index: string): string => `/indexes/${encodeURIComponent(index)}`;
-
 /**
  * Reads the indexes of some types for an overview, which has to work without them. It leaves out a
- * type whose shards are down or slow, and all types for an older node or a token that may only read.
+ * type whose shards are down or slow, and all types for a token that may only read.
  */
 export async function readAvailableIndexes(
   { out, runtime: { host }, signal }: Context,
@@ -82,8 +79,10 @@ export async function readAvailableIndexes(
       const leftMs = untilMs - host.now();
       isLate ||= leftMs <= 0;
       if (isLate) return;
-      const path = `/api/v1/sessions/${encodeURIComponent(name)}/indexes`;
-      const view = await client.get<IndexesView>(path, leftMs).catch((error) => {
+      const view = await client.call("GET /api/v1/sessions/:type/indexes", {
+        params: { type: name },
+        limitMs: leftMs,
+      }).catch((error) => {
         isLate ||= codeOf(error) === "timeout";
         return undefined;
       });
@@ -159,7 +158,7 @@ function explain(out: Output, type: string, index: IndexView): void {
 
 async function describe(context: Context, type: string): Promise<void> {
   const { out } = context;
-  const view = await ask<IndexesView>(context, "GET", "/indexes");
+  const view = await ask(context, "GET /api/v1/sessions/:type/indexes", { params: { type } });
   if (out.json) return out.value(view);
   if (view.indexes.length === 0) return out.note(printable(`"${type}" has no indexes.`));
   showIndexes(out, view.indexes);
@@ -187,8 +186,10 @@ async function printCount(context: Context, index: string, where: string): Promi
   if (stray !== undefined) {
     throw new MycnetError("usage", `--${stray}: does not apply with --count`);
   }
-  const path = `${pathOf(index)}/count?${new URLSearchParams({ where })}`;
-  const { count } = await ask<{ count: number }>(context, "GET", path);
+  const { count } = await ask(context, "GET /api/v1/sessions/:type/indexes/:index/count", {
+    params: { type: context.positionals[1], index },
+    query: { where },
+  });
   out.value(out.json ? { count } : count);
   return count;
 }
@@ -204,9 +205,10 @@ async function printMatches(context: Context, index: string, where: string): Pro
   let found = 0;
   do {
     const limit = `${Math.min(most - found, indexLimits.pageItems)}`;
-    const search = new URLSearchParams({ where, order, limit, states: `${states}` });
-    if (after !== undefined) search.set("after", after);
-    const page = await ask<IndexPageView>(context, "GET", `${pathOf(index)}/sessions?${search}`);
+    const page = await ask(context, "GET /api/v1/sessions/:type/indexes/:index/sessions", {
+      params: { type: context.positionals[1], index },
+      query: { where, order, limit, states, after },
+    });
     showPage(context, page);
     found += page.sessions.length;
     after = page.next;
@@ -251,8 +253,11 @@ async function runCheck(context: Context, index: string): Promise<CheckTotals> {
   };
   let after: string | undefined = "";
   while (after !== undefined) {
-    const path: string = `${pathOf(index)}/check?${new URLSearchParams({ after })}`;
-    const step: IndexCheckView = await ask(context, "GET", path);
+    const step: IndexCheckView = await ask(
+      context,
+      "GET /api/v1/sessions/:type/indexes/:index/check",
+      { params: { type: context.positionals[1], index }, query: { after } },
+    );
     total.sessions += step.sessions;
     total.entries += step.entries;
     total.faultCount += step.faults.length;
@@ -290,7 +295,9 @@ async function check(context: Context, type: string, index: string): Promise<voi
 
 /** A blocked index may agree with the sessions, and still answers no query. */
 async function checkNotBlocked(context: Context, type: string, index: string): Promise<void> {
-  const { indexes } = await ask<IndexesView>(context, "GET", "/indexes");
+  const { indexes } = await ask(context, "GET /api/v1/sessions/:type/indexes", {
+    params: { type },
+  });
   const blocked = indexes.find((it) => it.name === index && it.state === "blocked");
   if (blocked === undefined) return;
   throw new MycnetError("conflict", `the index "${index}" of "${type}" is blocked`, {
@@ -300,7 +307,9 @@ async function checkNotBlocked(context: Context, type: string, index: string): P
 
 async function rebuild(context: Context, type: string, index: string): Promise<void> {
   const { out } = context;
-  await ask(context, "POST", `${pathOf(index)}/rebuild`);
+  await ask(context, "POST /api/v1/sessions/:type/indexes/:index/rebuild", {
+    params: { type, index },
+  });
   if (out.json) return out.value({ type, index, rebuilding: true });
   out.note(printable(`Started to rebuild the index "${index}" of "${type}".`));
   out.note(printable(`Its queries wait until \`mycnet sessions indexes ${type}\` shows it ready.`));
@@ -314,7 +323,7 @@ async function drop(context: Context, type: string, index: string): Promise<void
       remedy: `This drops ${what}. The sessions stay. To proceed, add --yes.`,
     });
   }
-  await ask(context, "DELETE", pathOf(index));
+  await ask(context, "DELETE /api/v1/sessions/:type/indexes/:index", { params: { type, index } });
   if (out.json) out.value({ type, index, dropped: true });
   else out.note(printable(`Dropped ${what}.`));
 }

@@ -22,9 +22,10 @@ export async function readLosses(
   type: string,
   shard: number | undefined,
 ): Promise<ShardLoss[]> {
-  const query = shard === undefined ? "" : `?shard=${shard}`;
-  const path = `/api/v1/sessions/${encodeURIComponent(type)}/losses${query}`;
-  const { losses } = await client.get<{ losses: ShardLoss[] }>(path);
+  const { losses } = await client.call("GET /api/v1/sessions/:type/losses", {
+    params: { type },
+    query: { shard },
+  });
   return losses;
 }
 

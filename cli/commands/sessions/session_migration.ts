@@ -50,8 +50,10 @@ export async function migrate(context: Context, type: string): Promise<void> {
 }
 
 function requestStep(context: Context, after: string): Promise<MigrationStep> {
-  const search = new URLSearchParams({ after, dryRun: `${context.options["dry-run"]}` });
-  return ask(context, "POST", `/migrate?${search}`);
+  return ask(context, "POST /api/v1/sessions/:type/migrate", {
+    params: { type: context.positionals[1] },
+    query: { after, dryRun: context.options["dry-run"] },
+  });
 }
 
 async function retryStep(context: Context, after: string): Promise<MigrationStep> {

@@ -95,11 +95,6 @@ function showOne(out: Output, log: ClusterLog, indexes: readonly IndexView[] = [
   );
 }
 
-function list(client: AdminClient): Promise<ClusterSessions> {
-  const missing = "this node runs a release without sessions";
-  return client.getFromPlugin("/api/v1/cluster/sessions", missing, "Connect to an upgraded node.");
-}
-
 function find({ logs }: ClusterSessions, name: string): ClusterLog {
   const found = logs.find((it) => it.name === name);
   if (found !== undefined) return found;
@@ -161,10 +156,14 @@ async function acceptLoss(context: CommandContext<typeof options>, name: string)
   const { out, options: { yes } } = context;
   const shard = shardOption(context);
   const client = await AdminClient.open(context);
-  if (!yes) refuseUnconfirmed(out, find(await list(client), name), shard);
-  const { shards } = await client.post<{ shards: number[] }>("/api/v1/shards/accept-loss", {
-    name,
-    shard,
+  if (!yes) {
+    refuseUnconfirmed(out, find(await client.call("GET /api/v1/cluster/sessions"), name), shard);
+  }
+  const { shards } = await client.call("POST /api/v1/shards/accept-loss", {
+    body: {
+      name,
+      shard,
+    },
   });
   if (shards.length === 0) {
     if (out.json) out.value({ name, shards });
@@ -182,7 +181,7 @@ async function acceptLoss(context: CommandContext<typeof options>, name: string)
 async function overview(context: CommandContext<typeof options>, name?: string): Promise<void> {
   const { out } = context;
   const client = await AdminClient.open(context);
-  const view = await list(client);
+  const view = await client.call("GET /api/v1/cluster/sessions");
   const { silent } = view;
   const logs = name === undefined ? view.logs : [find(view, name)];
   const indexes = await readAvailableIndexes(context, client, logs);

@@ -1,15 +1,14 @@
 /** `mycnet transactions`: lists unfinished transactions, and resolves those in doubt. */
 import type { PendingTransaction } from "../../../core/contracts/transactions.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { AdminClient, adminOptions } from "../../admin_client.ts";
+import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
 
-const path = "/api/v1/transactions";
-
-function list(client: AdminClient): Promise<{ transactions: PendingTransaction[] }> {
-  const remedy = 'Add "transactions": {} to mycnet.plugins, or upgrade the node.';
-  return client.getFromPlugin(path, "transactions are not enabled on this node", remedy);
+function list(client: AdminClient): Promise<{ transactions: readonly PendingTransaction[] }> {
+  const remedy = 'Add "transactions": {} to mycnet.plugins.';
+  return client.call("GET /api/v1/transactions")
+    .catch(explainMissingPlugin("transactions are not enabled on this node", remedy));
 }
 
 function age(ms: number): string {
@@ -45,9 +44,10 @@ export const transactions: Command = defineCommand({
     yes: { type: "boolean", short: "y", description: "Confirm the decision." },
   },
   async run(context) {
-    const { out, options: { yes }, positionals: [outcome, id] } = context;
-    if (outcome !== undefined && (!["commit", "abort"].includes(outcome) || id === undefined)) {
-      const message = `transactions ${outcome}: expected commit or abort, and a transaction id`;
+    const { out, options: { yes }, positionals: [verb, id] } = context;
+    const outcome = verb === "commit" || verb === "abort" ? verb : undefined;
+    if (verb !== undefined && (outcome === undefined || id === undefined)) {
+      const message = `transactions ${verb}: expected commit or abort, and a transaction id`;
       throw new MycnetError("usage", message);
     }
     if (outcome !== undefined && !yes) {
@@ -59,7 +59,7 @@ export const transactions: Command = defineCommand({
     const { transactions: pending } = await list(client);
     if (outcome === undefined) show(out, pending);
     else {
-      await client.post(`${path}/resolve`, { id, outcome });
+      await client.call("POST /api/v1/transactions/resolve", { body: { id, outcome } });
       if (out.json) out.value({ id, outcome });
       else out.note(`The decision is stored. The participants of ${id} will ${outcome}.`);
     }

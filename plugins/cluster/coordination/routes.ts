@@ -1,13 +1,12 @@
 /** The admin routes that every coordination engine has: its status and its cron jobs. */
 import { z } from "zod";
 import { json } from "../../shared/http/problem.ts";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { cronRecords } from "../../shared/coordination/cron_records.ts";
 import { awaitRun, startRun } from "../../shared/coordination/manual_runs.ts";
 import { RequestLimit } from "../../shared/http/request_limit.ts";
 import type { Scope } from "../../../core/kernel/plugin.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const path = "/api/v1/coordination";
 
@@ -24,7 +23,7 @@ const runQuery = z.strictObject({
 type RouteScope = Pick<Scope<unknown, Record<never, never>>, "host" | "signal">;
 
 /** Creates the routes of an engine. */
-export function coordinationRoutes(scope: RouteScope, engine: Coordination): AdminRoutes {
+export function coordinationRoutes(scope: RouteScope, engine: Coordination) {
   const starts = new RequestLimit(64, "requests to run a job");
   const waits = new RequestLimit(64, "requests waiting for a job");
   const setup = (request: Request) => ({
@@ -32,18 +31,18 @@ export function coordinationRoutes(scope: RouteScope, engine: Coordination): Adm
     engine,
     signal: AbortSignal.any([request.signal, scope.signal]),
   });
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Shows the consensus leader and voters.",
       view: "coordination",
       handler: () => engine.status(),
     }),
-    route("GET", `${path}/jobs`, {
+    typedRoute("GET", `${path}/jobs`, {
       summary: "Lists cron jobs and their runs.",
       view: "jobs",
       handler: async () => ({ jobs: await cronRecords(engine) }),
     }),
-    route("POST", `${path}/jobs/run`, {
+    typedRoute("POST", `${path}/jobs/run`, {
       summary: "Triggers one run of a cron job now.",
       body: startBody,
       async handler({ request, body: { job } }) {
@@ -51,7 +50,7 @@ export function coordinationRoutes(scope: RouteScope, engine: Coordination): Adm
         return json({ job, run: await startRun(setup(request), job) }, 202);
       },
     }),
-    route("GET", `${path}/jobs/run`, {
+    typedRoute("GET", `${path}/jobs/run`, {
       summary: "Waits for a run of a cron job to end.",
       query: runQuery,
       async handler({ request, query: { job, at, waitMs } }) {

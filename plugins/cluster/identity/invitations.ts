@@ -12,7 +12,7 @@ import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { json } from "../../shared/http/problem.ts";
-import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
 import {
   type Credentials,
   type Identity,
@@ -42,7 +42,7 @@ import { authorityHash, parsePem } from "../../shared/certificates/credentials.t
 import { checkDatabaseFormat } from "../../shared/storage/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
 import { InvitationStore } from "./invitations/store.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const life = { minMs: 60_000, maxMs: 366 * 86_400_000 };
 const maxUses = 10_000;
@@ -83,7 +83,7 @@ const plugin: Plugin<Invitations> = definePlugin({
         id === settings.id || peers.link(id) !== undefined ||
         ["alive", "suspect"].includes(memberState(needs.states, id) ?? ""),
     });
-    contribute(adminRoutes, routesOf(made));
+    contribute(adminRoutes, invitationRoutes(made));
     // Unauthenticated nodes do not need to join, and nobody can reach a client without a listener.
     const isUnreachable = settings.type === "hyphae" && !settings.bindAddress;
     if (identity.credentials === undefined || isUnreachable) return made;
@@ -247,20 +247,21 @@ const bodies = {
   revoke: z.strictObject({ token: z.string().max(64) }),
 };
 
-function routesOf(invitations: Invitations): AdminRoutes {
+/** Returns the plugin's admin routes. */
+export function invitationRoutes(invitations: Invitations) {
   const path = "/api/v1/network/invitations";
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists invitations, without their secrets.",
       handler: () => ({ invitations: invitations.list() }),
     }),
-    route("POST", path, {
+    typedRoute("POST", path, {
       summary: "Creates an invitation.",
       body: bodies.invite,
       handler: async ({ body: { id: node, expires, ...rest } }) =>
         json(await invitations.invite({ ...rest, node, lifeMs: expires }), 201),
     }),
-    route("POST", `${path}/revoke`, {
+    typedRoute("POST", `${path}/revoke`, {
       summary: "Revokes an invitation.",
       body: bodies.revoke,
       handler: ({ body }) => invitations.revoke(body.token),

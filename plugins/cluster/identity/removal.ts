@@ -29,7 +29,7 @@ import {
 import { textOf } from "@mycnet/protocols/text";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
 import {
   type Identity,
   identity,
@@ -65,7 +65,7 @@ import {
   type SignedRemovals,
   writeRemoved,
 } from "../../shared/node/removed_nodes.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { binary, decodeAs, tryDecode } from "../../shared/encoding/decoding.ts";
 
 /** Domain separator in the signed set, so that the signature is valid for nothing else. */
@@ -137,7 +137,7 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
       }),
     );
     contribute(healthSources, () => removal.health());
-    contribute(adminRoutes, routesOf(removal, identity.removals));
+    contribute(adminRoutes, removalRoutes(removal, identity.removals));
     return removal;
   },
 });
@@ -572,19 +572,20 @@ const body = z.strictObject({
   unknown: z.boolean().optional(),
 });
 
-function routesOf(removal: NodeRemoval, removals: Removals): AdminRoutes {
+/** Returns the plugin's admin routes. */
+export function removalRoutes(removal: NodeRemoval, removals: Removals) {
   const path = "/api/v1/network/removal";
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists removed nodes.",
       view: "removals",
       handler: () => ({ removed: removals.list }),
     }),
-    route("GET", `${path}/:id{.+}`, {
+    typedRoute("GET", `${path}/:id{.+}`, {
       summary: "Previews the effects of removing a node.",
       handler: ({ params }) => removal.plan(params.id),
     }),
-    route("POST", path, {
+    typedRoute("POST", path, {
       summary: "Permanently removes a node.",
       body,
       handler: ({ body: { id, ...options } }) => removal.remove(id, options),

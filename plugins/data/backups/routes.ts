@@ -1,19 +1,24 @@
 /** The admin routes that download and restore a backup. */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { RestoreOptions } from "../../../core/contracts/backups.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { BackupWriter, readParts } from "../../shared/backup/file.ts";
 import { uploadOf } from "../../shared/http/body.ts";
-import { eventHeaders, eventStream } from "../../shared/http/event_stream.ts";
+import { eventResponse } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
-import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { restoreBackup, unpause } from "./restore.ts";
 import { checkSelection } from "./restore_plan.ts";
 import { type BackupDependencies, checkFullNode } from "./run.ts";
 import { Spool } from "./spool.ts";
 import { takeBackup } from "./take.ts";
+import type { EventResponse } from "../../shared/http/route_types.ts";
+
+/** The progress of a restore, or at last its result. */
+type RestoreItem = { done: number; total: number } | {
+  restored: Awaited<ReturnType<typeof restoreBackup>>;
+};
 
 const path = "/api/v1/backup";
 /** The interval of a restore's progress events, in ms. */
@@ -32,25 +37,25 @@ const restoreQuery = z.lazy(() =>
 );
 
 /** Returns the routes. */
-export function backupRoutes(dependencies: BackupDependencies): AdminRoutes {
-  return routeGroup(path, [
-    route("GET", path, {
+export function backupRoutes(dependencies: BackupDependencies) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Downloads a backup of the cluster's data at one point in time.",
       scope: "operate",
       handler: (input) => download(dependencies, input),
     }),
-    route("GET", `${path}/restore`, {
+    typedRoute("GET", `${path}/restore`, {
       summary: "Checks that this node and token may restore with these options, before an upload.",
       scope: "operate",
       query: restoreQuery,
       handler: ({ query }) => selectionOf(dependencies, query),
     }),
-    route("POST", `${path}/restore`, {
+    typedRoute("POST", `${path}/restore`, {
       summary: "Restores the backup in the body, and streams its progress as server-sent events.",
       query: restoreQuery,
       handler: (input) => restore(dependencies, input),
     }),
-    route("POST", `${path}/unpause`, {
+    typedRoute("POST", `${path}/unpause`, {
       summary: "Lets timers and cron jobs run after a paused restore.",
       handler: ({ visitor }) => unpause(dependencies, { by: visitor.name }),
     }),
@@ -123,7 +128,7 @@ function selectionOf(
 async function restore(
   dependencies: BackupDependencies,
   { request, visitor, query }: AdminRouteInput<undefined, z.output<typeof restoreQuery>>,
-): Promise<Response> {
+): Promise<EventResponse<RestoreItem>> {
   const { host, identity } = dependencies;
   const cancelled = new AbortController();
   let progress = { done: 0, total: 0 };
@@ -139,15 +144,14 @@ async function restore(
   result.catch(() => {}); // The client may have gone.
   await spool.filled;
   let isReported = false;
-  const events = eventStream(host, {
+  return eventResponse<RestoreItem>(host, {
     async next() {
       if (isReported) return { done: true };
       const restored = await raceTimeout(host, progressMs, result, () => undefined);
       isReported = restored !== undefined;
-      return { done: false, value: isReported ? { restored } : progress };
+      return { done: false, value: restored ? { restored } : progress };
     },
     problem: problemOf,
     finished: () => cancelled.abort(new MycnetError("cancelled", "the client has gone")),
   });
-  return new Response(events, { headers: eventHeaders });
 }

@@ -1,6 +1,5 @@
 /** The admin routes of queues. */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { AddedJob, JobOptions, QueueStatus } from "../../../core/contracts/queues.ts";
 import { defineQueue, jobDelay } from "../../../core/kit/define_queue.ts";
 import type { OptionRule } from "../../../core/kit/options.ts";
@@ -16,7 +15,7 @@ import {
   type Visit,
 } from "../../shared/http/data_routes.ts";
 import { fromJsonValue, parseJson } from "../../shared/http/json_values.ts";
-import { type AdminRoute, route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { jobName, newJob, priorities, userId } from "../../shared/shards/jobs.ts";
 import { infoOf } from "./client.ts";
 import type { RequestAnswer, RequestInput } from "../../shared/shards/client.ts";
@@ -106,24 +105,26 @@ class QueueAccess {
 }
 
 /** Returns the routes. */
-export function queueRoutes(connection: Connection, audit: Audit): AdminRoutes {
+export function queueRoutes(connection: Connection, audit: Audit) {
   const access = new QueueAccess(connection, audit);
-  const changeJob = (request: "retry" | "cancel" | "delete", summary: string) =>
-    route("POST", `${path}/:queue/${request}`, {
+  const changeJob = <Verb extends "retry" | "cancel" | "delete">(request: Verb, summary: string) =>
+    typedRoute("POST", `${path}/:queue/${request}`, {
       summary,
       query: idQuery,
-      handler: async (it) => ({ changed: await access.ask(it, request, it.query.id) }),
+      handler: async (it) => ({
+        changed: await access.ask<"retry" | "cancel" | "delete">(it, request, it.query.id),
+      }),
     });
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists the job queues.",
       handler: async (it) => ({ queues: await access.all(it) }),
     }),
-    route("GET", `${path}/:queue`, {
+    typedRoute("GET", `${path}/:queue`, {
       summary: "Shows a queue's counts and workers.",
       handler: (it) => access.statusOf(it),
     }),
-    route("GET", `${path}/:queue/jobs`, {
+    typedRoute("GET", `${path}/:queue/jobs`, {
       summary: "Lists the jobs of one state.",
       scope: "operate",
       query: listQuery(jobStates),
@@ -132,7 +133,7 @@ export function queueRoutes(connection: Connection, audit: Audit): AdminRoutes {
         return { jobs: jobs.map((job) => infoOf(job, storedJson)), next };
       },
     }),
-    route("GET", `${path}/:queue/job`, {
+    typedRoute("GET", `${path}/:queue/job`, {
       summary: "Shows a job with its input, failures and result.",
       scope: "operate",
       query: idQuery,
@@ -147,11 +148,11 @@ export function queueRoutes(connection: Connection, audit: Audit): AdminRoutes {
     changeJob("delete", "Deletes a job, unless it is running."),
     addRoute(access),
     ...manyJobsRoutes(access),
-    route("POST", `${path}/:queue/pause`, {
+    typedRoute("POST", `${path}/:queue/pause`, {
       summary: "Keeps a queue's jobs from starting.",
       handler: async (it) => void await access.ask(it, "pause", true),
     }),
-    route("POST", `${path}/:queue/resume`, {
+    typedRoute("POST", `${path}/:queue/resume`, {
       summary: "Lets a queue's jobs start again.",
       handler: async (it) => void await access.ask(it, "pause", false),
     }),
@@ -159,8 +160,8 @@ export function queueRoutes(connection: Connection, audit: Audit): AdminRoutes {
 }
 
 /** This node has no schema, so the workers are the first to check the input. */
-function addRoute(access: QueueAccess): AdminRoute {
-  return route("POST", `${path}/:queue/add`, {
+function addRoute(access: QueueAccess) {
+  return typedRoute("POST", `${path}/:queue/add`, {
     summary: "Adds a job, with the queue's current version. The body is its input.",
     query: addQuery,
     documented: { body: z.unknown() },
@@ -182,7 +183,7 @@ function addRoute(access: QueueAccess): AdminRoute {
   });
 }
 
-function manyJobsRoutes(access: QueueAccess): AdminRoute[] {
+function manyJobsRoutes(access: QueueAccess) {
   const { connection: { host }, audit } = access;
   return [
     ...bulkRoutes({
@@ -197,7 +198,7 @@ function manyJobsRoutes(access: QueueAccess): AdminRoute[] {
         return { what: `queues/${name}`, page: (request) => access.send(visit, "bulk", request) };
       },
     }),
-    route("POST", `${path}/:queue/destroy`, {
+    typedRoute("POST", `${path}/:queue/destroy`, {
       summary: "Deletes a queue with all its jobs. Repeat it until isDone is true.",
       async handler(it) {
         await access.statusOf(it);

@@ -1,13 +1,12 @@
 /** Health, holdings, metrics and admin routes of a node's replication logs. */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Absence, Holding } from "../../../core/contracts/holders.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { LogConfig } from "./config.ts";
 import type { LogHost } from "./hosted_log.ts";
 import type { Logs } from "./logs.ts";
 import type { ShardPlacer } from "./placer.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import type { Transfer } from "./transfer.ts";
 
 const path = "/api/v1/shards";
@@ -217,14 +216,14 @@ export function logFamilies(logs: Logs): MetricFamily[] {
 }
 
 /** The admin routes. */
-export function logRoutes(logs: Logs): AdminRoutes {
-  return routeGroup(path, [
-    route("GET", path, {
+export function logRoutes(logs: Logs) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists the shards of all session types and replication logs.",
       view: "shards",
       handler: async () => ({ logs: await logs.status() }),
     }),
-    route("POST", `${path}/accept-loss`, {
+    typedRoute("POST", `${path}/accept-loss`, {
       summary: "Restarts shards whose in-sync copies are all gone. Data may be lost.",
       body: lossSchema,
       handler: async ({ body }) => ({ shards: await logs.acceptLoss(body.name, body.shard) }),

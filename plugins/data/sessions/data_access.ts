@@ -1,11 +1,10 @@
 /** The ways to a type's data: from another node and over the admin endpoint. */
 import { z } from "zod";
 import { isAssembled } from "@mycnet/protocols/frame";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { MessageHandler } from "../../../core/contracts/peers.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import type { OpenShards } from "../../shared/backup/shard_requests.ts";
-import { type AdminRouteInput, route, routeGroup } from "../../shared/http/router.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { totalOf } from "./data/listing.ts";
 import { answer, type ServerDependencies } from "./data/server.ts";
 import { deleteOne, detailsOf, pageOf, retryTimers } from "./data/views.ts";
@@ -42,12 +41,12 @@ const keysQuery = z.lazy(() =>
 );
 
 /** Returns the routes that list, show and delete sessions. Keys are in the query: any may be `..`. */
-export function dataRoutes(open: OpenShards, newId: () => string): AdminRoutes {
+export function dataRoutes(open: OpenShards, newId: () => string) {
   const path = "/api/v1/sessions";
   const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
     open(params.type, { signal, by: visitor.name, timeoutMs: adminTimeoutMs });
-  return routeGroup(path, [
-    route("GET", `${path}/:type/size`, {
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/:type/size`, {
       summary: "Counts the sessions of a type, and the bytes that one copy of them takes.",
       async handler(input) {
         const shards = await shardsFor(input);
@@ -55,7 +54,7 @@ export function dataRoutes(open: OpenShards, newId: () => string): AdminRoutes {
         return { type: shards.type, count, bytes: await totalOf(shards, "bytes") };
       },
     }),
-    route("GET", `${path}/:type/keys`, {
+    typedRoute("GET", `${path}/:type/keys`, {
       summary: "Lists the sessions of a type in key order.",
       scope: "operate",
       query: keysQuery,
@@ -66,20 +65,20 @@ export function dataRoutes(open: OpenShards, newId: () => string): AdminRoutes {
         return await pageOf(await shardsFor(input), query, limit);
       },
     }),
-    route("GET", `${path}/:type/session`, {
+    typedRoute("GET", `${path}/:type/session`, {
       summary: "Shows a session's state, timers, events and owner.",
       scope: "operate",
       query: keyQuery,
       handler: async (input) => detailsOf(await shardsFor(input), input.query.key),
     }),
-    route("POST", `${path}/:type/session/retry`, {
+    typedRoute("POST", `${path}/:type/session/retry`, {
       summary: "Has a session's parked timers run again.",
       query: keyQuery,
       async handler(input) {
         return { timers: await retryTimers(await shardsFor(input), input.query.key) };
       },
     }),
-    route("DELETE", `${path}/:type/session`, {
+    typedRoute("DELETE", `${path}/:type/session`, {
       summary: "Deletes a session with its timers and events.",
       query: keyQuery,
       handler: async (input) => deleteOne(await shardsFor(input), input.query.key, newId()),

@@ -1,5 +1,4 @@
 /** The admin route that drops a session type. */
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { Identity } from "../../../core/contracts/identity.ts";
 import type { Peers } from "../../../core/contracts/peers.ts";
 import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
@@ -7,7 +6,7 @@ import type { Services } from "../../../core/contracts/services.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import type { LiveList } from "../../../core/kernel/plugin.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { stillHosted } from "../../shared/shards/log_generation.ts";
 
 const dialTimeoutMs = 3000;
@@ -25,10 +24,10 @@ export interface DropDependencies {
 }
 
 /** Returns the route `DELETE /api/v1/sessions/:type`. */
-export function dropRoutes(dependencies: DropDependencies): AdminRoutes {
+export function dropRoutes(dependencies: DropDependencies) {
   const path = "/api/v1/sessions";
-  return routeGroup(path, [
-    route("DELETE", `${path}/:type`, {
+  return typedGroup(path, [
+    typedRoute("DELETE", `${path}/:type`, {
       summary: "Deletes a session type that no node hosts any more, with all its data.",
       handler: ({ params, visitor }) => dropType(dependencies, params.type, visitor.name),
     }),

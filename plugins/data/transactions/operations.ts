@@ -9,13 +9,12 @@ import {
   transactionStart,
 } from "@mycnet/protocols/transactions";
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { PendingTransaction, Transactions } from "../../../core/contracts/transactions.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { CommitSetup } from "./commit.ts";
 import { abortedRecord } from "./failover.ts";
 import type { History, StoredRecord } from "./records.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const path = "/api/v1/transactions";
 
@@ -112,13 +111,13 @@ export async function resolvePending(
 }
 
 /** Creates the admin routes. */
-export function transactionRoutes(transactions: Transactions): AdminRoutes {
-  return routeGroup(path, [
-    route("GET", path, {
+export function transactionRoutes(transactions: Transactions) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists unfinished transactions, with age and reason.",
       handler: async () => ({ transactions: await transactions.pending() }),
     }),
-    route("POST", `${path}/resolve`, {
+    typedRoute("POST", `${path}/resolve`, {
       summary: "Commits or aborts a transaction that is in doubt.",
       body: resolveBody,
       handler: ({ body: { id, outcome } }) =>

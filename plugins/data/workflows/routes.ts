@@ -1,7 +1,6 @@
 /** The admin routes of workflows. Runs are users' data, so each access to one is audited. */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { ServiceListing, Services } from "../../../core/contracts/services.ts";
 import { storedJson } from "../../shared/backup/json.ts";
 import { limitBody, readJson } from "../../shared/http/body.ts";
@@ -15,7 +14,7 @@ import {
   type Visit,
 } from "../../shared/http/data_routes.ts";
 import { fromJsonValue, parseJson } from "../../shared/http/json_values.ts";
-import { type AdminRoute, route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import type { RunPage, WorkflowListing } from "../../shared/views/workflow_views.ts";
 import type { RequestAnswer, RequestInput } from "../../shared/shards/client.ts";
 import { changeNextRuns } from "./bulk.ts";
@@ -52,7 +51,7 @@ export function workflowRoutes(
   connection: Connection,
   services: Services,
   audit: Audit,
-): AdminRoutes {
+) {
   const hosted = (): ServiceListing[] => services.list().filter((it) => it.service.workflow);
   /** Refuses other names, so that no request reaches a session type's method of the same name. */
   const nameOf = ({ params: { workflow } }: Visit): string => {
@@ -69,14 +68,14 @@ export function workflowRoutes(
     audit(accessEntry(visit, `workflows/${run.name}/${action}/${run.id}`, request));
     return answer;
   };
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists the hosted workflows, with their runs by state and version.",
       handler: async ({ request: { signal } }) => ({
         workflows: await Promise.all(hosted().map((it) => listingOf(connection, it, signal))),
       }),
     }),
-    route("GET", `${path}/:workflow/runs`, {
+    typedRoute("GET", `${path}/:workflow/runs`, {
       summary: "Lists the runs of one state.",
       scope: "operate",
       query: listQuery(runStates),
@@ -120,8 +119,8 @@ async function listingOf(
   }
 }
 
-function deleteRoute(connection: Connection, ask: Ask): AdminRoute {
-  return route("POST", `${path}/:workflow/delete`, {
+function deleteRoute(connection: Connection, ask: Ask) {
+  return typedRoute("POST", `${path}/:workflow/delete`, {
     summary: "Deletes a finished run.",
     query: idQuery,
     async handler(it) {
@@ -131,15 +130,15 @@ function deleteRoute(connection: Connection, ask: Ask): AdminRoute {
   });
 }
 
-function runRoutes(ask: Ask): AdminRoute[] {
-  const resume = (request: "retry" | "skip", summary: string): AdminRoute =>
-    route("POST", `${path}/:workflow/${request}`, {
+function runRoutes(ask: Ask) {
+  const resume = <Verb extends "retry" | "skip">(request: Verb, summary: string) =>
+    typedRoute("POST", `${path}/:workflow/${request}`, {
       summary,
       query: idQuery,
-      handler: async (it) => ({ changed: await ask(it, request, null) }),
+      handler: async (it) => ({ changed: await ask<"retry" | "skip">(it, request, null) }),
     });
   return [
-    route("GET", `${path}/:workflow/run`, {
+    typedRoute("GET", `${path}/:workflow/run`, {
       summary: "Shows a run with a page of its timeline.",
       scope: "operate",
       query: runQuery,
@@ -150,7 +149,7 @@ function runRoutes(ask: Ask): AdminRoute[] {
         return { ...infoOf(run, steps, storedJson, status), incarnation: run.number, next };
       },
     }),
-    route("POST", `${path}/:workflow/signal`, {
+    typedRoute("POST", `${path}/:workflow/signal`, {
       summary: "Sends a signal to a run. The body is its value.",
       query: signalQuery,
       documented: { body: z.unknown() },
@@ -160,7 +159,7 @@ function runRoutes(ask: Ask): AdminRoute[] {
         await ask(it, "signal", { name: it.query.name, value }, key);
       },
     }),
-    route("POST", `${path}/:workflow/cancel`, {
+    typedRoute("POST", `${path}/:workflow/cancel`, {
       summary: "Cancels a run. With force, its steps are not undone.",
       query: cancelQuery,
       handler: async (it) => ({ changed: await ask(it, "cancel", it.query.force === "true") }),

@@ -1,32 +1,31 @@
 /** The admin routes, health report and metrics of replicated memories. */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
 import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { Leadership } from "./leadership.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 import type { Records } from "./records.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const path = "/api/v1/memory";
 const named = z.strictObject({ name: z.string().min(1).max(200) });
 
 /** Creates the admin routes. */
-export function memoryRoutes(replicas: ReplicaManager): AdminRoutes {
-  return routeGroup(path, [
-    route("GET", path, {
+export function memoryRoutes(replicas: ReplicaManager) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists replicated memories with their replicas and lag.",
       view: "memories",
       handler: async () => ({
         memories: (await replicas.list()).map(({ details: _, ...it }) => it),
       }),
     }),
-    route("POST", `${path}/failover`, {
+    typedRoute("POST", `${path}/failover`, {
       summary: "Fails a memory over to its backup.",
       body: named,
       handler: ({ body }) => replicas.failOver(body.name).then(() => ({})),
     }),
-    route("POST", `${path}/remove`, {
+    typedRoute("POST", `${path}/remove`, {
       summary: "Removes a memory.",
       body: named,
       handler: ({ body }) => replicas.remove(body.name).then(() => ({})),

@@ -1,6 +1,12 @@
 /** The admin routes under /api/v1/cluster, which expose `Views` over HTTP. */
 import { z } from "zod";
-import type { ClusterView, ConfigView, Views } from "../../../core/contracts/views.ts";
+import type {
+  ClusterEvent,
+  ClusterView,
+  ConfigView,
+  LogLine,
+  Views,
+} from "../../../core/contracts/views.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { levels } from "../../../core/node/recorder.ts";
@@ -8,13 +14,14 @@ import { requestIdHeader, requestIdPattern } from "../../../core/kit/request_id.
 import { actionSchema } from "./views/wire.ts";
 import { type Access, accountOf } from "./access.ts";
 import { maxListeners } from "./events.ts";
-import { event, eventHeaders, eventStream } from "../../shared/http/event_stream.ts";
+import { event, eventHeaders, eventResponse } from "../../shared/http/event_stream.ts";
 import { json, problemOf } from "../../shared/http/problem.ts";
 import { historyRoute } from "./history.ts";
 import { clusterSessions } from "./sessions.ts";
-import { type AdminRoute, route } from "../../shared/http/router.ts";
+import { typedRoute } from "../../shared/http/router.ts";
 import type { ApplicationSource } from "../../shared/views/application_status.ts";
 import { readApplication } from "./application.ts";
+import type { EventResponse } from "../../shared/http/route_types.ts";
 
 /** The dependencies of the routes. */
 export interface ClusterRoutesDependencies {
@@ -73,15 +80,15 @@ function requireViews(deps: ClusterRoutesDependencies): Views {
 }
 
 /** Creates the routes. */
-export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRoute[] {
+export function clusterRoutes(deps: ClusterRoutesDependencies) {
   return [
     historyRoute(deps.host, () => requireViews(deps)),
-    route("GET", root, {
+    typedRoute("GET", root, {
       summary:
         "Returns all nodes with their failing checks, the links, and reachability between nodes.",
       handler: () => requireViews(deps).cluster(),
     }),
-    route("GET", `${root}/nodes`, {
+    typedRoute("GET", `${root}/nodes`, {
       summary: "Lists one page of nodes, sorted by id. `next` is the path of the next page.",
       query: pageQuery,
       async handler({ query: { limit, after } }) {
@@ -91,15 +98,15 @@ export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRo
         return json({ nodes: rest.slice(0, limit), next }, 200, { link: `<${next}>; rel="next"` });
       },
     }),
-    route("GET", `${root}/sessions`, {
+    typedRoute("GET", `${root}/sessions`, {
       summary: "Lists all session types and replication logs, with shards, lag and hot keys.",
       handler: () => clusterSessions(deps.host, requireViews(deps)),
     }),
-    route("GET", `${root}/application`, {
+    typedRoute("GET", `${root}/application`, {
       summary: "Returns the failed jobs and runs, the oldest waiting job and the last backup.",
       handler: () => readApplication(deps.host, deps.applicationSources, deps.signal),
     }),
-    route("POST", `${root}/nodes/:id/actions`, {
+    typedRoute("POST", `${root}/nodes/:id/actions`, {
       summary:
         "Drains, restarts or removes a node, or changes its balancer, log level or configuration.",
       body: actionSchema,
@@ -110,7 +117,7 @@ export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRo
         return json(body.do === "config" ? await pendingOf(views, params.id) : {}, 202);
       },
     }),
-    route("GET", `${root}/nodes/:id/:view`, {
+    typedRoute("GET", `${root}/nodes/:id/:view`, {
       summary: "Returns one view of any node. The view `views` lists the available views.",
       handler: ({ params }) => requireViews(deps).read(params.id, params.view),
     }),
@@ -118,43 +125,43 @@ export function clusterRoutes(deps: ClusterRoutesDependencies): readonly AdminRo
   ];
 }
 
-function streamRoutes(deps: ClusterRoutesDependencies): readonly AdminRoute[] {
+function streamRoutes(deps: ClusterRoutesDependencies) {
   const stream = streamResponder(deps);
   /** Each view is encoded once for all watchers. */
   const frames = new WeakMap<ClusterView, Uint8Array>();
   return [
-    route("GET", `${root}/events`, {
+    typedRoute("GET", `${root}/events`, {
       summary: "Lists or streams the events of all nodes. A stream resumes after Last-Event-ID.",
       query: eventsQuery,
       async handler({ request, query: { follow, tail, ...query } }) {
         const after = request.headers.get("last-event-id") ?? query.after;
         const views = requireViews(deps);
         if (!follow) return json({ events: await Array.fromAsync(views.events({ after, tail })) });
-        return stream(request, async function* (follow) {
+        return stream<ClusterEvent>(request, async function* (follow) {
           for await (const it of views.events({ after, tail, follow })) {
             yield event("item", it, it.id);
           }
         });
       },
     }),
-    route("GET", `${root}/logs`, {
+    typedRoute("GET", `${root}/logs`, {
       summary: "Lists or streams the latest log lines of one node or all nodes.",
       query: logsQuery,
       async handler({ request, query: { follow, ...query } }) {
         const views = requireViews(deps);
         if (!follow) return json({ lines: await Array.fromAsync(views.logs(query)) });
-        return stream(request, async function* (follow) {
+        return stream<LogLine>(request, async function* (follow) {
           for await (const it of views.logs({ ...query, follow })) yield event("item", it);
         });
       },
     }),
-    route("GET", `${root}/watch`, {
+    typedRoute("GET", `${root}/watch`, {
       summary: "Streams the cluster state once per second, as server-sent events.",
       query: watchQuery,
       handler({ request, query: { events: tail, ...query } }) {
         let after = request.headers.get("last-event-id") ?? query.after;
         const views = requireViews(deps);
-        return stream(request, async function* (signal) {
+        return stream<ClusterView>(request, async function* (signal) {
           for await (const cluster of views.watch(signal)) {
             for await (const it of tail ? views.events({ after, tail }) : []) {
               yield event("event", it, after = it.id);
@@ -171,9 +178,14 @@ function streamRoutes(deps: ClusterRoutesDependencies): readonly AdminRoute[] {
 /** Creates event stream responses. Each token has a limit, and its streams end when it is revoked. */
 function streamResponder({ host, access, signal }: ClusterRoutesDependencies) {
   const open = new Map<string, number>();
-  return (request: Request, source: (ends: AbortSignal) => AsyncIterator<Uint8Array>): Response => {
-    const headers = eventHeaders;
-    if (request.method === "HEAD") return new Response(null, { headers }); // Nobody would cancel it.
+  return <Item>(
+    request: Request,
+    source: (ends: AbortSignal) => AsyncIterator<Uint8Array>,
+  ): EventResponse<Item> => {
+    if (request.method === "HEAD") {
+      // Nobody would cancel a stream.
+      return new Response(null, { headers: eventHeaders }) as EventResponse<Item>;
+    }
     const shown = { method: "GET", headers: new Headers(request.headers) };
     const name = accountOf(access.check(shown));
     const held = open.get(name) ?? 0;
@@ -186,7 +198,7 @@ function streamResponder({ host, access, signal }: ClusterRoutesDependencies) {
     open.set(name, held + 1);
     const over = new AbortController();
     const frames = source(AbortSignal.any([over.signal, signal]));
-    const body = eventStream(host, {
+    return eventResponse<Item>(host, {
       async next() {
         const { done = false, value: frame } = await frames.next();
         access.check(shown);
@@ -198,7 +210,6 @@ function streamResponder({ host, access, signal }: ClusterRoutesDependencies) {
         open.set(name, open.get(name)! - 1);
       },
     });
-    return new Response(body, { headers });
   };
 }
 

@@ -10,7 +10,7 @@ import { NodeEvents } from "../../../core/node/events.ts";
 import type { Access } from "./access.ts";
 import { eventHeaders, eventStream } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
-import { type AdminRoute, route } from "../../shared/http/router.ts";
+import { typedRoute } from "../../shared/http/router.ts";
 
 /** The maximum number of concurrent event streams. */
 export const maxListeners = 64;
@@ -28,9 +28,9 @@ export interface EventsRouteDependencies {
 /** Creates the route. */
 export function eventsRoute(
   { host, access, stateOf, signal }: EventsRouteDependencies,
-): AdminRoute {
+) {
   let listeners = 0;
-  return route("GET", "/api/v1/network/events", {
+  return typedRoute("GET", "/api/v1/network/events", {
     summary: "Streams this node's new events, as server-sent events.",
     scope: "operate",
     handler: ({ request }) => {

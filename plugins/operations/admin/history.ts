@@ -4,7 +4,7 @@ import type { Views } from "../../../core/contracts/views.ts";
 import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { historySchema, maxSamples, type NodeHistory, stepMs } from "./views/sampler.ts";
 import { maxPolledPerRound, roundMs } from "./views/survey.ts";
-import { type AdminRoute, route } from "../../shared/http/router.ts";
+import { typedRoute } from "../../shared/http/router.ts";
 
 /** One value for each step, oldest first. `null` is a gap. */
 export type Series = (number | null)[];
@@ -101,9 +101,9 @@ async function collect(host: Host, views: Views, only?: string): Promise<Cluster
 }
 
 /** Creates the route. Requests for the whole cluster within one second share one answer. */
-export function historyRoute(host: Host, views: () => Views): AdminRoute {
+export function historyRoute(host: Host, views: () => Views) {
   let shared: { readonly untilMs: number; readonly history: Promise<ClusterHistory> } | undefined;
-  return route("GET", "/api/v1/cluster/history", {
+  return typedRoute("GET", "/api/v1/cluster/history", {
     summary: "Returns call, error, traffic and CPU rates of the last 15 minutes, in 5 s steps.",
     query,
     handler({ query: { node } }) {

@@ -7,7 +7,13 @@ import { servedOperations } from "./mounts.ts";
 import { openApi } from "./openapi.ts";
 import { json } from "../../shared/http/problem.ts";
 import type { NodeView } from "./summaries.ts";
-import { type AdminRoute, operationOf, route } from "../../shared/http/router.ts";
+import {
+  type AdminRoute,
+  type AdminRouteInput,
+  operationOf,
+  typedRoute,
+} from "../../shared/http/router.ts";
+import type { JsonResponse } from "../../shared/http/route_types.ts";
 
 const session = "/api/v1/session";
 const codeBody = z.strictObject({ scope: z.enum(["read", "operate"]).optional() });
@@ -24,8 +30,8 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
   "require-trusted-types-for 'script'";
 
 /** The files need no token, because they are the same on every node. */
-const fileRoutes = ["/", "/docs", "/dashboard/:file"].map((path) =>
-  route("GET", path, {
+const fileRoutes = (["/", "/docs", "/dashboard/:file"] as const).map((path) =>
+  typedRoute("GET", path, {
     summary: "Serves the dashboard.",
     scope: "open",
     async handler({ params }) {
@@ -50,18 +56,18 @@ export function pageRoutes(
   access: Access,
   table: readonly AdminRoute[],
   groups: Iterable<AdminRoutes>,
-): readonly AdminRoute[] {
-  const setCookie: AdminRoute["handler"] = ({ request }) =>
+) {
+  const setCookie = ({ request }: AdminRouteInput) =>
     json({}, 200, { "set-cookie": access.cookieFor(request) });
-  const routes: readonly AdminRoute[] = [
-    route("POST", `${session}/code`, {
+  const routes = [
+    typedRoute("POST", `${session}/code`, {
       summary:
         "Creates a single-use sign-in code. Open /#code=<code> in a browser within ten minutes.",
       scope: "read",
       body: codeBody,
       handler: ({ request, body }) => ({ code: access.createSignInCode(request, body.scope) }),
     }),
-    route("GET", session, {
+    typedRoute("GET", session, {
       summary: "Returns the caller's token name and scope, or an empty object if unauthenticated.",
       scope: "open",
       handler({ request }) {
@@ -69,19 +75,19 @@ export function pageRoutes(
         return json({ name, scope });
       },
     }),
-    route("POST", session, {
+    typedRoute("POST", session, {
       summary: "Exchanges the sign-in code in the Mycnet-Code header for a session cookie.",
       scope: "open",
       handler: setCookie,
     }),
-    route("DELETE", session, {
+    typedRoute("DELETE", session, {
       summary: "Signs out by clearing the session cookie.",
       scope: "open",
       handler: setCookie,
     }),
-    route("GET", "/openapi.json", {
+    typedRoute("GET", "/openapi.json", {
       summary: "Returns this API description as OpenAPI 3.1.",
-      handler() {
+      handler(): JsonResponse<object> {
         const all = [
           ...table.map(operationOf),
           ...routes.map(operationOf),

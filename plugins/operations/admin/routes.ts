@@ -17,7 +17,7 @@ import {
   stats,
   topology,
 } from "./summaries.ts";
-import { type AdminRoute, route } from "../../shared/http/router.ts";
+import { type RawQueryInput, typedRoute } from "../../shared/http/router.ts";
 
 /** The maximum number of dead letters in one response. */
 const maxLetters = 1000;
@@ -66,10 +66,10 @@ const requireDelivery = (view: EndpointView): Delivery =>
   running(view.delivery(), "message delivery");
 
 /** The routes for pending guaranteed messages and dead letters. */
-function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
+function outboxRoutes(view: EndpointView) {
   const path = "/api/v1/network/outbox";
   return [
-    route("GET", path, {
+    typedRoute("GET", path, {
       summary: "Lists pending guaranteed messages and dead letters.",
       handler: () => {
         const delivery = requireDelivery(view);
@@ -80,17 +80,17 @@ function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
         return json({ now: view.wallTime(), waiting, deadLetters, problem });
       },
     }),
-    route("POST", `${path}/retry`, {
+    typedRoute("POST", `${path}/retry`, {
       summary: "Retries dead letters.",
       body: lettersBody,
       handler: async ({ body }) => ({ results: await requireDelivery(view).retryDead(body.ids) }),
     }),
-    route("POST", `${path}/delete`, {
+    typedRoute("POST", `${path}/delete`, {
       summary: "Deletes dead letters.",
       body: lettersBody,
       handler: async ({ body }) => ({ count: await requireDelivery(view).deleteDead(body.ids) }),
     }),
-    route("POST", `${path}/drop`, {
+    typedRoute("POST", `${path}/drop`, {
       summary: "Drops the pending messages for a node.",
       body: dropBody,
       handler: async ({ body }) => ({ count: await requireDelivery(view).drop(body.node) }),
@@ -99,23 +99,26 @@ function outboxRoutes(view: EndpointView): readonly AdminRoute[] {
 }
 
 /** The routes that explain and change load balancing. */
-function balancingRoutes(view: EndpointView): readonly AdminRoute[] {
+function balancingRoutes(view: EndpointView) {
   const change = (service: string | undefined, rule: z.output<typeof routeBody>) => {
     requireServices(view).setRoute(service, rule);
     return json({ service, ...rule });
   };
   return [
-    route("GET", "/api/v1/services/:name/route", {
+    typedRoute("GET", "/api/v1/services/:name/route", {
       summary: "Explains which node a call would go to, with routing rules, costs and health.",
-      handler: ({ params, query: { affinity, method, call } }) =>
-        requireServices(view).explain(params.name, { affinity, method, ...describedCall(call) }),
+      handler: (
+        { params, query: { affinity, method, call } }: RawQueryInput<
+          "affinity" | "method" | "call"
+        >,
+      ) => requireServices(view).explain(params.name, { affinity, method, ...describedCall(call) }),
     }),
-    route("POST", "/api/v1/services/:name/route", {
+    typedRoute("POST", "/api/v1/services/:name/route", {
       summary: "Changes how this node load-balances its calls to one service.",
       body: routeBody,
       handler: ({ params, body }) => change(params.name, body),
     }),
-    route("POST", "/api/v1/route", {
+    typedRoute("POST", "/api/v1/route", {
       summary: "Changes how this node load-balances all its calls.",
       body: routeBody,
       handler: ({ body }) => change(undefined, body),
@@ -123,7 +126,7 @@ function balancingRoutes(view: EndpointView): readonly AdminRoute[] {
   ];
 }
 
-async function join(view: EndpointView, seeds: readonly string[]): Promise<Response> {
+async function join(view: EndpointView, seeds: readonly string[]) {
   requirePeers(view);
   const joined = await view.control.join(seeds);
   await Promise.all(joined.map((it) => it.ok ? view.introduced(it.node.id) : undefined));
@@ -138,7 +141,7 @@ async function join(view: EndpointView, seeds: readonly string[]): Promise<Respo
   });
 }
 
-function leave(view: EndpointView, log: Logger, reason: string): Response {
+function leave(view: EndpointView, log: Logger, reason: string) {
   // Not awaited: leaving stops this endpoint, which waits for this response.
   view.control.leave(reason).catch((error) =>
     log.error("Failed to leave the cluster", errorFields(error))
@@ -147,49 +150,49 @@ function leave(view: EndpointView, log: Logger, reason: string): Response {
 }
 
 /** Creates the routes. */
-export function routes(view: EndpointView, log: Logger): readonly AdminRoute[] {
+export function routes(view: EndpointView, log: Logger) {
   const network = "/api/v1/network";
   return [
-    route("GET", `${network}/health`, {
+    typedRoute("GET", `${network}/health`, {
       summary: "Returns the cluster's health as seen by this node.",
       handler: async () => networkHealth(view, await view.views()?.cluster()),
     }),
-    route("GET", `${network}/node/:id/health`, {
+    typedRoute("GET", `${network}/node/:id/health`, {
       summary: "Returns one node's health, with reasons and statistics.",
       handler: ({ params }) => nodeHealth(view, params.id),
     }),
-    route("GET", `${network}/peers`, {
+    typedRoute("GET", `${network}/peers`, {
       summary: "Lists peers with their links, health statistics and phi (failure suspicion level).",
       handler: () => ({ peers: view.peers()?.list() ?? [] }),
     }),
-    route("GET", `${network}/peers/:id`, {
+    typedRoute("GET", `${network}/peers/:id`, {
       summary: "Returns one peer.",
       handler: ({ params }) => peerNamed(view, params.id),
     }),
     ...outboxRoutes(view),
-    route("GET", `${network}/topology`, {
+    typedRoute("GET", `${network}/topology`, {
       summary: "Returns members, links, reachability, and partially connected nodes.",
       handler: () => topology(view),
     }),
-    route("GET", `${network}/stats`, {
+    typedRoute("GET", `${network}/stats`, {
       summary: "Returns this node's counters and gauges.",
       handler: () => stats(view),
     }),
-    route("GET", `${network}/plugins`, {
+    typedRoute("GET", `${network}/plugins`, {
       summary: "Lists the running plugins.",
       handler: () => ({ plugins: view.control.plugins() }),
     }),
-    route("POST", `${network}/join`, {
+    typedRoute("POST", `${network}/join`, {
       summary: "Joins a cluster through seed nodes.",
       body: joinBody,
       handler: ({ body }) => join(view, body.seed_nodes),
     }),
-    route("POST", `${network}/leave`, {
+    typedRoute("POST", `${network}/leave`, {
       summary: "Makes this node leave the cluster and stop.",
       body: leaveBody,
       handler: ({ body }) => leave(view, log, body.reason),
     }),
-    route("GET", "/api/v1/services", {
+    typedRoute("GET", "/api/v1/services", {
       summary: "Lists services with their schemas and the nodes that serve them.",
       handler: () => ({ services: requireServices(view).list() }),
     }),

@@ -209,7 +209,7 @@ export async function topology(view: EndpointView): Promise<Record<string, unkno
 }
 
 /** Counters and gauges of the node, and sums over its links. */
-export function stats(view: NodeView): Record<string, unknown> {
+export function stats(view: NodeView) {
   const { settings, control } = view;
   const links = view.peers()?.list().flatMap((it) => it.links) ?? [];
   const sum = (of: (link: LinkInfo) => number) => links.reduce((total, it) => total + of(it), 0);

@@ -5,7 +5,7 @@
  * coordination store, and reports.ts assembles the reports of all nodes.
  */
 import { z } from "zod";
-import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Failovers, failovers, tookOver } from "../../../core/contracts/failover.ts";
 import { memberEvent } from "../../../core/contracts/membership.ts";
@@ -30,7 +30,7 @@ import { Incidents } from "./incidents.ts";
 import { findHeldWork, type PendingDependencies } from "./pending.ts";
 import { Reporter, type ReporterDependencies } from "./reporter.ts";
 import { groupReports, maxReports, recordOf, reportsTable } from "./reports.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const maxPending = 1024;
 const probeMs = 1000;
@@ -85,7 +85,7 @@ const plugin: Plugin<Failovers> = definePlugin({
       return { transactions: await running?.pending() ?? [] };
     };
     const isAway = async (node: string) => isDown(node) || await probe(node);
-    contribute(adminRoutes, routes(() => withPending(provided, { view, kindOf }, isAway)));
+    contribute(adminRoutes, failoverRoutes(() => withPending(provided, { view, kindOf }, isAway)));
     contribute(metricsSources, {
       category: "failover",
       read: () => ({ failover_events: reporter.opened, session_migrations: migrations }),
@@ -183,8 +183,9 @@ async function withPending(
   };
 }
 
-function routes(read: () => Promise<FailoversView>): AdminRoutes {
+/** Returns the plugin's admin routes. */
+export function failoverRoutes(read: () => Promise<FailoversView>) {
   const path = "/api/v1/failovers";
   const summary = "Lists recent node failures, with the work that moved and the work that has not.";
-  return routeGroup(path, [route("GET", path, { summary, view: "failovers", handler: read })]);
+  return typedGroup(path, [typedRoute("GET", path, { summary, view: "failovers", handler: read })]);
 }

@@ -29,7 +29,8 @@ import {
 } from "../../../core/contracts/transport.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { hostOf } from "../../../core/kit/address.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
+import type { Logger } from "../../../core/kernel/host.ts";
 
 const path = "/api/v1/network/partition";
 const partitionSchema = z.strictObject({
@@ -67,23 +68,7 @@ const plugin: Plugin<NetworkFault> = definePlugin({
       const reason = `simulated network partition: ${cut} separated from the other nodes`;
       return cut === "" ? { status: "healthy" } : { status: "degraded", reason };
     });
-    const routes = [
-      route("GET", path, {
-        summary: "Shows the simulated network partition.",
-        scope: "operate",
-        handler: cuts,
-      }),
-      route("PUT", path, {
-        summary: "Simulates a network partition. An empty list heals it.",
-        body: partitionSchema,
-        handler({ body }) {
-          part(body.apart, body.hosts);
-          host.log.warn("Simulated network partition changed.", cuts());
-          return cuts();
-        },
-      }),
-    ];
-    contribute(adminRoutes, routeGroup(path, routes));
+    contribute(adminRoutes, partitionRoutes(host.log, cuts, part));
     return {
       connection(connection) {
         const { authentication } = connection;
@@ -207,4 +192,28 @@ class PartitionedConnection implements Connection {
     this.#all.delete(this);
     handlers?.closed(this.#ended?.error);
   }
+}
+
+/** Returns the plugin's admin routes. */
+export function partitionRoutes(
+  log: Logger,
+  cuts: () => { apart: string[]; hosts?: readonly string[] },
+  part: (nodes: readonly string[], hosts: readonly string[]) => void,
+) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
+      summary: "Shows the simulated network partition.",
+      scope: "operate",
+      handler: cuts,
+    }),
+    typedRoute("PUT", path, {
+      summary: "Simulates a network partition. An empty list heals it.",
+      body: partitionSchema,
+      handler({ body }) {
+        part(body.apart, body.hosts);
+        log.warn("Simulated network partition changed.", cuts());
+        return cuts();
+      },
+    }),
+  ]);
 }

@@ -5,7 +5,7 @@
  * check and the write is dropped like one that joins later.
  */
 import { z } from "zod";
-import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
+import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity } from "../../../core/contracts/identity.ts";
 import { peers } from "../../../core/contracts/peers.ts";
@@ -24,7 +24,7 @@ import {
 } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { findBlockers } from "./blockers.ts";
-import { route, routeGroup } from "../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 /** The blockers that an error names. */
 const maxNamed = 10;
@@ -66,7 +66,7 @@ const plugin: Plugin<Upgrade> = definePlugin({
         if ((await read()).format < format) throw notFinalized(format, feature);
       },
     };
-    contribute(adminRoutes, routes(provided));
+    contribute(adminRoutes, upgradeRoutes(provided));
     return provided;
   },
 });
@@ -91,18 +91,19 @@ function refuseFor(blockers: readonly UpgradeBlocker[]): void {
   });
 }
 
-function routes({ status, blockers, finalize }: Upgrade): AdminRoutes {
+/** Returns the plugin's admin routes. */
+export function upgradeRoutes({ status, blockers, finalize }: Upgrade) {
   const path = "/api/v1/upgrade";
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Shows whether the upgrade to this release is finalized.",
       handler: () => status(),
     }),
-    route("GET", `${path}/blockers`, {
+    typedRoute("GET", `${path}/blockers`, {
       summary: "Lists the nodes that keep the upgrade from being finalized.",
       handler: async () => ({ blockers: await blockers() }),
     }),
-    route("POST", `${path}/finalize`, {
+    typedRoute("POST", `${path}/finalize`, {
       summary: "Turns on the formats of this release. No rollback is possible afterwards.",
       handler: () => finalize(),
     }),

@@ -3,8 +3,6 @@ import { type Topic, topic } from "../../../core/kernel/host.ts";
 
 /** The latent store in which the cluster remembers them. */
 export const guardedNamesStore = "mycnet.authorize";
-/** The admin route that lists them. */
-export const guardedNamesPath = "/api/v1/authorize";
 
 /** A name that needs an `authorize` function. */
 export interface GuardedName {

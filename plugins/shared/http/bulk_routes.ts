@@ -2,7 +2,7 @@
 import { z } from "zod";
 import type { Host } from "../../../core/kernel/host.ts";
 import { accessEntry, type Audit, type Visit } from "./data_routes.ts";
-import { type AdminRoute, route } from "./router.ts";
+import { typedRoute } from "./router.ts";
 
 /** A cursor of runs has a part for each shard of their workflow. */
 const maxCursorLength = 12_000;
@@ -38,9 +38,13 @@ export interface BulkTarget<Action extends string, State extends string> {
 }
 
 /** Options of {@linkcode bulkRoutes}. */
-export interface BulkRouteOptions<Action extends string, State extends string> {
+export interface BulkRouteOptions<
+  Action extends string,
+  State extends string,
+  Path extends string = string,
+> {
   /** The path of one queue or workflow, with its parameter. */
-  readonly path: string;
+  readonly path: Path;
   readonly noun: "jobs" | "runs";
   /** The states to which each action applies. */
   readonly states: Readonly<Record<Action | "count", readonly State[]>>;
@@ -53,9 +57,9 @@ export interface BulkRouteOptions<Action extends string, State extends string> {
 }
 
 /** Returns `GET <path>/count` and `POST <path>/bulk`. */
-export function bulkRoutes<Action extends string, State extends string>(
-  options: BulkRouteOptions<Action, State>,
-): AdminRoute[] {
+export function bulkRoutes<Action extends string, State extends string, Path extends string>(
+  options: BulkRouteOptions<Action, State, Path>,
+) {
   const { path, noun, states, host, audit } = options;
   const run = async (visit: Visit, action: Action | "count", selection: BulkSelection<State>) => {
     const { what, page } = await options.open(visit);
@@ -66,7 +70,7 @@ export function bulkRoutes<Action extends string, State extends string>(
     });
   };
   return [
-    route("GET", `${path}/count`, {
+    typedRoute("GET", `${path}/count`, {
       summary: `Counts the selected ${noun}. Repeat it with the answer's next, and add up.`,
       scope: "operate",
       query: z.lazy(() => selectionSchema(options)),
@@ -75,7 +79,7 @@ export function bulkRoutes<Action extends string, State extends string>(
         return { matched, next };
       },
     }),
-    route("POST", `${path}/bulk`, {
+    typedRoute("POST", `${path}/bulk`, {
       summary: `Changes the selected ${noun}. Repeat it with the answer's next.`,
       query: z.lazy(() => {
         const actions = Object.keys(states).filter((it) => it !== "count");

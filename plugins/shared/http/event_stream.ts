@@ -4,6 +4,7 @@
  * comment keeps proxies from closing an idle stream.
  */
 import type { Host, Timer } from "../../../core/kernel/host.ts";
+import type { EventResponse } from "./route_types.ts";
 
 /** How often a comment is sent while no item comes, in ms. */
 const heartbeatMs = 15_000;
@@ -32,13 +33,13 @@ export function jsonEvent(name: string, json: string, id?: string): Uint8Array<A
 }
 
 /** The source of an event stream's items. */
-export interface EventSource {
+export interface EventSource<Item = unknown> {
   /**
    * Returns the next item, as a JSON value or an encoded {@linkcode event}. Rejects if the stream
    * fails.
    */
   next(): Promise<
-    { readonly done: boolean; readonly value?: unknown; readonly frame?: Uint8Array }
+    { readonly done: boolean; readonly value?: Item | void; readonly frame?: Uint8Array }
   >;
   /** Renders a failure. */
   problem(error: unknown): unknown;
@@ -81,4 +82,9 @@ export function eventStream(host: Host, source: EventSource): ReadableStream<Uin
       finish(true);
     },
   });
+}
+
+/** Creates a response that streams the items of `source`. */
+export function eventResponse<Item>(host: Host, source: EventSource<Item>): EventResponse<Item> {
+  return new Response(eventStream(host, source), { headers: eventHeaders }) as EventResponse<Item>;
 }

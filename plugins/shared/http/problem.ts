@@ -7,6 +7,7 @@
  */
 import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../../core/kernel/errors.ts";
 import { statedReason } from "../../../core/kit/error_reason.ts";
+import type { JsonResponse } from "./route_types.ts";
 
 /** An invalid field of an input. */
 export interface FieldIssue {
@@ -177,7 +178,15 @@ export function jsonTextResponse(text: string | ReadableStream<Uint8Array>): Res
 }
 
 /** Creates a JSON response that is never cached or sniffed. */
-export function json(value: unknown, status = 200, headers?: HeadersInit): Response {
+export function json<Value>(
+  value: Value,
+  status = 200,
+  headers?: HeadersInit,
+): JsonResponse<Value> {
+  return jsonResponse(value, status, headers) as JsonResponse<Value>;
+}
+
+function jsonResponse(value: unknown, status: number, headers?: HeadersInit): Response {
   // An error's data may contain bigints, which must not prevent the response.
   const text = JSON.stringify(value, (_, it) => typeof it === "bigint" ? `${it}` : it);
   if (status === 200 && headers === undefined) return jsonTextResponse(`${text}\n`);

@@ -17,6 +17,7 @@ import type { Schema } from "../../../core/kernel/schema.ts";
 import { problemsOf } from "../../../core/kit/parsing.ts";
 import { decodePath, invalidFields, limitBody, readJson } from "./body.ts";
 import { json, noRoute, notAllowed } from "./problem.ts";
+import type { Declares, NoQuery, PlainPath, RoutesOf, RouteType } from "./route_types.ts";
 
 /** The argument of a route's handler. */
 export interface AdminRouteInput<Body = unknown, Query = unknown> {
@@ -202,3 +203,59 @@ export function routeGroup(
     router.fetch(request, visitor);
   return { ...options, path, operations, fetch };
 }
+
+/** The input of a handler that reads these query parameters without a schema. */
+export type RawQueryInput<Name extends string> = AdminRouteInput<
+  undefined,
+  { readonly [Key in Name]?: string }
+>;
+
+/** What a client sends for a schema. An annotated schema may state only its output. */
+type Sent<Input, Output> = unknown extends Input ? Output : Input;
+
+/**
+ * Declares a built-in route, and keeps its types for plugins/admin_api.ts. The public
+ * {@linkcode route} drops them, so that a program can put any route in the place of another.
+ */
+export const typedRoute = route as <
+  Method extends AdminOperation["method"],
+  Path extends string,
+  Result,
+  Body = undefined,
+  Query = NoQuery,
+  BodyInput = unknown,
+  QueryInput = unknown,
+  DocumentedBody = Sent<BodyInput, Body>,
+  View extends string = never,
+>(
+  method: Method,
+  path: Path,
+  options: Pick<AdminRouteOptions, "summary" | "scope"> & {
+    readonly view?: View;
+    readonly body?: Schema<BodyInput, Body>;
+    readonly query?: Schema<QueryInput, Query>;
+    readonly documented?: {
+      readonly body?: Schema<DocumentedBody, unknown>;
+      readonly query?: Schema;
+    };
+    handler(input: AdminRouteInput<Body, Query>): Result;
+  },
+) => NoInfer<
+  & AdminRoute
+  & Declares<
+    RouteType<
+      `${Method} ${PlainPath<Path>}`,
+      Awaited<Result>,
+      Sent<QueryInput, Query>,
+      DocumentedBody,
+      View
+    >
+  >
+>;
+
+/** Like {@linkcode routeGroup}, but keeps the types of routes from {@linkcode typedRoute}. */
+export const typedGroup = routeGroup as <Routes extends readonly AdminRoute[]>(
+  path: string,
+  routes: Routes,
+  options?: Pick<AdminRoutes, "unboundedBodies">,
+) => AdminRoutes & Declares<RoutesOf<() => Routes>>;

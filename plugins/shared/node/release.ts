@@ -25,8 +25,3 @@ export function releaseOfTags(tags: Readonly<Record<string, string>>): number | 
   const isFirst = tags.ver !== undefined && tags.gen === undefined;
   return parseRelease(tags[releaseTag]) ?? (isFirst ? 1 : undefined);
 }
-
-/** Returns the release of a node from its `stats` view, which release 1 does not have. */
-export function releaseOfStats(stats: { readonly release?: number }): number {
-  return stats.release ?? ("recordsEncrypted" in stats ? 3 : 2);
-}

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { releaseOfHello, releaseOfStats, releaseOfTags } from "./release.ts";
+import { releaseOfHello, releaseOfTags } from "./release.ts";
 
 Deno.test("a node's release is what it states, or else what it offers", () => {
   const seen = "10.0.0.1:7000";
@@ -7,11 +7,6 @@ Deno.test("a node's release is what it states, or else what it offers", () => {
     extensions: { release: "12" },
   }];
   assert.deepEqual(hellos.map(releaseOfHello), [1, 2, 3, 12]);
-  assert.deepEqual([{}, { recordsEncrypted: false }, { release: 4 }].map(releaseOfStats), [
-    2,
-    3,
-    4,
-  ]);
   const tags = [{ ver: "0.1.0" }, { ver: "0.1.0", gen: "1" }, { "gen": "1", "mycnet.rel": "4" }];
   assert.deepEqual(tags.map(releaseOfTags), [1, undefined, 4]);
 });

@@ -50,7 +50,7 @@ browserTest("charts show recorded history with axes, gaps and a cursor", async (
   const [node] = it.cluster.nodes;
   const startedAt = Date.now();
   const real = node.get(views).read;
-  // node-2 answers as a node of an earlier release does.
+  // node-2 has no history to give.
   const read: Views["read"] = (id, view) =>
     view !== "history"
       ? real(id, view)

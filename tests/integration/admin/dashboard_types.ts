@@ -1,6 +1,19 @@
-/** A type test, checked with the dashboard: its copy of a view's type matches the original. */
-import type { ViewTypes } from "../../../plugins/operations/admin/dashboard/types.ts";
-import type { SporesView } from "../../../plugins/spores/routes.ts";
+/** A type test, checked with the dashboard: its requests follow the route declarations. */
+import { expire, read, send, view } from "../../../plugins/operations/admin/dashboard/state.js";
 
-/** Compiles only if the real view has all that the dashboard reads. */
-export const spores = (view: SporesView): ViewTypes["spores"] => view;
+export async function requests(): Promise<void> {
+  const params = { queue: "mail" };
+  read("GET /api/v1/queues/:queue", { params }).value?.paused satisfies boolean | undefined;
+  // @ts-expect-error: no such route.
+  read("GET /api/v1/queue/:queue", { params });
+  // @ts-expect-error: a page may not change anything while it renders.
+  read("POST /api/v1/queues/:queue/pause", { params });
+  // @ts-expect-error: the id is missing.
+  await send("POST /api/v1/queues/:queue/retry", { params });
+  // @ts-expect-error: the result has no such field.
+  (await send("POST /api/v1/queues/:queue/destroy", { params })).changed;
+  // @ts-expect-error: the view has no such field.
+  view("spores").value?.peers;
+  // @ts-expect-error: no path starts like this.
+  expire("/api/v1/queue");
+}

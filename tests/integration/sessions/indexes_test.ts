@@ -159,11 +159,8 @@ function fakeNode(answer: (url: URL, signal: AbortSignal) => unknown, problem?: 
   };
 }
 
-Deno.test("the overview does without the indexes of an older node or a shard that is down", async () => {
+Deno.test("the overview does without the indexes of a shard that is down", async () => {
   const overview = /^item +disk.*^SHARD.*exit 0$/ms;
-  await using older = fakeNode(() => new Response(null, { status: 404 }));
-  assert.match(await older.sessions("item"), overview);
-  assert.match(await older.sessions("indexes", "item"), /older release.*exit 1/s);
 
   let requests = 0;
   await using down = fakeNode(() => requests++, "it has no owner");

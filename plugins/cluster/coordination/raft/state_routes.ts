@@ -1,23 +1,22 @@
 /** The admin routes of a full node's Raft state. */
 import { json } from "../../../shared/http/problem.ts";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import { packParts, unpackParts } from "./backup.ts";
 import { RaftSupervisor } from "./supervisor.ts";
 import { uploadOf } from "../../../shared/http/body.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { type RawQueryInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 /**
  * Creates the routes for backup, bootstrap and recovery from a permanent loss of quorum. After a
  * restore or a recovery this node is the only voter. With `?wait`, both respond once the former
  * group has stepped down.
  */
-export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher): AdminRoutes {
+export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher) {
   const path = "/api/v1/coordination/state";
   const settled = async (wait: string | undefined) =>
     wait === undefined ? {} : { formerMembers: await supervisor.formerMembers() };
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Downloads a backup of the Raft state.",
       scope: "operate",
       handler: async () =>
@@ -25,23 +24,23 @@ export function stateRoutes(supervisor: RaftSupervisor, cipher: RecordCipher): A
           headers: { "content-type": "application/octet-stream" },
         }),
     }),
-    route("POST", path, {
+    typedRoute("POST", path, {
       summary: "Restores the Raft state from a backup.",
-      async handler({ request, query: { wait } }) {
+      async handler({ request, query: { wait } }: RawQueryInput<"wait">) {
         const backup = await unpackParts(uploadOf(request), cipher);
         await supervisor.recover(backup);
         const { group: history, revision } = backup;
         return json({ history, revision, ...await settled(wait) }, 202);
       },
     }),
-    route("POST", `${path}/recover`, {
+    typedRoute("POST", `${path}/recover`, {
       summary: "Recovers the Raft group after a permanent loss of quorum.",
-      async handler({ query: { wait } }) {
+      async handler({ query: { wait } }: RawQueryInput<"wait">) {
         await supervisor.recover();
         return json(await settled(wait), 202);
       },
     }),
-    route("POST", `${path}/bootstrap`, {
+    typedRoute("POST", `${path}/bootstrap`, {
       summary: "Bootstraps the cluster's Raft group.",
       handler: () => supervisor.bootstrap().then(() => json({}, 202)),
     }),

@@ -23,6 +23,18 @@ import { NodeIssuer } from "./issuer.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
 import { answerRenewal, type Renewal, Renewer } from "./renewal.ts";
 import { SoleIssuer } from "./sole_issuer.ts";
+import type { NoQuery, RouteType } from "../../../shared/http/route_types.ts";
+
+const certificatesPath = "/api/v1/network/certificates";
+
+/** The plugin's admin route. */
+export type CertificatesRoute = RouteType<
+  `GET ${typeof certificatesPath}`,
+  NetworkCertificates,
+  NoQuery,
+  undefined,
+  "certificates"
+>;
 
 /** Maximum queued renewal requests. Further ones are refused, and the sender tries another node. */
 const maxWaiting = 100;
@@ -93,11 +105,11 @@ const plugin: Plugin<Issuer> = definePlugin({
     }
     // Not a `routeGroup`: clients may rely on it answering every method and subpath.
     contribute(adminRoutes, {
-      path: "/api/v1/network/certificates",
+      path: certificatesPath,
       operations: [
         {
           method: "GET",
-          path: "/api/v1/network/certificates",
+          path: certificatesPath,
           summary: "Shows certificates and their renewal problems.",
           view: "certificates",
         },

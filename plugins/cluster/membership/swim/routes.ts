@@ -1,14 +1,27 @@
 /** The admin routes of members and gossip. A payload is text, or base64 in `payloadBase64`. */
 import { z } from "zod";
 import { json, problemOf, problemResponse } from "../../../shared/http/problem.ts";
-import { eventHeaders, eventStream } from "../../../shared/http/event_stream.ts";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
+import { eventResponse } from "../../../shared/http/event_stream.ts";
 import type { Membership, QueryReply } from "../../../../core/contracts/membership.ts";
 import { requiredDuration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { noMember } from "./gossip.ts";
-import { type AdminRouteInput, route, routeGroup } from "../../../shared/http/router.ts";
+import {
+  type AdminRouteInput,
+  type RawQueryInput,
+  typedGroup,
+  typedRoute,
+} from "../../../shared/http/router.ts";
+import type { EventResponse } from "../../../shared/http/route_types.ts";
+
+/** A reply to a query, as JSON. */
+type ShownReply = { kind: "ack"; from: string } | {
+  kind: "response";
+  from: string;
+  payload?: string;
+  payloadBase64: string;
+};
 
 const root = "/api/v1/network";
 
@@ -46,7 +59,7 @@ export interface RouteDependencies {
   readonly host: Host;
   readonly membership: Membership;
   /** Returns this node's gossip address, health and counters. */
-  readonly own: () => Record<string, unknown>;
+  readonly own: () => { readonly node: string; readonly [field: string]: unknown };
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
 }
@@ -77,7 +90,7 @@ function shownPayload(bytes: Uint8Array): { payload?: string; payloadBase64: str
 }
 
 /** Converts a query reply to JSON. */
-export function shownReply(reply: QueryReply): Record<string, unknown> {
+export function shownReply(reply: QueryReply): ShownReply {
   return reply.kind === "ack"
     ? { kind: "ack", from: reply.from }
     : { kind: "response", from: reply.from, ...shownPayload(reply.payload) };
@@ -87,7 +100,7 @@ export function shownReply(reply: QueryReply): Record<string, unknown> {
 function streamQuery(
   { host, membership, signal }: RouteDependencies,
   { request, body }: AdminRouteInput<z.output<typeof bodies.query>>,
-): Response {
+): EventResponse<ShownReply> {
   const ended = AbortSignal.any([request.signal, signal]);
   const replies = membership.query(body.name, bytesOf(body), {
     ack: body.ack,
@@ -96,7 +109,7 @@ function streamQuery(
     ...(body.tags === undefined ? {} : { tags: body.tags }),
     ...(body.timeout === undefined ? {} : { timeoutMs: body.timeout }),
   })[Symbol.asyncIterator]();
-  const stream = eventStream(host, {
+  return eventResponse<ShownReply>(host, {
     async next() {
       const { done, value } = await replies.next();
       return done ? { done: true } : { done: false, value: shownReply(value) };
@@ -104,10 +117,9 @@ function streamQuery(
     problem: problemOf,
     finished: () => void replies.return?.(),
   });
-  return new Response(stream, { headers: eventHeaders });
 }
 
-function roundTrip(membership: Membership, from = "", to = ""): object {
+function roundTrip(membership: Membership, from = "", to = "") {
   for (const id of [from, to]) {
     if (membership.member(id) === undefined) throw noMember(id, membership.members());
   }
@@ -121,16 +133,16 @@ function roundTrip(membership: Membership, from = "", to = ""): object {
   return { from, to, distanceMs };
 }
 
-function memberRoutes(membership: Membership): AdminRoutes {
-  const path = `${root}/members`;
-  return routeGroup(path, [
-    route("GET", path, {
+function memberRoutes(membership: Membership) {
+  const path = `${root}/members` as const;
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists members with their phi (failure suspicion) values.",
       view: "members",
       handler: () => ({ members: membership.members() }),
     }),
     // The name of a Serf member may contain slashes.
-    route("GET", `${path}/:id{.+}`, {
+    typedRoute("GET", `${path}/:id{.+}`, {
       summary: "Shows a member.",
       handler: ({ params: { id } }) =>
         membership.member(id) ?? problemResponse(problemOf(noMember(id, membership.members()))),
@@ -138,30 +150,31 @@ function memberRoutes(membership: Membership): AdminRoutes {
   ]);
 }
 
-function gossipRoutes(dependencies: RouteDependencies): AdminRoutes {
+function gossipRoutes(dependencies: RouteDependencies) {
   const { membership } = dependencies;
-  const path = `${root}/gossip`;
-  return routeGroup(path, [
-    route("GET", path, {
+  const path = `${root}/gossip` as const;
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Shows this node's gossip state.",
       view: "gossip",
       handler: () => dependencies.own(),
     }),
-    route("GET", `${path}/rtt`, {
+    typedRoute("GET", `${path}/rtt`, {
       summary: "Estimates the round-trip time between the members ?from= and &to=.",
-      handler: ({ query }) => roundTrip(membership, query.from, query.to),
+      handler: ({ query }: RawQueryInput<"from" | "to">) =>
+        roundTrip(membership, query.from, query.to),
     }),
-    route("GET", `${path}/keyring`, {
+    typedRoute("GET", `${path}/keyring`, {
       summary: "Lists the gossip keys installed on the members.",
       scope: "operate",
       handler: () => membership.keyring("list"),
     }),
-    route("POST", `${path}/keyring`, {
+    typedRoute("POST", `${path}/keyring`, {
       summary: "Changes the members' gossip keys.",
       body: bodies.keyring,
       handler: ({ body }) => membership.keyring(body.operation, body.key),
     }),
-    route("POST", `${path}/join`, {
+    typedRoute("POST", `${path}/join`, {
       summary: "Joins members by their gossip addresses.",
       body: bodies.join,
       handler: async ({ body }) => ({
@@ -169,18 +182,18 @@ function gossipRoutes(dependencies: RouteDependencies): AdminRoutes {
         members: membership.members().length,
       }),
     }),
-    route("POST", `${path}/leave`, {
+    typedRoute("POST", `${path}/leave`, {
       summary: "Leaves the gossip pool. The node keeps running.",
       body: bodies.leave,
       handler: () => membership.leave().then(() => ({ left: true })),
     }),
-    route("POST", `${path}/force-leave`, {
+    typedRoute("POST", `${path}/force-leave`, {
       summary: "Marks a failed member as left.",
       body: bodies.forceLeave,
       handler: ({ body: { id, prune } }) =>
         membership.forceLeave(id, prune).then(() => ({ id, left: true })),
     }),
-    route("POST", `${path}/event`, {
+    typedRoute("POST", `${path}/event`, {
       summary: "Broadcasts a user event to all members.",
       body: bodies.event,
       handler({ body }) {
@@ -188,7 +201,7 @@ function gossipRoutes(dependencies: RouteDependencies): AdminRoutes {
         return json({ sent: true }, 202);
       },
     }),
-    route("POST", `${path}/query`, {
+    typedRoute("POST", `${path}/query`, {
       summary: "Sends a query to all members.",
       body: bodies.query,
       handler: (input) => streamQuery(dependencies, input),
@@ -197,6 +210,6 @@ function gossipRoutes(dependencies: RouteDependencies): AdminRoutes {
 }
 
 /** Creates the route groups. */
-export function membershipRoutes(dependencies: RouteDependencies): readonly AdminRoutes[] {
+export function membershipRoutes(dependencies: RouteDependencies) {
   return [memberRoutes(dependencies.membership), gossipRoutes(dependencies)];
 }

@@ -16,8 +16,7 @@
  * Every interrupted request can be repeated: see protocol.ts.
  */
 import { z } from "zod";
-import { limitBody, readChecked } from "../../../shared/http/body.ts";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
+import { limitBody, readChecked, uploadOf } from "../../../shared/http/body.ts";
 import type { Bulk, IncomingBulk } from "../../../../core/contracts/bulk.ts";
 import type { Messenger } from "../../../../core/contracts/messenger.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
@@ -34,9 +33,9 @@ import {
   written,
 } from "./protocol.ts";
 import { linkDown } from "../../../../core/contracts/peers.ts";
-import { uploadOf } from "../../../shared/http/body.ts";
-import { type AdminRouteInput, route, routeGroup } from "../../../shared/http/router.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { onAbort } from "../../../../core/kit/timeout.ts";
+import type { RoutesOf, RouteType } from "../../../shared/http/route_types.ts";
 
 const root = "/api/v1/files";
 
@@ -75,7 +74,7 @@ function transferOf(query: URLSearchParams): string {
 }
 
 /** Creates the routes. @param stopped Aborts the requests in flight. */
-export function fileRoutes(client: Client, stopped: AbortSignal): AdminRoutes {
+export function fileRoutes(client: Client, stopped: AbortSignal) {
   const parse = ({ request, params: { node } }: AdminRouteInput): FileRequest => {
     const query = new URL(request.url).searchParams;
     const path = query.get("path");
@@ -88,17 +87,17 @@ export function fileRoutes(client: Client, stopped: AbortSignal): AdminRoutes {
     }
     return { request, node, path, query, signal: AbortSignal.any([request.signal, stopped]) };
   };
-  return routeGroup(root, [
-    route("GET", `${root}/:node`, {
+  return typedGroup(root, [
+    typedRoute("GET", `${root}/:node`, {
       summary: "Reads the file or folder at ?path= in a node's shared folder.",
       scope: "operate",
       handler: (input) => read(client, parse(input)),
     }),
-    route("PUT", `${root}/:node`, {
+    typedRoute("PUT", `${root}/:node`, {
       summary: "Uploads part of the file at ?path=.",
       handler: (input) => upload(client, parse(input)),
     }),
-    route("POST", `${root}/:node`, {
+    typedRoute("POST", `${root}/:node`, {
       summary: "Completes an upload, or creates the folder at ?path=.",
       handler: (input) => commit(client, parse(input)),
     }),
@@ -176,6 +175,41 @@ async function read(client: Client, { node, path, query, signal }: FileRequest):
       );
   }
 }
+
+/** One operation of a route. Its query has `path` and the fields of `Query`. */
+type Operation<
+  Name extends RoutesOf<typeof fileRoutes>["name"],
+  Op extends string,
+  Result,
+  Query = unknown,
+  Body = undefined,
+> = RouteType<
+  Op extends "" ? Name : `${Name}?op=${Op}`,
+  Result,
+  Query & { path: string },
+  Body,
+  never
+>;
+
+type Get = `GET ${typeof root}/:node`;
+type Post = `POST ${typeof root}/:node`;
+
+/** The routes as clients see them: the parameter `op` selects the input and the result. */
+export type FileOperation =
+  | Operation<Get, "stat", Answer<"stat">>
+  | Operation<Get, "list", Answer<"list">, { after?: string }>
+  | Operation<Get, "digest", Answer<"digest">, { version: string }>
+  | Operation<Get, "have", Answer<"have">, { transfer: string; total?: number }>
+  | Operation<Get, "read", Response, { version: string; offset: number }>
+  | Operation<
+    `PUT ${typeof root}/:node`,
+    "",
+    object,
+    { transfer: string; offset: number; end?: number }
+  >
+  | Operation<Post, "", object, { transfer: string }, z.input<typeof commitBody>>
+  | Operation<Post, "make", Answer<"make">, { transfer?: string }, z.input<typeof makeBody>>
+  | Operation<Post, "finish", Answer<"finish">, { transfer: string }>;
 
 /** The timeout of a request, in ms. The other node may have to read a whole file. */
 const questionMs = 10 * 60_000;

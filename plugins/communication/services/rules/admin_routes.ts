@@ -1,13 +1,12 @@
 /** The admin routes that list routing rules and set them for the cluster. */
 import { type RoutingRule, RuleTable } from "@mycnet/protocols/balancing";
 import { z } from "zod";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { Logger } from "../../../../core/kernel/host.ts";
 import type { Offers } from "../directory/offers.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
 import type { ClusterRules } from "./cluster_rules.ts";
 import { jsonRules } from "./schema.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/routing";
 const body: z.ZodType<{ readonly service: string; readonly rules: readonly RoutingRule[] }> = z
@@ -18,15 +17,15 @@ export function routingRoutes(
   cluster: ClusterRules,
   offers: Offers,
   log: Logger,
-): AdminRoutes {
-  return routeGroup(path, [
-    route("GET", path, {
+) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists the routing rules in effect on this node.",
       handler: () => ({
         services: rules.services().map((service) => ({ service, rules: rules.listed(service) })),
       }),
     }),
-    route("POST", path, {
+    typedRoute("POST", path, {
       summary: "Replaces the cluster's routing rules for a service.",
       body,
       async handler({ body: { service, rules: list }, visitor }) {

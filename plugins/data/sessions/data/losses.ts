@@ -1,9 +1,8 @@
 /** The admin route that tells what the shards of a type have lost. */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { OpenShards, ShardLoss, TypeShards } from "../../../shared/backup/shard_requests.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 /** How long the route waits for a shard, in ms. Its clients wait for 30 s. */
 const timeoutMs = 15_000;
@@ -13,10 +12,10 @@ const query = z.lazy(() =>
 );
 
 /** Returns the route. */
-export function lossRoutes(open: OpenShards): AdminRoutes {
+export function lossRoutes(open: OpenShards) {
   const path = "/api/v1/sessions";
-  return routeGroup(path, [
-    route("GET", `${path}/:type/losses`, {
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/:type/losses`, {
       summary: "Names what each shard of a type has lost in its last accepted loss.",
       scope: "operate",
       query,

@@ -1,7 +1,6 @@
 /** The metrics and the admin route of hosted sessions. */
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { TypeStatistics } from "./hosted_type.ts";
 
 type Field = Exclude<keyof TypeStatistics, "type" | "durability" | "hotKeys">;
@@ -52,9 +51,9 @@ export function conversionMetric(shardsLeft: () => number): MetricFamily {
 export function sessionRoutes(
   read: () => readonly TypeStatistics[],
   diskBytes: () => number,
-): AdminRoutes {
+) {
   const path = "/api/v1/sessions";
   const summary = "Lists the session types that this node hosts, with their hot keys.";
   const handler = () => ({ types: read(), diskBytes: diskBytes() });
-  return routeGroup(path, [route("GET", path, { summary, view: "sessions", handler })]);
+  return typedGroup(path, [typedRoute("GET", path, { summary, view: "sessions", handler })]);
 }

@@ -1,7 +1,6 @@
 /** The admin routes about indexes. */
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { isPlain } from "../../../../core/kernel/config.ts";
@@ -9,7 +8,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { ShardsOptions, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
-import { type AdminRouteInput, route, routeGroup } from "../../../shared/http/router.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { IndexesView, IndexPageView } from "../../../shared/views/index_views.ts";
 import { listedJson } from "../data/views.ts";
 import { defaultLimit, pageInputOf } from "./client.ts";
@@ -53,20 +52,20 @@ const pageQuery = z.lazy(() =>
 const checkQuery = z.lazy(() => z.strictObject({ after: z.string().max(16_384).default("") }));
 
 /** Returns the routes under `/api/v1/sessions/:type/indexes`. */
-export function indexRoutes({ host, log, open }: RouteDependencies): AdminRoutes {
+export function indexRoutes({ host, log, open }: RouteDependencies) {
   const path = "/api/v1/sessions/:type/indexes";
   const hostsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
     open(params.type, { signal, by: visitor.name, timeoutMs: adminTimeoutMs });
   const operatorFor = async (input: AdminRouteInput) => operatorOf(log, await hostsFor(input));
-  return routeGroup("/api/v1/sessions", [
-    route("GET", path, {
+  return typedGroup("/api/v1/sessions", [
+    typedRoute("GET", path, {
       summary: "Lists the indexes of a type, with their progress, problems and duplicates.",
       scope: "operate",
       async handler(input): Promise<IndexesView> {
         return { type: input.params.type, indexes: await listIndexes(await operatorFor(input)) };
       },
     }),
-    route("GET", `${path}/:index/sessions`, {
+    typedRoute("GET", `${path}/:index/sessions`, {
       summary: "Finds sessions by the values of an index.",
       scope: "operate",
       query: pageQuery,
@@ -81,7 +80,7 @@ export function indexRoutes({ host, log, open }: RouteDependencies): AdminRoutes
         };
       },
     }),
-    route("GET", `${path}/:index/count`, {
+    typedRoute("GET", `${path}/:index/count`, {
       summary: "Counts the sessions that have some values in an index.",
       scope: "operate",
       query: countQuery,
@@ -92,18 +91,18 @@ export function indexRoutes({ host, log, open }: RouteDependencies): AdminRoutes
         return { count: answers.reduce((sum, it) => sum + it.result, 0) };
       },
     }),
-    route("GET", `${path}/:index/check`, {
+    typedRoute("GET", `${path}/:index/check`, {
       summary: "Compares the next part of an index with the sessions.",
       scope: "operate",
       query: checkQuery,
       handler: async (input) =>
         checkIndex(host, await hostsFor(input), input.params.index, input.query.after),
     }),
-    route("POST", `${path}/:index/rebuild`, {
+    typedRoute("POST", `${path}/:index/rebuild`, {
       summary: "Builds an index again from the sessions.",
       handler: async (input) => rebuildIndex(await hostsFor(input), input.params.index),
     }),
-    route("DELETE", `${path}/:index`, {
+    typedRoute("DELETE", `${path}/:index`, {
       summary: "Drops an index that no running host declares.",
       handler: async (input) => dropUndeclared(await operatorFor(input), input.params.index),
     }),

@@ -1,12 +1,11 @@
 /** The admin route that migrates a type. Its cursor is its only state, so any full node can go on. */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { jsonOr } from "../../../../core/kit/parsing.ts";
 import type { OpenShards, TypeShards } from "../../../shared/backup/shard_requests.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import {
   addCounts,
   emptyCounts,
@@ -39,10 +38,10 @@ const cursorSchema = z.lazy(() =>
 type Cursor = z.output<typeof cursorSchema>;
 
 /** Returns the route `POST /api/v1/sessions/:type/migrate`. */
-export function migrationRoutes(host: Host, log: ReplicationLog, open: OpenShards): AdminRoutes {
+export function migrationRoutes(host: Host, log: ReplicationLog, open: OpenShards) {
   const path = "/api/v1/sessions";
-  return routeGroup(path, [
-    route("POST", `${path}/:type/migrate`, {
+  return typedGroup(path, [
+    typedRoute("POST", `${path}/:type/migrate`, {
       summary: "Stores the next sessions of a type in the hosts' state version, with its defaults.",
       query,
       async handler({ params, query, visitor, request: { signal } }): Promise<MigrationStep> {

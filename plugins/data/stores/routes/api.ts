@@ -3,7 +3,7 @@ import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { invalidFields, limitBody, readJson } from "../../../shared/http/body.ts";
-import { eventHeaders, eventStream } from "../../../shared/http/event_stream.ts";
+import { eventResponse } from "../../../shared/http/event_stream.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../shared/http/json_values.ts";
 import { problemOf } from "../../../shared/http/problem.ts";
 import type { AdminVisitor } from "../../../../core/contracts/admin.ts";
@@ -28,6 +28,7 @@ import { storeTable } from "../../../shared/stores/tables.ts";
 import type { JsonRecord, RecordPage } from "../../../shared/views/store_views.ts";
 import { TableStore } from "../table_store.ts";
 import type { StoreEngine, WriteOptions } from "../../../../core/contracts/shared_stores.ts";
+import type { EventResponse } from "../../../shared/http/route_types.ts";
 
 /** The longest JSON text of a value, in bytes. */
 const maxJsonBytes = 8 << 20;
@@ -175,7 +176,11 @@ export class StoreApi {
     return new TableStore(host, () => engine, name, schema);
   }
 
-  watch(query: z.output<typeof watchQuery>, visitor: AdminVisitor, signal: AbortSignal): Response {
+  watch(
+    query: z.output<typeof watchQuery>,
+    visitor: AdminVisitor,
+    signal: AbortSignal,
+  ): EventResponse<WatchItem> {
     const { host } = this.#setup;
     const owned = new DisposableStack();
     owned.use(this.#watches.enter());
@@ -194,7 +199,7 @@ export class StoreApi {
     );
     const ends = AbortSignal.any([signal, over.signal, this.#setup.signal]);
     const items = this.#items(query, ends);
-    const stream = eventStream(host, {
+    return eventResponse<WatchItem>(host, {
       async next() {
         const { done = false, value } = await items.next();
         checkToken();
@@ -208,7 +213,6 @@ export class StoreApi {
         items.return().catch(() => {}); // The client is gone.
       },
     });
-    return new Response(stream, { headers: eventHeaders });
   }
 
   async *#items(

@@ -5,13 +5,12 @@
  * `read` token sees keys and sizes, as in the dashboard. Values take `operate`, as a backup does.
  */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import type { Schema } from "../../../../core/kernel/schema.ts";
 import type { StoreApi } from "./api.ts";
 import { deleteQuery, listQuery, recordQuery, setQuery, watchQuery } from "./messages.ts";
 import type { ServedStoreEngine } from "../../../shared/stores/served_engines.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 /**
  * Creates the routes for the stores of one tier. The handlers are loaded with the first request.
@@ -21,37 +20,37 @@ export function storeRoutes(
   host: Host,
   { tier, engine, signal }: ServedStoreEngine,
   schemas: ReadonlyMap<string, Schema<unknown, unknown>>,
-): AdminRoutes {
-  const path = `/api/v1/stores/${tier}`;
+) {
+  const path = `/api/v1/stores/${tier}` as const;
   let loaded: Promise<StoreApi> | undefined;
   const api = () =>
     loaded ??= import("./api.ts")
       .then(({ StoreApi }) => new StoreApi({ host, signal, engine, schemas }));
-  return routeGroup(path, [
-    route("GET", `${path}/records`, {
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/records`, {
       summary: "Lists one page of a store's keys.",
       query: listQuery,
       handler: async ({ query, visitor, request }) =>
         (await api()).list(query, visitor, request.signal),
     }),
-    route("GET", `${path}/record`, {
+    typedRoute("GET", `${path}/record`, {
       summary: "Reads a value.",
       scope: "operate",
       query: recordQuery,
       handler: async ({ query, request }) => (await api()).get(query, request.signal),
     }),
-    route("PUT", `${path}/record`, {
+    typedRoute("PUT", `${path}/record`, {
       summary: "Writes the body as a value.",
       query: setQuery,
       documented: { body: z.unknown() },
       handler: async ({ query, request }) => (await api()).set(query, request),
     }),
-    route("DELETE", `${path}/record`, {
+    typedRoute("DELETE", `${path}/record`, {
       summary: "Deletes a value.",
       query: deleteQuery,
       handler: async ({ query, request }) => (await api()).delete(query, request.signal),
     }),
-    route("GET", `${path}/watch`, {
+    typedRoute("GET", `${path}/watch`, {
       summary: "Streams a store's values and their changes as server-sent events.",
       scope: "operate",
       query: watchQuery,

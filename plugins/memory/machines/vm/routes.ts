@@ -1,10 +1,9 @@
 /** The admin routes of virtual machines. */
 import { z } from "zod";
 import { readJson } from "../../../shared/http/body.ts";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { VirtualMachines, VmOptions } from "../../../../core/contracts/vm.ts";
 import { optionsSchema } from "./hardware.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { type RawQueryInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/vms";
 const migration = z.strictObject({ to: z.string().optional() });
@@ -12,29 +11,29 @@ const stopping = z.strictObject({ force: z.boolean().optional() });
 const consoleQuery = z.object({ offset: z.int().min(0).optional() });
 
 /** Creates the routes. */
-export function vmRoutes(vms: VirtualMachines): AdminRoutes {
-  const done = () => new Response(null, { status: 204 });
-  return routeGroup(path, [
-    route("GET", path, {
+export function vmRoutes(vms: VirtualMachines) {
+  const done = (): void => {};
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists the cluster's virtual machines.",
       view: "vms",
       handler: async () => ({ vms: await vms.list() }),
     }),
-    route("POST", path, {
+    typedRoute("POST", path, {
       summary: "Starts a virtual machine on this node.",
       documented: { body: optionsSchema },
       handler: async ({ request }) => vms.run(await readJson(request) as VmOptions).then(done),
     }),
-    route("GET", `${path}/:name`, {
+    typedRoute("GET", `${path}/:name`, {
       summary: "Shows a virtual machine.",
       handler: ({ params }) => vms.status(params.name),
     }),
-    route("GET", `${path}/:name/console`, {
+    typedRoute("GET", `${path}/:name/console`, {
       summary: "Reads a virtual machine's serial console. The console-offset header gives the " +
         "start offset.",
       scope: "operate", // Guests print secrets there.
       documented: { query: consoleQuery },
-      async handler({ params, query }) {
+      async handler({ params, query }: RawQueryInput<"offset">) {
         const { offset, bytes } = await vms.console(params.name, Number(query.offset ?? 0));
         const headers = {
           "content-type": "application/octet-stream",
@@ -43,16 +42,16 @@ export function vmRoutes(vms: VirtualMachines): AdminRoutes {
         return new Response(bytes.slice(), { headers });
       },
     }),
-    route("POST", `${path}/:name/migrate`, {
+    typedRoute("POST", `${path}/:name/migrate`, {
       summary: "Migrates a virtual machine to another node.",
       body: migration,
       handler: ({ params, body }) => vms.migrate(params.name, body.to).then(done),
     }),
-    route("POST", `${path}/:name/failover`, {
+    typedRoute("POST", `${path}/:name/failover`, {
       summary: "Fails a virtual machine over to its backup.",
       handler: ({ params }) => vms.failOver(params.name).then(done),
     }),
-    route("POST", `${path}/:name/stop`, {
+    typedRoute("POST", `${path}/:name/stop`, {
       summary: "Shuts down and removes a virtual machine.",
       body: stopping,
       handler: ({ params, body }) => vms.stop(params.name, body.force).then(done),

@@ -1,6 +1,6 @@
 /** Operator actions on a node. Each explains its effect and asks for confirmation. */
 // @ts-check
-/** @import { Child, ClusterNode } from "./types.ts" */
+/** @import { BodyOf, Child, ClusterNode } from "./types.ts" */
 import { clusterNow, messageOf, notify, send, state, update, view } from "./state.js";
 import { h, loaded } from "./ui.js";
 
@@ -29,7 +29,9 @@ const select = (label, name, options, unset) =>
  * @property {(node: ClusterNode) => string | false} [hindrance] Why the action is disabled.
  */
 
-/** @type {Record<string, Action>} By the `do` of a `NodeAction`. */
+/** @typedef {BodyOf<"POST /api/v1/cluster/nodes/:id/actions">} ActionBody */
+
+/** @type {Record<string, Action> & Record<Exclude<ActionBody["do"], "config">, Action>} */
 const actions = {
   logLevel: {
     label: "Log level",
@@ -123,10 +125,9 @@ async function submit(event) {
   asking.isBusy = true;
   update();
   try {
-    await send("POST", `/api/v1/cluster/nodes/${encodeURIComponent(asking.id)}/actions`, {
-      do: asking.name,
-      ...fields,
-    });
+    // The node validates the fields of the form.
+    const body = /** @type {ActionBody} */ ({ do: asking.name, ...fields });
+    await send("POST /api/v1/cluster/nodes/:id/actions", { params: { id: asking.id }, body });
     form.closest("dialog")?.close();
     const { label } = actions[asking.name];
     notify(

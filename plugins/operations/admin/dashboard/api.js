@@ -49,8 +49,7 @@ function operation(
 }
 
 export function api() {
-  /** @type {Loaded<ApiDocument>} */
-  const description = read("/openapi.json", 10_000);
+  const description = /** @type {Loaded<ApiDocument>} */ (read("GET /openapi.json", {}, 10_000));
   return [
     heading(
       "API",

@@ -1,6 +1,6 @@
 /** The overview's card about jobs, runs and backups. */
 // @ts-check
-/** @import { ApplicationStatus, Child, Loaded } from "./types.ts" */
+/** @import { ApplicationStatus, Child } from "./types.ts" */
 import { clusterNow, read } from "./state.js";
 import { badge, card, h, loaded, plural, since } from "./ui.js";
 
@@ -82,8 +82,7 @@ function unknownRows({ unavailable }) {
 }
 
 export function application() {
-  /** @type {Loaded<ApplicationStatus>} */
-  const status = read("/api/v1/cluster/application", refreshMs);
+  const status = read("GET /api/v1/cluster/application", {}, refreshMs);
   return loaded(status, (it) => {
     const rows = [jobRows(it), runRows(it), backupRow(it), unknownRows(it)].flat(2).filter(Boolean);
     return rows.length > 0 && card("Application", h(".findings", rows));

@@ -1,6 +1,7 @@
 /** The common parts of the pages of queues and workflows. */
 // @ts-check
-import { expire, messageOf, notify, send, state } from "./state.js";
+/** @import { PathPrefix } from "./types.ts" */
+import { expire, messageOf, notify, state } from "./state.js";
 import { displayName } from "./stores.js";
 import { choose, h } from "./ui.js";
 
@@ -11,16 +12,15 @@ export const auditedRefreshMs = 10_000;
 export const mayOperate = () => state.session?.scope === "operate";
 
 /**
- * Returns a function that makes a button. A click posts to its URL, and reloads all under `root`.
- * @param {string} root
- * @returns {(label: string, url: string, question?: string, onChanged?: () => void) => ReturnType<typeof h>}
+ * Returns a function that makes a button. A click sends its request, and reloads all under `root`.
+ * @param {PathPrefix} root
+ * @returns {(label: string, request: () => Promise<{ changed: boolean } | undefined>, question?: string, onChanged?: () => void) => ReturnType<typeof h>}
  */
-export const actionsUnder = (root) => (label, url, question, onChanged) => {
+export const actionsUnder = (root) => (label, request, question, onChanged) => {
   const onClick = async () => {
     if (question !== undefined && !confirm(question)) return;
     try {
-      /** @type {{ changed: boolean } | undefined} */
-      const answer = await send("POST", url);
+      const answer = await request();
       if (answer?.changed === false) notify(`${label} has no effect in the current state.`);
       else onChanged?.();
     } catch (error) {

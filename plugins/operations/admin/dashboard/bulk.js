@@ -1,6 +1,6 @@
 /** The dialog that changes many jobs or runs: it counts them, asks, and shows the progress. */
 // @ts-check
-/** @import { Child } from "./types.ts" */
+/** @import { Child, PathPrefix, QueryOf } from "./types.ts" */
 import { expire, messageOf, notify, send, update } from "./state.js";
 import { h } from "./ui.js";
 
@@ -8,7 +8,7 @@ import { h } from "./ui.js";
 
 /**
  * @typedef {object} Operation
- * @property {string} root What is under this path is loaded again afterwards.
+ * @property {PathPrefix} root What is under this path is loaded again afterwards.
  * @property {string} title
  * @property {string} verb
  * @property {string} noun In the plural.
@@ -172,17 +172,15 @@ export function operationButton(label, operation) {
 
 /**
  * Follows a route's cursor, and yields one field of each answer.
- * @param {string} method
- * @param {string} path
- * @param {Filter} query
- * @param {"matched" | "changed"} field
+ * @template {string} Field
+ * @param {Field} field
+ * @param {(after: string) => Promise<Record<NoInfer<Field>, number> & { next?: string }>} request
  */
-async function* eachAnswer(method, path, query, field) {
+async function* eachAnswer(field, request) {
   /** @type {string | undefined} */
   let after = "";
   while (after !== undefined) {
-    /** @type {{ matched: number, changed: number, next?: string }} */
-    const answer = await send(method, `${path}?${new URLSearchParams({ ...query, after })}`);
+    const answer = await request(after);
     yield answer[field];
     after = answer.next;
   }
@@ -191,10 +189,19 @@ async function* eachAnswer(method, path, query, field) {
 /**
  * A button that changes the jobs or runs of one state, through the routes `count` and `bulk`.
  * @param {string} verb The action, with a capital.
- * @param {{ root: string, name: string, state: string, noun: string, hasKeys: boolean }} selection
+ * @param {{ root: PathPrefix, name: string, state: string, noun: string, hasKeys: boolean }} selection
  */
 export function bulkButton(verb, { root, name, state, noun, hasKeys }) {
-  const path = `${root}/${encodeURIComponent(name)}`;
+  /** @param {QueryOf<"GET /api/v1/queues/:queue/count">} query */
+  const count = (query) =>
+    noun === "jobs"
+      ? send("GET /api/v1/queues/:queue/count", { params: { queue: name }, query })
+      : send("GET /api/v1/workflows/:workflow/count", { params: { workflow: name }, query });
+  /** @param {QueryOf<"POST /api/v1/queues/:queue/bulk">} query */
+  const change = (query) =>
+    noun === "jobs"
+      ? send("POST /api/v1/queues/:queue/bulk", { params: { queue: name }, query })
+      : send("POST /api/v1/workflows/:workflow/bulk", { params: { workflow: name }, query });
   const action = verb.toLowerCase();
   const time = { type: "datetime-local", step: 1, max: "9999-12-31T23:59:59" };
   return operationButton(`${verb} many`, {
@@ -213,7 +220,7 @@ export function bulkButton(verb, { root, name, state, noun, hasKeys }) {
       h("label", "Since (local time)", h("input", { name: "since", ...time })),
       h("label", "Until (local time)", h("input", { name: "until", ...time })),
     ],
-    count: (filter) => eachAnswer("GET", `${path}/count`, { ...filter, state }, "matched"),
-    run: (filter) => eachAnswer("POST", `${path}/bulk`, { ...filter, state, action }, "changed"),
+    count: (filter) => eachAnswer("matched", (after) => count({ ...filter, state, after })),
+    run: (filter) => eachAnswer("changed", (after) => change({ ...filter, state, action, after })),
   });
 }

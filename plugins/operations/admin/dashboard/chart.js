@@ -1,6 +1,6 @@
 /** Charts of the last 15 minutes, with axes and a cursor for the pointer and the keyboard. */
 // @ts-check
-/** @import { ClusterHistory, Loaded, Props } from "./types.ts" */
+/** @import { Props } from "./types.ts" */
 import { addRecorded, latestOf, stepMs, stepOf, steps, valueAt, valuesOf } from "./series.js";
 import { clusterNow, read, update } from "./state.js";
 import { bytes, count, h, ms, percent, plural, time } from "./ui.js";
@@ -20,7 +20,6 @@ export const units = {
   cpu: { format: percent, least: 0.1 },
 };
 
-const historyPath = "/api/v1/cluster/history";
 const refreshMs = 60_000;
 /** The most nodes in one history. With more, its totals cover only a part of the cluster. */
 const maxRecordedNodes = 64;
@@ -29,7 +28,10 @@ const tickSteps = 60;
 
 /** @type {{ key: string, step: number } | undefined} */
 let cursor;
-/** @type {Set<string>} The first refresh comes early, for nodes that were still being dialled. */
+/**
+ * The first refresh comes early, for nodes that were still being dialled.
+ * @type {Set<string | undefined>}
+ */
 const loadedOnce = new Set();
 
 /**
@@ -37,11 +39,10 @@ const loadedOnce = new Set();
  * @param {string} [node]
  */
 export function loadHistory(node) {
-  const query = node === undefined ? "" : `?node=${encodeURIComponent(node)}`;
-  /** @type {Loaded<ClusterHistory>} */
-  const { value, error } = read(historyPath + query, loadedOnce.has(query) ? refreshMs : stepMs);
+  const everyMs = loadedOnce.has(node) ? refreshMs : stepMs;
+  const { value, error } = read("GET /api/v1/cluster/history", { query: { node } }, everyMs);
   if (value === undefined) return error && h("p.quiet", `Could not load the history: ${error}`);
-  loadedOnce.add(query);
+  loadedOnce.add(node);
   const { nodes, missing } = value;
   const isPartial = missing.length > 0 && nodes.length >= maxRecordedNodes;
   addRecorded(value, node === undefined && !isPartial);
@@ -51,7 +52,7 @@ export function loadHistory(node) {
     "p.quiet.history-note",
     isPartial
       ? `In clusters of more than ${maxRecordedNodes} nodes, totals start when the page is opened.`
-      : `No recorded history from ${names} (unreachable, or an earlier release).` +
+      : `No recorded history from ${names} (unreachable).` +
         (node === undefined ? " Earlier totals cover only the other nodes." : ""),
   );
 }

@@ -1,6 +1,6 @@
 /** Log lines: the page with those of all nodes, and the table that a node's page shares. */
 // @ts-check
-/** @import { Loaded, LogLine } from "./types.ts" */
+/** @import { LogLine } from "./types.ts" */
 import { read } from "./state.js";
 import {
   badge,
@@ -66,12 +66,13 @@ function matchingLines() {
   if (!/^[\w.-]{0,64}$/.test(chosen("request"))) {
     return empty("A request id is the value of a response's header mycnet-request-id.");
   }
-  const query = new URLSearchParams({ tail: "500" });
-  for (const name of ["level", "request"]) {
-    if (chosen(name) !== "") query.set(name, chosen(name));
-  }
-  /** @type {Loaded<{ lines: LogLine[] }>} */
-  const answer = read(`/api/v1/cluster/logs?${query}`, refreshMs);
+  const level = chosen("level") || undefined;
+  const request = chosen("request") || undefined;
+  const answer = read(
+    "GET /api/v1/cluster/logs",
+    { query: { tail: 500, level, request } },
+    refreshMs,
+  );
   return loaded(answer, ({ lines }) => logTable(lines, true));
 }
 

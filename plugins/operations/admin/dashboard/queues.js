@@ -1,6 +1,6 @@
 /** Job queues: their counts, the jobs of one state, and one job. */
 // @ts-check
-/** @import { JobInfo, Loaded, QueueStatus } from "./types.ts" */
+/** @import { JobInfo, QueueStatus } from "./types.ts" */
 import { actionsUnder, auditedRefreshMs, idButton, mayOperate, refreshMs } from "./browse.js";
 import { bulkButton, bulkDialog, operationButton } from "./bulk.js";
 import { read, send } from "./state.js";
@@ -50,8 +50,16 @@ function stateBadge({ paused, heldUntil, unreadable }) {
 
 /** Resuming also ends a handler's hold. @param {QueueStatus} queue */
 function pauseButton({ name, paused, heldUntil }) {
-  if (paused || heldUntil !== undefined) return action("Resume", `${root}/${name}/resume`);
-  return action("Pause", `${root}/${name}/pause`);
+  if (paused || heldUntil !== undefined) {
+    return action(
+      "Resume",
+      () => send("POST /api/v1/queues/:queue/resume", { params: { queue: name } }),
+    );
+  }
+  return action(
+    "Pause",
+    () => send("POST /api/v1/queues/:queue/pause", { params: { queue: name } }),
+  );
 }
 
 /** @param {JobInfo["failures"][number]} failure */
@@ -84,8 +92,7 @@ function destroyButton({ name, counts }) {
     count: () => [Object.values(counts).reduce((sum, it) => sum + it, 0)],
     async *run() {
       for (let isDone = false; !isDone;) {
-        /** @type {{ deleted: number, isDone: boolean }} */
-        const page = await send("POST", `${root}/${name}/destroy`);
+        const page = await send("POST /api/v1/queues/:queue/destroy", { params: { queue: name } });
         isDone = page.isDone;
         if (isDone && chosen("queue") === name) choose("queue", "");
         yield page.deleted;
@@ -111,11 +118,13 @@ function queueTable(queues) {
   }, "No queues. Create one with node.queue() or node.work().");
 }
 
-/** @param {string} path @param {string} id */
-function jobCard(path, id) {
-  const query = new URLSearchParams({ id });
-  /** @type {Loaded<JobInfo>} */
-  const job = read(`${path}/job?${query}`, auditedRefreshMs);
+/** @param {string} queue @param {string} id */
+function jobCard(queue, id) {
+  const params = { queue };
+  /** @param {"retry" | "cancel" | "delete"} verb */
+  const post = (verb) => () =>
+    send(`POST /api/v1/queues/:queue/${verb}`, { params, query: { id } });
+  const job = read("GET /api/v1/queues/:queue/job", { params, query: { id } }, auditedRefreshMs);
   const body = loaded(
     job,
     ({ state, input, progress, result, unreadable, failures }) => [
@@ -131,13 +140,13 @@ function jobCard(path, id) {
     "Job",
     [h("p.mono.wrap.key", displayName(id)), body],
     isIn("failed", "cancelled", "delayed") &&
-      action("Retry", `${path}/retry?${query}`),
+      action("Retry", post("retry")),
     isIn("waiting", "running", "delayed") &&
-      action("Cancel", `${path}/cancel?${query}`, `Cancel the job ${displayName(id)}?`),
+      action("Cancel", post("cancel"), `Cancel the job ${displayName(id)}?`),
     isIn("waiting", "delayed", "completed", "failed", "cancelled") &&
       action(
         "Delete",
-        `${path}/delete?${query}`,
+        post("delete"),
         `Delete the job ${displayName(id)} for good?`,
         close,
       ),
@@ -149,10 +158,11 @@ function jobList() {
   const [queue, state, after, selected] = ["queue", "state", "after", "id"].map(chosen);
   const title = `The ${state} jobs of ${queue}`;
   if (!mayOperate()) return card(title, empty("They need the scope operate."));
-  const path = `${root}/${encodeURIComponent(queue)}`;
-  const listing = `${path}/jobs?${new URLSearchParams({ state, limit: "50" })}`;
-  /** @type {Loaded<{ jobs: JobInfo[], next?: string }>} */
-  const page = read(`${listing}&${new URLSearchParams({ after })}`, auditedRefreshMs);
+  const listing = JSON.stringify([root, queue, state]);
+  const page = read("GET /api/v1/queues/:queue/jobs", {
+    params: { queue },
+    query: { state, limit: 50, after },
+  }, auditedRefreshMs);
   const jobs = loaded(page, ({ jobs }) =>
     table(jobs, {
       Id: idButton,
@@ -161,18 +171,18 @@ function jobList() {
       "#Attempts": (it) => it.attempts,
       Node: ({ node }) => node && nodeLink(node),
     }, "No jobs were found."));
-  const selection = { root, name: queue, state, noun: "jobs", hasKeys: true };
+  const selection =
+    /** @type {const} */ ({ root, name: queue, state, noun: "jobs", hasKeys: true });
   const verbs = Object.hasOwn(bulkActions, state) ? bulkActions[state] : [];
   const buttons = verbs.map((verb) => bulkButton(verb, selection));
   return h(selected ? ".split.record" : ".stack", [
     card(title, jobs, buttons, pager(listing, page.value?.next)),
-    selected !== "" && jobCard(path, selected),
+    selected !== "" && jobCard(queue, selected),
   ]);
 }
 
 export function queues() {
-  /** @type {Loaded<{ queues: QueueStatus[] }>} */
-  const all = read(root, refreshMs);
+  const all = read("GET /api/v1/queues", {}, refreshMs);
   const selected = all.value?.queues.find((it) => it.name === chosen("queue"));
   return [
     heading("Queues", "Select a count to browse those jobs."),

@@ -3,7 +3,7 @@
 /** @import { Child, FormCall, FormSchema, MethodDescription, MethodView, ServiceListing } from "./types.ts" */
 import { chart, loadHistory, spark, units } from "./chart.js";
 import { isInternal } from "./series.js";
-import { clusterNow, messageOf, state, update, view } from "./state.js";
+import { clusterNow, messageOf, state, update, urlOf, view } from "./state.js";
 import {
   badge,
   card,
@@ -137,7 +137,10 @@ async function call(service, method, read, data) {
   const streams = method.kind === "stream" || method.kind === "duplex";
   try {
     const input = JSON.stringify(read(data));
-    const response = await fetch(`/services/${service}/${method.name}`, {
+    const url = urlOf("POST /services/:service/:method", {
+      params: { service, method: method.name },
+    });
+    const response = await fetch(url, {
       method: "POST",
       signal: stop.signal,
       headers: {

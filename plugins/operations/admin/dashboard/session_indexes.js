@@ -1,6 +1,6 @@
 /** The indexes of one session type, and a form that queries one of them. */
 // @ts-check
-/** @import { ClusterLog, IndexesView, IndexView, Loaded, Props, SessionPage } from "./types.ts" */
+/** @import { ClusterLog, IndexView, Props } from "./types.ts" */
 import { brief, sessionCard } from "./session_keys.js";
 import { expire, read, state } from "./state.js";
 import { displayName, pager } from "./stores.js";
@@ -93,8 +93,8 @@ function indexTable(indexes) {
   });
 }
 
-/** @param {string} path @param {IndexView} index @param {URLSearchParams} typed */
-function queryForm(path, index, typed) {
+/** @param {string} type @param {IndexView} index @param {URLSearchParams} typed */
+function queryForm(type, index, typed) {
   /** @type {(label: string, name: string) => ReturnType<typeof h>} */
   const field = (label, name) =>
     h(
@@ -106,14 +106,14 @@ function queryForm(path, index, typed) {
   const onSubmit = (event) => {
     event.preventDefault();
     const fields = [...new FormData(event.currentTarget)].map(([name, it]) => [name, `${it}`]);
-    expire(`${path}/indexes/`);
+    expire("/api/v1/sessions/:type/indexes/", { type });
     select(idOf(index));
     choose("query", `${new URLSearchParams([["sent", "1"], ...fields])}`);
   };
   const isDescending = typed.has("desc");
   return h(
     "form",
-    { key: path + idOf(index), onSubmit },
+    { key: `${type} ${idOf(index)}`, onSubmit },
     h(
       ".fields",
       index.on.map((it) => field(it, `on.${it}`)),
@@ -133,21 +133,16 @@ function queryForm(path, index, typed) {
   );
 }
 
-/** @param {string} path @param {IndexView} index @param {URLSearchParams} typed */
-function results(path, index, typed) {
-  const search = new URLSearchParams({
-    where: whereOf(index, typed),
-    order: typed.has("desc") ? "desc" : "asc",
-    limit: pageKeys,
-    states: "true",
-  });
-  const listing = `${path}/indexes/${encodeURIComponent(index.name)}/sessions?${search}`;
-  const after = chosen("cursor");
-  /** @type {Loaded<SessionPage>} */
-  const page = read(
-    after ? `${listing}&${new URLSearchParams({ after })}` : listing,
-    queryRefreshMs,
-  );
+/** @param {string} type @param {IndexView} index @param {URLSearchParams} typed */
+function results(type, index, typed) {
+  const where = whereOf(index, typed);
+  const order = typed.has("desc") ? "desc" : "asc";
+  const listing = JSON.stringify([type, index.name, where, order]);
+  const after = chosen("cursor") || undefined;
+  const page = read("GET /api/v1/sessions/:type/indexes/:index/sessions", {
+    params: { type, index: index.name },
+    query: { where, order, limit: pageKeys, states: true, after },
+  }, queryRefreshMs);
   const rows = loaded(page, ({ sessions }) =>
     table(sessions, {
       Key: ({ key }) =>
@@ -157,19 +152,19 @@ function results(path, index, typed) {
   return { rows, pages: pager(listing, page.value?.next, "cursor") };
 }
 
-/** @param {string} path @param {IndexView} index */
-function queryCards(path, index) {
+/** @param {string} type @param {IndexView} index */
+function queryCards(type, index) {
   const typed = new URLSearchParams(chosen("query"));
-  const found = typed.has("sent") ? results(path, index, typed) : undefined;
+  const found = typed.has("sent") ? results(type, index, typed) : undefined;
   const selected = chosen("found");
   return h(selected ? ".split.record" : ".stack", [
     card(
       `Query of ${index.name}`,
-      [queryForm(path, index, typed), found?.rows],
+      [queryForm(type, index, typed), found?.rows],
       found?.pages,
       h("button", { "aria-label": "Close the query", onClick: () => select("") }, "Close"),
     ),
-    selected !== "" && sessionCard(path, selected, "found"),
+    selected !== "" && sessionCard(type, selected, "found"),
   ]);
 }
 
@@ -180,9 +175,11 @@ export function sessionIndexes({ name, shards }) {
   if (shards.some((it) => it.problem !== undefined)) {
     return card(title, empty("Indexes are shown once all shards are available."));
   }
-  const path = `/api/v1/sessions/${encodeURIComponent(name)}`;
-  /** @type {Loaded<IndexesView>} */
-  const { value, error } = read(`${path}/indexes`, statusRefreshMs);
+  const { value, error } = read(
+    "GET /api/v1/sessions/:type/indexes",
+    { params: { type: name } },
+    statusRefreshMs,
+  );
   if (error !== undefined) return card(title, h("p.note.unhealthy", error));
   if (value === undefined || value.indexes.length === 0) return undefined;
   const selected = value.indexes.find((it) => idOf(it) === chosen("index"));
@@ -192,6 +189,6 @@ export function sessionIndexes({ name, shards }) {
       value.indexes.map(notesOf),
       !selected && empty("Select an index to query it."),
     ]),
-    selected && queryCards(path, selected),
+    selected && queryCards(name, selected),
   ];
 }

@@ -1,6 +1,5 @@
 /** The sessions of one type: its keys by prefix, its due and failing timers, and one session. */
 // @ts-check
-/** @import { Loaded, SessionDetails, SessionPage } from "./types.ts" */
 import { expire, messageOf, notify, read, send, state } from "./state.js";
 import { displayName, jsonBlock, pager, prefixSearch } from "./stores.js";
 import {
@@ -25,11 +24,10 @@ const refreshMs = 30_000;
 /** @param {unknown} value */
 export const brief = (value) => h("span.mono.wrap", JSON.stringify(value)?.slice(0, 500));
 
-/** @param {string} path @param {string} key @param {string} selection Its name in the URL. */
-export function sessionCard(path, key, selection = "key") {
-  const url = `${path}/session?${new URLSearchParams({ key })}`;
-  /** @type {Loaded<SessionDetails>} */
-  const session = read(url, refreshMs);
+/** @param {string} type @param {string} key @param {string} selection Its name in the URL. */
+export function sessionCard(type, key, selection = "key") {
+  const input = { params: { type }, query: { key } };
+  const session = read("GET /api/v1/sessions/:type/session", input, refreshMs);
   const body = loaded(session, (it) => [
     table([it], { Owner: (it) => nodeLink(it.owner), "#Shard": (it) => it.shard }),
     jsonBlock(it.state, "mycnet sessions get"),
@@ -47,8 +45,8 @@ export function sessionCard(path, key, selection = "key") {
   const remove = async () => {
     if (!confirm(`Delete the session ${displayName(key)} with its timers and events?`)) return;
     try {
-      await send("DELETE", url);
-      expire(path);
+      await send("DELETE /api/v1/sessions/:type/session", input);
+      expire("/api/v1/sessions/:type/", { type });
       choose(selection, "");
       notify("Deleted the session.");
     } catch (error) {
@@ -68,12 +66,12 @@ export function sessionKeys(type) {
   const title = `Sessions of ${type}`;
   if (state.session?.scope !== "operate") return card(title, empty("They need the scope operate."));
   const [prefix, after, selected, timers] = ["prefix", "after", "key", "timers"].map(chosen);
-  const path = `/api/v1/sessions/${encodeURIComponent(type)}`;
-  const listing = `${path}/keys?${new URLSearchParams({ prefix, ...timers && { timers } })}`;
-  /** @type {Loaded<SessionPage>} */
-  const page = read(`${listing}&${new URLSearchParams({ after, limit: pageKeys })}`, refreshMs);
-  /** @type {Loaded<{ count: number, bytes: number }>} */
-  const { value: size } = read(`${path}/size`, refreshMs);
+  const listing = JSON.stringify(["sessions", type, prefix, timers]);
+  const page = read("GET /api/v1/sessions/:type/keys", {
+    params: { type },
+    query: { prefix, timers: timers || undefined, after, limit: pageKeys },
+  }, refreshMs);
+  const { value: size } = read("GET /api/v1/sessions/:type/size", { params: { type } }, refreshMs);
   const keys = loaded(page, ({ sessions }) =>
     table(sessions, {
       Key: ({ key }) =>
@@ -91,6 +89,6 @@ export function sessionKeys(type) {
       switches("timers", { "": "All", late: "Due or failing timers" }),
       pager(listing, page.value?.next),
     ),
-    selected !== "" && sessionCard(path, selected),
+    selected !== "" && sessionCard(type, selected),
   ]);
 }

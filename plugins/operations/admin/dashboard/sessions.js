@@ -1,6 +1,6 @@
 /** Session types and other replication logs: shards, owners, backups, lag and hot keys. */
 // @ts-check
-/** @import { ClusterLog, ClusterSessions, CopyStatus, Loaded, ShardStatus } from "./types.ts" */
+/** @import { ClusterLog, CopyStatus, ShardStatus } from "./types.ts" */
 import { sessionIndexes } from "./session_indexes.js";
 import { sessionKeys } from "./session_keys.js";
 import { read, view } from "./state.js";
@@ -77,8 +77,7 @@ function details(log) {
 }
 
 function content() {
-  /** @type {Loaded<ClusterSessions>} */
-  const merged = read("/api/v1/cluster/sessions", refreshMs);
+  const merged = read("GET /api/v1/cluster/sessions", {}, refreshMs);
   return loaded(merged, ({ logs, silent }) => {
     const selected = logs.find((it) => it.name === chosen("type")) ?? logs[0];
     return [

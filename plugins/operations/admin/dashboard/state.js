@@ -6,7 +6,7 @@
  * only visible data is requested.
  */
 // @ts-check
-/** @import { ClusterEvent, ClusterView, FormCall, Loaded, PendingAction, Session, ViewTypes } from "./types.ts" */
+/** @import { AnyInput, ClusterEvent, ClusterView, FormCall, InputOf, ItemOf, JsonRoute, Loaded, PathPrefix, PendingAction, ResultOf, RouteName, Session, ViewTypes } from "./types.ts" */
 import { addLive } from "./series.js";
 
 const keptEvents = 2000;
@@ -76,40 +76,66 @@ function asNodeData(key, value) {
 }
 
 /**
- * Sends a request to the node. Rejects with the text of its problem document.
- * @template T The type of the response, which is not validated.
- * @param {string} method
- * @param {string} path
- * @param {object} [body]
- * @param {Record<string, string>} [headers]
- * @returns {Promise<T>}
+ * Fills in path parameters, and appends the query without its undefined values.
+ * @param {string} pattern
+ * @param {AnyInput} input
  */
-export async function send(method, path, body, headers) {
-  const response = await fetch(path, {
-    method,
+function pathOf(pattern, { params = {}, query = {} }) {
+  const [path, fixedQuery] = pattern.split("?");
+  const search = new URLSearchParams(fixedQuery);
+  for (const [name, value] of Object.entries(query)) {
+    if (value !== undefined) search.set(name, value);
+  }
+  const filled = path.replace(/:(\w+)/g, (_, name) => encodeURIComponent(params[name]));
+  return search.size === 0 ? filled : `${filled}?${search}`;
+}
+
+/**
+ * Returns the URL of a request.
+ * @template {RouteName} Name
+ * @param {Name} name
+ * @param {InputOf<Name>} input
+ */
+export function urlOf(name, input) {
+  return pathOf(name.split(" ")[1], /** @type {AnyInput} */ (input));
+}
+
+/**
+ * Calls a route of the node. Rejects with the text of its problem document.
+ * @template {JsonRoute} Name
+ * @param {Name} name
+ * @param {InputOf<Name>} input
+ * @param {Record<string, string>} [headers]
+ * @returns {Promise<ResultOf<Name>>}
+ */
+export async function send(name, input, headers) {
+  const response = await fetch(urlOf(name, input), {
+    method: name.split(" ")[0],
     headers: { "content-type": "application/json", ...headers },
-    body: JSON.stringify(body),
+    body: JSON.stringify(input.body),
     signal: AbortSignal.timeout(40_000),
   });
-  if (response.status === 204) return /** @type {T} */ (undefined);
+  if (response.status === 204) return /** @type {ResultOf<Name>} */ (undefined);
   const answer = JSON.parse(await response.text(), asNodeData);
   if (!response.ok) throw new Error(`${answer.detail}. ${answer.remedy ?? ""}`.trim());
   return answer;
 }
 
 /** @type {() => Promise<Session>} */
-const getSession = () => send("GET", "/api/v1/session");
+const getSession = () => send("GET /api/v1/session", {});
 
 /** @type {Map<string, Loaded<unknown> & { dueMs: number }>} */
 const answers = new Map();
 
 /**
- * Returns the cached `{ value, error }` of a path, and refreshes it if it is older than `everyMs`.
- * @template T
- * @param {string} path
- * @returns {Loaded<T>}
+ * Returns the cached `{ value, error }` of a request, and refreshes it after `everyMs`.
+ * @template {Extract<JsonRoute, `GET ${string}`>} Name
+ * @param {Name} name
+ * @param {InputOf<Name>} input
+ * @returns {Loaded<ResultOf<Name>>}
  */
-export function read(path, everyMs = 1500) {
+export function read(name, input, everyMs = 1500) {
+  const path = urlOf(name, input);
   const known = answers.get(path) ?? { dueMs: 0 };
   answers.delete(path);
   if (answers.set(path, known).size > 32) answers.delete([...answers.keys()][0]);
@@ -120,13 +146,18 @@ export function read(path, everyMs = 1500) {
       Object.assign(known, { value, error, dueMs: performance.now() + everyMs });
       update();
     };
-    send("GET", path).then(settle, (error) => settle(undefined, error.message));
+    send(name, input).then(settle, (error) => settle(undefined, error.message));
   }
-  return /** @type {Loaded<T>} */ (known);
+  return /** @type {Loaded<ResultOf<Name>>} */ (known);
 }
 
-/** Has the paths that start with a prefix read again. @param {string} prefix */
-export function expire(prefix) {
+/**
+ * Has the paths that start with a prefix read again.
+ * @param {PathPrefix} pattern
+ * @param {Record<string, string>} [params]
+ */
+export function expire(pattern, params) {
+  const prefix = pathOf(pattern, { params });
   for (const path of answers.keys()) if (path.startsWith(prefix)) answers.delete(path);
 }
 
@@ -139,11 +170,12 @@ export function expire(prefix) {
  * @returns {Loaded<ViewTypes[Name]>}
  */
 export function view(name, node = clusterNow().seenFrom, everyMs = undefined) {
-  const path = `/api/v1/cluster/nodes/${encodeURIComponent(node)}`;
-  /** @type {Loaded<{ views: string[] }>} */
-  const names = read(`${path}/views`, 5000);
+  const names = read("GET /api/v1/cluster/nodes/:id/views", { params: { id: node } }, 5000);
   if (names.value === undefined) return { error: names.error };
-  return names.value.views.includes(name) ? read(`${path}/${name}`, everyMs) : { isAbsent: true };
+  if (!names.value.views.includes(name)) return { isAbsent: true };
+  const params = { id: node, view: name };
+  const answer = read("GET /api/v1/cluster/nodes/:id/:view", { params }, everyMs);
+  return /** @type {Loaded<ViewTypes[Name]>} */ (answer);
 }
 
 /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -155,7 +187,7 @@ let silence;
  * @param {{ text: string, events: ClusterEvent[] }} news
  */
 function take({ text, events }) {
-  /** @type {ClusterView} */
+  /** @type {ItemOf<"GET /api/v1/cluster/watch">} */
   const cluster = JSON.parse(text);
   addLive(cluster);
   clearTimeout(silence);
@@ -189,7 +221,8 @@ async function lead() {
   });
   while (true) {
     const after = state.events.at(-1)?.id ?? "";
-    const source = new EventSource(`/api/v1/cluster/watch?events=${keptEvents}&after=${after}`);
+    const url = urlOf("GET /api/v1/cluster/watch", { query: { events: keptEvents, after } });
+    const source = new EventSource(url);
     /** @type {ClusterEvent[]} */
     const events = [];
     source.addEventListener("event", ({ data }) => events.push(JSON.parse(data)));
@@ -217,7 +250,7 @@ export async function start() {
   let refusal;
   if (code !== undefined) {
     history.replaceState(null, "", location.pathname);
-    await send("POST", "/api/v1/session", undefined, { "mycnet-code": code })
+    await send("POST /api/v1/session", {}, { "mycnet-code": code })
       .catch((error) => refusal = error.message);
   }
   const session = await getSession();
@@ -234,7 +267,7 @@ export async function start() {
 
 /** Signs all tabs out. */
 export async function signOut() {
-  await send("DELETE", "/api/v1/session");
+  await send("DELETE /api/v1/session", {});
   tabs.postMessage("goodbye");
   location.reload();
 }

@@ -1,6 +1,5 @@
 /** Stores of both tiers: their keys by prefix and in pages, and values for tokens that may see them. */
 // @ts-check
-/** @import { JsonRecord, Loaded, RecordPage } from "./types.ts" */
 import { read, state, view } from "./state.js";
 import { bytes, card, choose, chosen, h, heading, loaded, plural, table } from "./ui.js";
 
@@ -116,10 +115,9 @@ export function prefixSearch() {
   });
 }
 
-/** @param {string} path @param {string} store @param {string} key */
-function valueCard(path, store, key) {
-  /** @type {Loaded<JsonRecord>} */
-  const record = read(`${path}/record?${new URLSearchParams({ store, key })}`, refreshMs);
+/** @param {"primary" | "latent"} tier @param {string} store @param {string} key */
+function valueCard(tier, store, key) {
+  const record = read(`GET /api/v1/stores/${tier}/record`, { query: { store, key } }, refreshMs);
   const body = loaded(record, ({ value }) => jsonBlock(value, "mycnet store get"));
   const close = h("button", { onClick: () => choose("key", "") }, "Close");
   return card("Value", [h("p.mono.wrap.key", displayName(key)), body], close);
@@ -129,10 +127,10 @@ function valueCard(path, store, key) {
 function storePage(store) {
   const tier = chosen("tier") === "latent" ? "latent" : "primary";
   const [prefix, after, selected] = ["prefix", "after", "key"].map(chosen);
-  const path = `/api/v1/stores/${tier}`;
-  const listing = `${path}/records?${new URLSearchParams({ store, prefix })}`;
-  /** @type {Loaded<RecordPage>} */
-  const page = read(`${listing}&limit=${pageKeys}&${new URLSearchParams({ after })}`, refreshMs);
+  const listing = JSON.stringify([tier, store, prefix]);
+  const page = read(`GET /api/v1/stores/${tier}/records`, {
+    query: { store, prefix, limit: pageKeys, after },
+  }, refreshMs);
   const seesValues = state.session?.scope === "operate";
   const noKeys = prefix === "" ? "No keys." : "No keys start with this prefix.";
   const keys = loaded(page, ({ records }) =>
@@ -154,7 +152,7 @@ function storePage(store) {
     ),
     h(seesValues && selected ? ".split.record" : ".stack", [
       list,
-      seesValues && selected !== "" && valueCard(path, store, selected),
+      seesValues && selected !== "" && valueCard(tier, store, selected),
     ]),
   ];
 }

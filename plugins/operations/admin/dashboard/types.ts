@@ -6,18 +6,12 @@
 /// <reference lib="dom.iterable" />
 import type { VNode } from "preact";
 import type { AdminScope } from "../../../../core/contracts/admin.ts";
-import type { CoordinationStatus } from "../../../../core/contracts/coordination.ts";
 import type { MemoryStatus } from "../../../../core/contracts/memory.ts";
-import type { NodeControl } from "../../../../core/contracts/node.ts";
-import type { PeerInfo } from "../../../../core/contracts/peers.ts";
-import type { RouteExplanation, ServiceListing } from "../../../../core/contracts/services.ts";
-import type { ConfigView, LogLine } from "../../../../core/contracts/views.ts";
-import type { CronRecord } from "../../../../core/contracts/cron.ts";
-import type { FailoversView } from "../../../shared/views/failover_views.ts";
-import type { JsonRecord, RecordPage } from "../../../shared/views/store_views.ts";
+import type { LogLine } from "../../../../core/contracts/views.ts";
 import type { ClusterHistory } from "../history.ts";
-import type { NetworkHealth } from "../summaries.ts";
-import type { LockSummary, StoreCount } from "../views/local_node.ts";
+import type { ResultOf, RouteName } from "../../../admin_api.ts";
+import type { StepProgress as Progress } from "../../../../core/contracts/workflows.ts";
+import type { AsJson } from "../../../shared/http/route_types.ts";
 
 export type { MethodDescription, ServiceListing } from "../../../../core/contracts/services.ts";
 export type {
@@ -28,45 +22,38 @@ export type {
   MethodView,
 } from "../../../../core/contracts/views.ts";
 export type { CopyStatus, ShardStatus } from "../../../../core/contracts/replication_log.ts";
-export type { SessionDetails, SessionPage } from "../../../shared/backup/json.ts";
-export type { IndexesView, IndexView } from "../../../shared/views/index_views.ts";
-export type { JobInfo, QueueStatus } from "../../../../core/contracts/queues.ts";
-export type { RunSummary, StepInfo, StepProgress } from "../../../../core/contracts/workflows.ts";
+export type { IndexView } from "../../../shared/views/index_views.ts";
+export type { QueueStatus } from "../../../../core/contracts/queues.ts";
 export type { ApplicationStatus } from "../../../shared/views/application_status.ts";
-export type { RunPage, WorkflowListing } from "../../../shared/views/workflow_views.ts";
+export type { WorkflowListing } from "../../../shared/views/workflow_views.ts";
+export type { ClusterLog, FailoverStatus } from "../../../shared/views/failover_views.ts";
+export type { ClusterHistory, LogLine, MemoryStatus };
+
 export type {
-  ClusterLog,
-  ClusterSessions,
-  FailoverStatus,
-} from "../../../shared/views/failover_views.ts";
-export type { ClusterHistory, JsonRecord, LogLine, MemoryStatus, RecordPage };
+  AnyInput,
+  BodyOf,
+  InputOf,
+  ItemOf,
+  JsonRoute,
+  QueryOf,
+  ResultOf,
+  RouteName,
+  ViewTypes,
+} from "../../../admin_api.ts";
 
-/** A part of the view `spores`, whose type belongs to another plugin. A type test compares them. */
-interface SporesView {
-  tiers: readonly { tier: string; validation: string; spores: number; exchanges: string[] }[];
-  nodes: readonly { id: string; type: string; tiers: string[]; seenAt?: number | undefined }[];
-  stores: readonly { name: string; values: number }[];
-}
+export type JobInfo = ResultOf<"GET /api/v1/queues/:queue/job">;
+export type RunPage = ResultOf<"GET /api/v1/workflows/:workflow/run">;
+export type StepInfo = RunPage["steps"][number];
+export type StepProgress = AsJson<Progress>;
+export type RunSummary = ResultOf<"GET /api/v1/workflows/:workflow/runs">["runs"][number];
 
-/** The views of a node, by name. */
-export interface ViewTypes {
-  config: ConfigView;
-  coordination: CoordinationStatus;
-  failovers: FailoversView;
-  health: NetworkHealth;
-  jobs: { jobs: readonly CronRecord[] };
-  locks: { locks: readonly LockSummary[] };
-  logs: { lines: readonly Omit<LogLine, "node">[] };
-  memories: { memories: readonly MemoryStatus[] };
-  peers: { peers: readonly PeerInfo[] };
-  plugins: { plugins: ReturnType<NodeControl["plugins"]> };
-  routing: { balancers: readonly string[]; routes: readonly RouteExplanation[] };
-  services: { services: readonly ServiceListing[] };
-  spores: SporesView;
-  stats: Pick<PeerInfo, "capacity" | "resources">;
-  "store-counts": { stores: readonly StoreCount[] };
-  views: { views: readonly string[] };
-}
+/** The start of a route's path, which ends before or after a slash. */
+export type PathPrefix = Prefixes<RouteName extends `${string} /${infer Path}` ? Path : never, "/">;
+
+type Prefixes<Rest extends string, Start extends string> = Rest extends
+  `${infer Segment}/${infer More}`
+  ? `${Start}${Segment}${"" | "/"}` | Prefixes<More, `${Start}${Segment}/`>
+  : `${Start}${Rest}`;
 
 /** The result of a request. All fields are absent while the first request is in flight. */
 export interface Loaded<T> {

@@ -1,6 +1,6 @@
 /** Workflows: their counts, the runs of one state, and one run's timeline. */
 // @ts-check
-/** @import { Loaded, RunPage, RunSummary, StepInfo, StepProgress } from "./types.ts" */
+/** @import { RunPage, RunSummary, StepInfo, StepProgress } from "./types.ts" */
 /** @import { WorkflowListing } from "./types.ts" */
 import { actionsUnder, auditedRefreshMs, idButton, mayOperate, refreshMs } from "./browse.js";
 import { bulkButton, bulkDialog } from "./bulk.js";
@@ -120,15 +120,18 @@ function timeline({ steps, next }) {
   );
 }
 
-/** @param {string} path @param {string} id */
-function signalForm(path, id) {
+/** @param {string} workflow @param {string} id */
+function signalForm(workflow, id) {
   /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
   const onSubmit = async (event) => {
     event.preventDefault();
     const { signal, value } = Object.fromEntries(new FormData(event.currentTarget));
     try {
-      const url = `${path}/signal?${new URLSearchParams({ id, name: `${signal}` })}`;
-      await send("POST", url, value === "" ? undefined : JSON.parse(`${value}`));
+      await send("POST /api/v1/workflows/:workflow/signal", {
+        params: { workflow },
+        query: { id, name: `${signal}` },
+        body: value === "" ? undefined : JSON.parse(`${value}`),
+      });
       expire(root);
       notify("Sent the signal.");
     } catch (error) {
@@ -161,30 +164,38 @@ function runSummary(run) {
   ];
 }
 
-/** @param {string} path @param {string} id */
-function runCards(path, id) {
-  const [query, name] = [new URLSearchParams({ id }), displayName(id)];
-  /** @type {Loaded<RunPage>} */
-  const run = read(`${path}/run?${query}&from=${Number(chosen("from"))}`, auditedRefreshMs);
+/** @param {string} workflow @param {string} id */
+function runCards(workflow, id) {
+  const name = displayName(id);
+  const params = { workflow };
+  /** @param {"retry" | "skip" | "cancel" | "delete"} verb */
+  const post = (verb) => () =>
+    send(`POST /api/v1/workflows/:workflow/${verb}`, { params, query: { id } });
+  const forceCancel = () =>
+    send("POST /api/v1/workflows/:workflow/cancel", { params, query: { id, force: true } });
+  const run = read("GET /api/v1/workflows/:workflow/run", {
+    params,
+    query: { id, from: Number(chosen("from")) },
+  }, auditedRefreshMs);
   /** @param {string[]} states */
   const isIn = (...states) => states.includes(run.value?.state ?? "");
   const isUnfinished = isIn("running", "waiting", "blocked", "stuck");
   const summary = card(
     "Run",
     loaded(run, runSummary),
-    isIn("failed", "cancelled", "stuck", "blocked") && action("Retry", `${path}/retry?${query}`),
+    isIn("failed", "cancelled", "stuck", "blocked") && action("Retry", post("retry")),
     isIn("stuck") &&
-      action("Skip", `${path}/skip?${query}`, "Skip the stuck step? Reverse its effect first."),
+      action("Skip", post("skip"), "Skip the stuck step? Reverse its effect first."),
     isUnfinished && [
-      action("Cancel", `${path}/cancel?${query}`, `Cancel ${name}, and undo its steps?`),
-      action("Force cancel", `${path}/cancel?${query}&force=true`, `End ${name} and undo nothing?`),
+      action("Cancel", post("cancel"), `Cancel ${name}, and undo its steps?`),
+      action("Force cancel", forceCancel, `End ${name} and undo nothing?`),
     ],
     isIn("completed", "failed", "cancelled") &&
-      action("Delete", `${path}/delete?${query}`, `Delete ${name} for good?`),
+      action("Delete", post("delete"), `Delete ${name} for good?`),
     h("button", { onClick: () => choose("id", "") }, "Close"),
   );
   return [
-    isUnfinished ? h(".split", summary, card("Signal", signalForm(path, id))) : summary,
+    isUnfinished ? h(".split", summary, card("Signal", signalForm(workflow, id))) : summary,
     run.value && timeline(run.value),
   ];
 }
@@ -193,12 +204,13 @@ function selection() {
   const [workflow, state, after, id] = ["workflow", "state", "after", "id"].map(chosen);
   const title = `The ${state} runs of ${workflow}`;
   if (!mayOperate()) return card(title, empty("They need the scope operate."));
-  const path = `${root}/${encodeURIComponent(workflow)}`;
-  if (id !== "") return runCards(path, id);
+  if (id !== "") return runCards(workflow, id);
   if (state === "") return undefined;
-  const listing = `${path}/runs?${new URLSearchParams({ state, limit: "50" })}`;
-  /** @type {Loaded<{ runs: RunSummary[], next?: string }>} */
-  const page = read(`${listing}&${new URLSearchParams({ after })}`, auditedRefreshMs);
+  const listing = JSON.stringify([root, workflow, state]);
+  const page = read("GET /api/v1/workflows/:workflow/runs", {
+    params: { workflow },
+    query: { state, limit: 50, after },
+  }, auditedRefreshMs);
   const runs = loaded(page, ({ runs }) =>
     table(runs, {
       Id: idButton,
@@ -207,15 +219,15 @@ function selection() {
       Wakes: ({ wakesAt }) => wakesAt && `${wakesAt}`,
       Reason: ({ reason }) => reason && h("span.wrap", reason),
     }, "No runs were found."));
-  const selected = { root, name: workflow, state, noun: "runs", hasKeys: false };
+  const selected =
+    /** @type {const} */ ({ root, name: workflow, state, noun: "runs", hasKeys: false });
   const verbs = Object.hasOwn(bulkActions, state) ? bulkActions[state] : [];
   const buttons = verbs.map((verb) => bulkButton(verb, selected));
   return card(title, runs, buttons, pager(listing, page.value?.next));
 }
 
 export function workflows() {
-  /** @type {Loaded<{ workflows: WorkflowListing[] }>} */
-  const all = read(root, refreshMs);
+  const all = read("GET /api/v1/workflows", {}, refreshMs);
   return [
     heading("Workflows", "Select a count to browse those runs."),
     card("Hosted workflows", loaded(all, ({ workflows }) => workflowTable(workflows))),

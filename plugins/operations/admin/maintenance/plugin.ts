@@ -29,7 +29,7 @@ import {
 import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { json } from "../../../shared/http/problem.ts";
-import { type AdminRoutes, adminRoutes } from "../../../../core/contracts/admin.ts";
+import { adminRoutes } from "../../../../core/contracts/admin.ts";
 import { identity, type Policy, policy } from "../../../../core/contracts/identity.ts";
 import { type Messenger, messenger } from "../../../../core/contracts/messenger.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
@@ -55,7 +55,7 @@ import {
 import { coordination } from "../../../../core/contracts/coordination.ts";
 import { holders } from "../../../../core/contracts/holders.ts";
 import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { decodeAs } from "../../../shared/encoding/decoding.ts";
 
 /** The name of the message type. */
@@ -141,7 +141,7 @@ const plugin: Plugin<Maintenance> = definePlugin({
       category: "failover",
       read: () => ({ rolling_restarts: node.rollingRestarts }),
     });
-    contribute(adminRoutes, routesOf(node, needs.identity.self.id));
+    contribute(adminRoutes, maintenanceRoutes(node, needs.identity.self.id));
     const current = () => ({ maintenance: node, services: needs.services.list() });
     await deferOnClient(scope, self, restartRoutesModule, (it) => {
       const routes = it.rollingRestartRoutes(self.id, current, host, signal);
@@ -426,29 +426,30 @@ const leaveBody = z.strictObject({ id: node, force: z.boolean().optional() });
 const cancelBody = z.strictObject({ id: node });
 const holdBody = z.strictObject({ turn, ms });
 
-function routesOf(node: NodeMaintenance, self: string): AdminRoutes {
+/** Returns the plugin's admin routes. */
+export function maintenanceRoutes(node: NodeMaintenance, self: string) {
   const path = "/api/v1/network/upkeep";
   const accepted = () => json({}, 202);
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Lists the nodes as ready, draining or unresponsive.",
       handler: async () => ({ self, ...await node.nodes() }),
     }),
-    route("GET", `${path}/:id`, {
+    typedRoute("GET", `${path}/:id`, {
       summary: "Returns the maintenance status of one node.",
       handler: ({ params }) => node.report(params.id),
     }),
-    route("POST", `${path}/drain`, {
+    typedRoute("POST", `${path}/drain`, {
       summary: "Drains a node.",
       body: drainBody,
       handler: ({ body: { id = self, timeout } }) => node.drain(id, { timeout }).then(accepted),
     }),
-    route("POST", `${path}/restart`, {
+    typedRoute("POST", `${path}/restart`, {
       summary: "Restarts a node.",
       body: restartBody,
       handler: ({ body: { id = self, turn } }) => node.restart(id, turn).then(accepted),
     }),
-    route("POST", `${path}/leave`, {
+    typedRoute("POST", `${path}/leave`, {
       summary: "Makes a node leave the cluster.",
       body: leaveBody,
       handler: ({ body: { id = self, force = false } }) =>
@@ -456,12 +457,12 @@ function routesOf(node: NodeMaintenance, self: string): AdminRoutes {
           json({ self, leaveProgress }, 202)
         ),
     }),
-    route("POST", `${path}/cancel-leave`, {
+    typedRoute("POST", `${path}/cancel-leave`, {
       summary: "Cancels a node's leave while it hands over its data.",
       body: cancelBody,
       handler: ({ body: { id = self } }) => node.cancelLeave(id).then(accepted),
     }),
-    route("POST", `${path}/hold`, {
+    typedRoute("POST", `${path}/hold`, {
       summary: "Acquires or renews the rolling restart lock.",
       body: holdBody,
       handler: ({ body: { turn, ms } }) => node.hold(turn, ms).then(accepted),

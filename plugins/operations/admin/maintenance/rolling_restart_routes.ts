@@ -6,12 +6,11 @@ import { nodeTypes } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { json } from "../../../shared/http/problem.ts";
-import type { AdminRoutes } from "../../../../core/contracts/admin.ts";
 import type { RollingRestartProgress } from "../../../../core/contracts/node.ts";
 import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { ownChannel, RollingRestart } from "./rolling_restart.ts";
-import { route, routeGroup } from "../../../shared/http/router.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/network/rolling-restart";
 const duration = z.union([z.string().max(20), z.number()]).optional();
@@ -45,7 +44,7 @@ export function rollingRestartRoutes(
   current: Parameters<typeof ownChannel>[1],
   host: Host,
   stopped: AbortSignal,
-): AdminRoutes {
+) {
   const channel = ownChannel(node, current);
   let status: Status = { state: "idle" };
   let cancel = new AbortController();
@@ -74,17 +73,17 @@ export function rollingRestartRoutes(
     });
   }
 
-  return routeGroup(path, [
-    route("GET", path, {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
       summary: "Returns the state of the latest rolling restart started on this node.",
       handler: () => status,
     }),
-    route("POST", path, {
+    typedRoute("POST", path, {
       summary: "Starts a rolling restart.",
       body,
       handler: ({ body }) => start(body).then(() => json(status, 202)),
     }),
-    route("DELETE", path, {
+    typedRoute("DELETE", path, {
       summary: "Cancels the rolling restart.",
       handler() {
         cancel.abort(new MycnetError("cancelled", "cancelled"));

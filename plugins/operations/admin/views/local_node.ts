@@ -139,7 +139,34 @@ export function viewsOf(
   deps: ViewsDependencies,
   tables: () => Promise<readonly string[]>,
 ): ReadonlyMap<string, () => unknown> {
-  const { host, settings, control, peers, services, recorder, sampler, signal } = deps;
+  const { sampler } = deps;
+  const all: Map<string, () => unknown> = new Map(
+    Object.entries(builtInViews(deps, tables, () => [...all.keys()])),
+  );
+  if (sampler !== undefined) all.set("history", () => sampler.history());
+  if (deps.engines.size === 0) all.delete("store-counts");
+  for (const group of deps.routes) {
+    for (const { view, path } of group.operations ?? []) {
+      if (view === undefined) continue;
+      all.set(view, async () => {
+        const request = new Request(`http://localhost${path}`);
+        const response = await group.fetch(request, { administers: false });
+        const body = await response.json();
+        if (!response.ok) throw new MycnetError(body.code, body.detail);
+        return body;
+      });
+    }
+  }
+  return all;
+}
+
+/** Returns the views that belong to no route. Clients take their types from here. */
+export function builtInViews(
+  deps: ViewsDependencies,
+  tables: () => Promise<readonly string[]>,
+  names: () => string[],
+) {
+  const { host, settings, control, peers, services, recorder, signal } = deps;
   const view: NodeView = {
     settings,
     control,
@@ -151,8 +178,8 @@ export function viewsOf(
     services: () => services,
     addresses: () => peers.addresses,
   };
-  const all: Map<string, () => unknown> = new Map(Object.entries({
-    views: () => ({ views: [...all.keys()].sort() }),
+  return {
+    views: () => ({ views: names().sort() }),
     health: () => networkHealth(view),
     stats: () => stats(view),
     peers: () => ({ peers: peers.list() }),
@@ -176,39 +203,23 @@ export function viewsOf(
       locks: await readEach(deps, await tables(), /^(lock|election)\//, lockOf, maxEntries),
     }),
     stores: async () => ({ stores: await readEach(deps, await tables(), /^store\//, storeOf) }),
-  }));
-  if (sampler !== undefined) all.set("history", () => sampler.history());
-  if (deps.engines.size > 0) {
-    all.set("store-counts", async () => ({
+    "store-counts": async () => ({
       stores: await readEach(deps, await tables(), /^store\//, countOf, maxCounted + 1),
-    }));
-  }
-  for (const group of deps.routes) {
-    for (const { view, path } of group.operations ?? []) {
-      if (view === undefined) continue;
-      all.set(view, async () => {
-        const request = new Request(`http://localhost${path}`);
-        const response = await group.fetch(request, { administers: false });
-        const body = await response.json();
-        if (!response.ok) throw new MycnetError(body.code, body.detail);
-        return body;
-      });
-    }
-  }
-  return all;
+    }),
+  };
 }
 
 /**
  * Summarizes the non-empty tables that match `kinds`. Reads one at a time, because they may be
  * large.
  */
-async function readEach(
+async function readEach<Summary>(
   { engines: [engine], signal }: ViewsDependencies,
   tables: readonly string[],
   kinds: RegExp,
-  tell: (entries: readonly TableEntry[]) => object,
+  tell: (entries: readonly TableEntry[]) => Summary,
   limit?: number,
-): Promise<object[]> {
+): Promise<(Summary & { kind: string; name: string })[]> {
   if (engine === undefined) {
     throw new MycnetError("not_found", "this node runs no coordination plugin");
   }
@@ -258,7 +269,7 @@ function countOf({ length }: readonly TableEntry[]): Omit<StoreCount, "name"> {
 }
 
 /** Summarizes a store's keys. Values are application data and are left out. */
-function storeOf(entries: readonly TableEntry[]): object {
+function storeOf(entries: readonly TableEntry[]) {
   const keys = entries.slice(0, maxEntries).map(({ key, value, revision }) => ({
     key,
     bytes: value.length,
