@@ -7,14 +7,18 @@ import { coordination } from "../../../core/contracts/coordination.ts";
 export const once = { seeds: 1, runs: 1 } as const;
 
 /** A node that only asks, and then full ones with these letters for names, of which `a` leads. */
-export async function cluster(sim: Simulation, names = "abc"): Promise<SimNode<Node>[]> {
+export async function cluster(
+  sim: Simulation,
+  names = "abc",
+  ofUser = {},
+): Promise<SimNode<Node>[]> {
   const seeds = [...names].map((it) => `${it}:7000`);
   const nodes: SimNode<Node>[] = [];
   for (const name of names) {
     const plugins = { static: { seeds }, file: {}, raft: { found: name === "a" } };
     nodes.push(await sim.node(name, simulatedNode({ plugins })));
   }
-  const plugins = { static: { seeds }, raft: {} };
+  const plugins = { static: { seeds }, raft: {}, ...ofUser };
   const user = await sim.node("user", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
   const engine = user.value.get(coordination);
   while ((await engine.status({ timeout: "60s" })).spare < names.length >> 1) await sim.run(500);

@@ -115,7 +115,7 @@ scenario("a program that fills the links deposes no leader", once, async (sim) =
 
 // github.com/etcd-io/etcd/issues/11826
 scenario("a node has more watches than its links have streams", once, async (sim) => {
-  const [user] = await cluster(sim, "a");
+  const [user] = await cluster(sim, "a", { peers: { link: { maxStreams: 100 } } });
   const all = await Promise.all(Array.from({ length: 500 }, (_, i) => watched(sim, user, `t${i}`)));
   await Promise.all(all.map((_, i) => write(user, `t${i}`)));
   await sim.until(() => all.every((it) => it.length === 1), 1000);
