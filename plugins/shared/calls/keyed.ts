@@ -41,6 +41,15 @@ export interface Refusal {
   readonly mayHaveRun: boolean;
 }
 
+/**
+ * True for a failure that is about the moment rather than the request. The trait `silent` is too
+ * wide: a handler that reports a `timeout` may have had its effect, and must not run again.
+ */
+function freesKey(failure: { readonly code: string; readonly mayHaveRun: boolean }): boolean {
+  return !failure.mayHaveRun ||
+    hasTrait(failure, "nodeFailure", "interrupted", "deadline_exceeded");
+}
+
 /** The idempotency cache of one layer of a node. */
 export class KeyedRequests {
   /** By caller, least recently swept first. */
@@ -180,10 +189,7 @@ export class KeyedRequest {
   record(ok: boolean, body: Uint8Array): void {
     if (this.#claim.kind !== "first") return;
     const head = ok ? undefined : this.#headOf(body);
-    if (
-      head !== undefined &&
-      (!head.mayHaveRun || hasTrait(head, "silent", "nodeFailure", "interrupted"))
-    ) this.release();
+    if (head !== undefined && freesKey(head)) this.release();
     else this.#results.keep(this.#claim.entry, { ok, body: copyOf(body) }, this.#now());
   }
 

@@ -246,6 +246,19 @@ Deno.test("errors that the request earned repeat; those of the moment do not", a
   assert.equal(ran.length, 3);
 });
 
+Deno.test("a handler that got no answer from another system does not run again", async () => {
+  for (const silence of ["timeout", "unreachable", "undelivered"] as const) {
+    const { network, client, ran } = pair(() => {
+      throw new CallError(silence, "the bank has not confirmed");
+    });
+    await using _ = network;
+    await network.settle();
+    await assert.rejects(client.pay("10", { idempotencyKey: "k" }), code(silence));
+    await assert.rejects(client.pay("10", { idempotencyKey: "k" }), code(silence));
+    assert.equal(ran.length, 1);
+  }
+});
+
 Deno.test("a call that its caller gave up is forgotten, and those who joined it are told", async () => {
   const { network, client, ran } = pair((_, signal) =>
     new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)))
