@@ -5,11 +5,14 @@
  * its outside effects and then be given up, and so would every later one.
  */
 import { CallError } from "../../../core/kit/failure.ts";
+import { LruCache } from "../collections/lru_cache.ts";
 
 /** Work needs its usual time, and as much again up to this, in ms. */
 const maxMarginMs = 250;
 /** An estimate ends after this long without a sample, in ms. Refused work gives none. */
 const expiryMs = 1000;
+/** Beyond this many kinds, the least busy one loses its estimate. */
+const maxKinds = 256;
 
 interface Samples {
   readonly lastMs: number;
@@ -18,13 +21,22 @@ interface Samples {
   readonly endedAtMs: number;
 }
 
+/** Names the work of one method at one key. It may take far longer at another key. */
+export function kindOfWork(method: string, key: string): string {
+  return `${method} ${key}`;
+}
+
 /** The recent durations of some kinds of work, such as methods. Times are monotonic. */
 export class RecentDurations {
-  readonly #samples = new Map<string, Samples>();
+  readonly #samples = new LruCache<Samples>(maxKinds);
 
   record(kind: string, sinceMs: number, nowMs: number): void {
     const lastMs = nowMs - sinceMs;
-    const usualMs = Math.min(lastMs, this.#recent(kind, sinceMs)?.lastMs ?? 0);
+    const previous = this.#recent(kind, sinceMs);
+    // Calls that have waited together for one late commit count as one slow call.
+    const sharedMs = previous === undefined ? 0 : previous.endedAtMs - sinceMs;
+    if (sharedMs > lastMs / 2) return;
+    const usualMs = Math.min(lastMs, previous?.lastMs ?? 0);
     this.#samples.set(kind, { lastMs, usualMs, endedAtMs: nowMs });
   }
 

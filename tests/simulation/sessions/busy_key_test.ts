@@ -54,3 +54,40 @@ scenario("slow calls that fit into their timeouts are not refused", once, async 
   for (let count = 0; count < 4; count++) await session.add(900, options);
   await Promise.all(Array.from({ length: 5 }, () => session.add(900, { timeout: "5s" })));
 });
+
+scenario("a slow key refuses no work for other keys", once, async (sim) => {
+  const { nodes } = await start(sim, "abc");
+  const senders = [
+    (node, key, ms, options) => node.session(counter, key).add(ms, options),
+    (node, key, ms, options) => node.transaction((tx) => tx.session(counter, key).add(ms), options),
+  ];
+  for (const send of senders) {
+    await Promise.all(nodes.map((it) => send(it, "slow", 1000, { timeout: "20s" })));
+    await Promise.all(nodes.map((it) => send(it, "fast", 20, options)));
+  }
+});
+
+scenario("one late commit does not make a key look slow", once, async (sim) => {
+  const add = { ...methods.add, outsideEffects: false };
+  const pure = defineSession("pure", { version: 1, shards: 1, state: z.int(), methods: { add } });
+  const nodes = new Map();
+  for (const id of "abcd") nodes.set(id, (await sim.node(id, simulatedNode({ plugins }))).value);
+  let owner;
+  for (const id of "bc") {
+    nodes.get(id).host(pure, {
+      create: () => 0,
+      async add(ms, context) {
+        owner = id;
+        await new Promise((resolve) => setTimeout(resolve, ms));
+        return ++context.state;
+      },
+    });
+  }
+  await sim.run(6000);
+  const send = (id) => nodes.get(id).session(pure, "k").add(5, { timeout: 800 });
+  const burst = () => Promise.all(["a", "d", owner].map(send));
+  await send("d");
+  sim.pause(owner === "b" ? "c" : "b", 650);
+  await burst();
+  await burst();
+});

@@ -9,8 +9,8 @@ import type { KeyLocks } from "../host/calls/key_locks.ts";
 interface Owner {
   /** The keys that it holds in `KeyLocks`. */
   readonly keys: Set<string>;
-  /** When it got its first key after a wait, and the method that it called. */
-  waited?: { readonly method: string; readonly untilMs: number };
+  /** When it got its first key after a wait, and the kind of work that it did there. */
+  waited?: { readonly kind: string; readonly untilMs: number };
   waiter?: PromiseWithResolvers<void> | undefined;
 }
 
@@ -46,18 +46,18 @@ export class ShardLocks {
   }
 
   /** Call it after a wait. @throws `overloaded` if the transaction could not finish any more. */
-  checkTimeLeft(id: string, method: string, leftMs: number, nowMs: number): void {
+  checkTimeLeft(id: string, kind: string, leftMs: number, nowMs: number): void {
     const owner = this.#owners.get(id);
     if (owner === undefined || owner.waited !== undefined) return;
-    const refusal = this.#durations.refusal(method, leftMs, nowMs);
+    const refusal = this.#durations.refusal(kind, leftMs, nowMs);
     if (refusal !== undefined) throw refusal;
-    owner.waited = { method, untilMs: nowMs };
+    owner.waited = { kind, untilMs: nowMs };
   }
 
   /** Notes how long a transaction that has reached its end has held its locks. */
   recordEnd(id: string, nowMs: number): void {
     const waited = this.#owners.get(id)?.waited;
-    if (waited !== undefined) this.#durations.record(waited.method, waited.untilMs, nowMs);
+    if (waited !== undefined) this.#durations.record(waited.kind, waited.untilMs, nowMs);
   }
 
   /** Protects a transaction's locks from older transactions. */

@@ -14,7 +14,7 @@ import {
   type SessionCallContext,
 } from "../../../../../core/kit/session_call.ts";
 import { claimsDigest, differentClaims } from "../../../../shared/calls/gateway_client.ts";
-import { RecentDurations } from "../../../../shared/calls/recent_durations.ts";
+import { kindOfWork, RecentDurations } from "../../../../shared/calls/recent_durations.ts";
 import type { Admission } from "../../indexes/admission.ts";
 import type { Outbox } from "../outbox/outbox.ts";
 import {
@@ -258,15 +258,16 @@ export class Calls {
     const { host } = this.#type;
     const sinceMs = host.now();
     const result = await this.#runAndRelease(method, input, context);
-    this.#durations.record(method.name, sinceMs, host.now());
+    this.#durations.record(kindOfWork(method.name, key), sinceMs, host.now());
     return result;
   }
 
   /** @throws `overloaded` if a call that has waited for its key could not finish any more. */
   #checkTimeLeft(method: SessionMethod, context: SessionCallContext): void {
-    const { client, sequence } = context.sessionCall;
+    const { client, sequence, key } = context.sessionCall;
+    const kind = kindOfWork(method.name, key);
     const isRetry = this.#term.resultOf(client, sequence) !== undefined;
-    const refusal = this.#durations.refusal(method.name, context.deadline(), this.#type.host.now());
+    const refusal = this.#durations.refusal(kind, context.deadline(), this.#type.host.now());
     if (refusal !== undefined && !isRetry) throw refusal;
   }
 
