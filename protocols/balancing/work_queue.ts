@@ -10,7 +10,7 @@
  * first until its queue is empty; otherwise each would start at its last moment (adaptive LIFO:
  * Maurer, "Fail at scale", 2015). Priorities are scheduled like a link's lanes, so low priorities
  * expire first. Within a priority, callers get equal shares of time (deficit round robin: Shreedhar
- * and Varghese, 1995).
+ * and Varghese, 1995). The clients of a caller divide its share in the same way.
  */
 import { LaneScheduler, priorities, type Priority } from "../frame/mod.ts";
 
@@ -18,13 +18,18 @@ import { LaneScheduler, priorities, type Priority } from "../frame/mod.ts";
 const quantumMs = 1;
 /** Caps a caller's deficit, so that one long item does not starve its later ones. */
 const maxDeficitMs = 100;
+/**
+ * Under overload, a caller's further clients share one queue. A round over many queues of one item
+ * each would be FIFO again.
+ */
+const maxOverloadedLines = 16;
 
 /** A handle to work that is or was queued. */
 export class WorkItem<T> {
   /** The queued work. */
   readonly work: T;
   /** @internal */
-  readonly line: CallerQueue<T>;
+  readonly line: ClientQueue<T>;
   /** @internal */
   waits = true;
   /** @internal */
@@ -33,22 +38,35 @@ export class WorkItem<T> {
   after: WorkItem<T> | undefined;
 
   /** @internal */
-  constructor(work: T, line: CallerQueue<T>) {
+  constructor(work: T, line: ClientQueue<T>) {
     this.work = work;
     this.line = line;
     this.before = line.newest;
   }
 }
 
-/** The items of one caller at one priority, as a linked list from oldest to newest. */
-interface CallerQueue<T> {
+/** A participant of a round robin. */
+interface Share {
+  readonly name: string;
+  /** The rest of its quantum, in ms. Negative if it has used more. */
+  leftMs: number;
+}
+
+/** The items of one caller at one priority. */
+interface CallerQueue<T> extends Share {
+  /** By client. The first is served next. */
+  readonly lines: Map<string, ClientQueue<T>>;
+  /** True once an item has expired. */
+  isOverloaded: boolean;
+}
+
+/** The items of one client, as a linked list from oldest to newest. */
+interface ClientQueue<T> extends Share {
   readonly lane: number;
-  readonly caller: string;
+  readonly caller: CallerQueue<T>;
   oldest: WorkItem<T> | undefined;
   newest: WorkItem<T> | undefined;
   newestFirst: boolean;
-  /** The rest of the caller's quantum, in ms. Negative if it has used more. */
-  leftMs: number;
 }
 
 /**
@@ -67,15 +85,16 @@ export class WorkQueue<T> {
     return this.#size;
   }
 
-  /** Enqueues work. */
-  add(work: T, caller: string, priority: Priority): WorkItem<T> {
+  /** Enqueues work. @param client for whom the caller acts, if it is a gateway. */
+  add(work: T, caller: string, priority: Priority, client: string = ""): WorkItem<T> {
     const lane = priorities.indexOf(priority);
-    const lines = this.#lanes[lane]!;
-    let line = lines.get(caller);
-    if (line === undefined) {
-      line = { lane, caller, oldest: undefined, newest: undefined, newestFirst: false, leftMs: 0 };
-      lines.set(caller, line);
+    const callers = this.#lanes[lane]!;
+    let queue = callers.get(caller);
+    if (queue === undefined) {
+      queue = { name: caller, leftMs: 0, lines: new Map(), isOverloaded: false };
+      callers.set(caller, queue);
     }
+    const line = lineOf(queue, client, lane);
     const waiting = new WorkItem(work, line);
     if (line.newest === undefined) line.oldest = waiting;
     else line.newest.after = waiting;
@@ -87,7 +106,8 @@ export class WorkQueue<T> {
   /** Dequeues the next item; undefined if the queue is empty. */
   next(): WorkItem<T> | undefined {
     if (this.#size === 0) return undefined;
-    const line = this.#turnOf(this.#lanes[this.#turns.next(this.#waits)]!);
+    const caller = nextShare(this.#lanes[this.#turns.next(this.#waits)]!);
+    const line = nextShare(caller.lines);
     const waiting = line.newestFirst ? line.newest! : line.oldest!;
     this.remove(waiting);
     return waiting;
@@ -97,6 +117,7 @@ export class WorkQueue<T> {
   took(item: WorkItem<T>, ms: number): void {
     const { line } = item;
     line.leftMs = Math.max(-maxDeficitMs, line.leftMs - ms);
+    line.caller.leftMs = Math.max(-maxDeficitMs, line.caller.leftMs - ms);
     if (this.#size === 0) this.#turns.reset();
     else this.#turns.took(line.lane, ms);
   }
@@ -104,6 +125,7 @@ export class WorkQueue<T> {
   /** Drops an item that waited too long, which signals overload. */
   expire(waiting: WorkItem<T>): void {
     waiting.line.newestFirst = true;
+    waiting.line.caller.isOverloaded = true;
     this.remove(waiting);
   }
 
@@ -118,29 +140,53 @@ export class WorkQueue<T> {
     else after.before = before;
     waiting.before = waiting.after = undefined;
     this.#size--;
-    if (line.oldest === undefined) this.#lanes[line.lane]!.delete(line.caller);
+    if (line.oldest !== undefined) return;
+    const { caller } = line;
+    caller.lines.delete(line.name);
+    if (caller.lines.size === 0) this.#lanes[line.lane]!.delete(caller.name);
   }
 
   /**
    * Returns the item to shed for a more urgent one: the caller's oldest item of the lowest priority
-   * below `priority`.
+   * below `priority`, from one of its clients.
    */
   dispensable(caller: string, priority: Priority): WorkItem<T> | undefined {
     for (let lane = priorities.length - 1; lane > priorities.indexOf(priority); lane--) {
-      const line = this.#lanes[lane]!.get(caller);
+      const [line] = this.#lanes[lane]!.get(caller)?.lines.values() ?? [];
       if (line !== undefined) return line.oldest;
     }
     return undefined;
   }
+}
 
-  /** Returns the queue of the caller to serve next. */
-  #turnOf(lines: Map<string, CallerQueue<T>>): CallerQueue<T> {
-    for (const [caller, line] of lines) {
-      if (line.leftMs > 0 || lines.size === 1) return line;
-      line.leftMs += quantumMs;
-      lines.delete(caller);
-      lines.set(caller, line); // Moves it to the end, where the loop visits it again.
-    }
-    throw new Error("the queue is empty");
+/** Returns the queue for a client's next item. */
+function lineOf<T>(caller: CallerQueue<T>, client: string, lane: number): ClientQueue<T> {
+  const { lines, isOverloaded } = caller;
+  const isCrowded = isOverloaded && lines.size >= maxOverloadedLines;
+  const name = isCrowded && !lines.has(client) ? "" : client;
+  let line = lines.get(name);
+  if (line === undefined) {
+    line = {
+      name,
+      leftMs: quantumMs,
+      lane,
+      caller,
+      oldest: undefined,
+      newest: undefined,
+      newestFirst: false,
+    };
+    lines.set(name, line);
   }
+  return line;
+}
+
+/** Returns the share to serve next. */
+function nextShare<S extends Share>(shares: Map<string, S>): S {
+  for (const [name, share] of shares) {
+    if (share.leftMs > 0 || shares.size === 1) return share;
+    share.leftMs += quantumMs;
+    shares.delete(name);
+    shares.set(name, share); // Moves it to the end, where the loop visits it again.
+  }
+  throw new Error("the queue is empty");
 }

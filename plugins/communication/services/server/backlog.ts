@@ -59,8 +59,6 @@ interface BacklogDependencies {
 export class Backlog implements Disposable {
   readonly #deps: BacklogDependencies;
   readonly #queue = new WorkQueue<WaitingCall>();
-  /** By node: the share of its latest client, which under a flood is most likely the flooding one. */
-  readonly #latestClients = new Map<string, string>();
   readonly #lag: Lag;
   #working = false;
   #unseen = 1;
@@ -137,9 +135,8 @@ export class Backlog implements Disposable {
         this.#queue.remove(place);
       },
     };
-    const share = shareOf(call);
-    if (share !== call.caller.id) this.#latestClients.set(call.caller.id, share);
-    const place = this.#queue.add(waiting, share, call.priority);
+    const { caller, priority, metadata } = call;
+    const place = this.#queue.add(waiting, caller.id, priority, metadata.client);
     const late = deadlines.add(limitMs, () => this.#refuse(place));
     call.waiting = waiting;
     if (!this.#working) void withoutCallContext(() => this.#work());
@@ -150,8 +147,7 @@ export class Backlog implements Disposable {
    * there is none.
    */
   makeRoom(caller: string, priority: Priority): boolean {
-    const place = this.#queue.dispensable(caller, priority) ??
-      this.#queue.dispensable(this.#latestClients.get(caller) ?? caller, priority);
+    const place = this.#queue.dispensable(caller, priority);
     place?.work.call.refuse();
     return place !== undefined;
   }
@@ -189,7 +185,6 @@ export class Backlog implements Disposable {
     }
     this.#working = false;
     this.#spentMs = 0;
-    this.#latestClients.clear();
   }
 
   #begin(place: WorkItem<WaitingCall>, nowMs: number): void {
@@ -198,11 +193,6 @@ export class Backlog implements Disposable {
     work[Symbol.dispose]();
     this.#deps.begin(work.call, work.body);
   }
-}
-
-/** Each client of a gateway has its own share of the time. A hyphae is not trusted to name one. */
-function shareOf({ caller, metadata: { client } }: ServedCall): string {
-  return client === undefined || caller.type === "hyphae" ? caller.id : `${caller.id} ${client}`;
 }
 
 /** The interval of the timer that measures the lag. */

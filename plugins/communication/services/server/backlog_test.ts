@@ -182,3 +182,27 @@ Deno.test("a quiet client of a gateway is answered during another's flood", asyn
   const failed = new Set(calls.filter((it) => it.code).map((it) => it.options.metadata.client));
   assert.deepEqual([...failed], ["loud"]);
 });
+
+Deno.test("a flood from many clients of a gateway is not answered at the last moment", async () => {
+  const it = busy(5);
+  await using _ = it.network;
+  const optionsOf = (nth) => ({ timeout: 400, metadata: { client: `user-${nth}` } });
+  const calls = await trickle(it, 600, 2000, optionsOf);
+  const times = calls.filter((it) => !it.code).map((it) => it.tookMs).sort((a, b) => a - b);
+  const medianMs = times[times.length >> 1];
+  assert.ok(medianMs < 100, `${medianMs}`);
+});
+
+Deno.test("the clients of a gateway together get the share of one node", async () => {
+  const { network, client, nodes, ran } = busy(5);
+  await using _ = network;
+  await network.settle();
+  const crowd = Array.from(
+    { length: 100 },
+    (_, nth) => client.run("crowd", { metadata: { client: `user-${nth}` } }),
+  );
+  while (ran.length === 0) await network.clock.advance(0);
+  const other = Array.from({ length: 10 }, () => nodes[0].layer.client(compute).run("other"));
+  await finished(network, Promise.all([...crowd, ...other]));
+  assert.ok(ran.lastIndexOf("other") < 50, `${ran.lastIndexOf("other")}`);
+});
