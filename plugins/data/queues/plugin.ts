@@ -36,6 +36,7 @@ import { PublishedQueues } from "./published_queues.ts";
 import { jobReceiver } from "./receiver.ts";
 import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
 import { watchedJobsOf } from "./watched_jobs.ts";
+import { checkWork } from "./check_work.ts";
 
 const needs = {
   identity,
@@ -98,8 +99,10 @@ const plugin: Plugin<Queues> = definePlugin({
     contribute(unpublishedQueues, (name: string) => published.lacks(name));
     return {
       queue: (definition) => clientOf(definition) as never,
-      work: (definition, handler, options) =>
-        server.register((it) => it.work(definition, handler, options)),
+      work(definition, handler, options = {}) {
+        checkWork(definition, handler, options);
+        return server.register((it) => it.work(definition, handler, options));
+      },
     };
   },
 });

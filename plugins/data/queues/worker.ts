@@ -8,23 +8,12 @@ import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import { textOf } from "@mycnet/protocols/text";
-import {
-  type QueueDefinition,
-  queueLimits,
-  type WorkOptions,
-} from "../../../core/contracts/queues.ts";
+import type { QueueDefinition, WorkOptions } from "../../../core/contracts/queues.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { checkQueue, durationIn, integerIn } from "../../../core/kit/define_queue.ts";
 import { jsonSchema } from "../../../core/kit/define_service.ts";
-import {
-  invalidOption,
-  option,
-  type OptionRules,
-  validateStrictly,
-} from "../../../core/kit/options.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
@@ -58,12 +47,6 @@ const released: Outcome = { kind: "released" };
 const blocked: Outcome = {
   kind: "lost",
   reason: "the event loop was blocked beyond silenceTimeout",
-};
-
-const rules: OptionRules<WorkOptions> = {
-  concurrency: integerIn(1, queueLimits.workerConcurrency),
-  silenceTimeout: durationIn("2s", "1d"),
-  authorize: option.function,
 };
 
 /** The parts of a node that its workers share. */
@@ -105,18 +88,13 @@ export class Worker {
   #isSendDue = false;
   #draining: Promise<void> | undefined;
 
-  /** @throws `invalid_argument`. */
+  /** Its arguments must have passed `checkWork`. */
   constructor(
     { connection, suspects, starts, generation, isShortOfMemory }: WorkerDependencies,
     definition: QueueDefinition,
     handler: RunOwner["handler"],
     options: WorkOptions,
   ) {
-    checkQueue("work", definition);
-    if (typeof handler !== "function") {
-      throw invalidOption("work", "the handler must be a function");
-    }
-    validateStrictly("work", options, rules);
     this.#connection = connection;
     const { host, tracing } = connection;
     const { version, input } = definition.queue;

@@ -18,6 +18,7 @@ import { sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { checkHandlers } from "./check_handlers.ts";
 import { sessionClients } from "./client.ts";
 import { shardOpener } from "./data/client.ts";
 import { collectionOf } from "./collection.ts";
@@ -76,7 +77,10 @@ const plugin: Plugin<Sessions> = definePlugin({
     contribute(sessionBranches, transactionalSessions({ host, services, log }));
     return {
       host(definition, handlers, options) {
-        if (server.current === undefined) policy.demand(identity.self, "serve", definition.name);
+        if (server.current === undefined) {
+          checkHandlers(definition, handlers);
+          policy.demand(identity.self, "serve", definition.name);
+        }
         return server.register(({ hosting }) =>
           hosting.host(definition, handlers as unknown as AnyHandlers, options)
         );

@@ -18,6 +18,7 @@ import { transactions } from "../../../core/contracts/transactions.ts";
 import { type Workflows, workflows } from "../../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { invalidOption, option, validateStrictly } from "../../../core/kit/options.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -76,8 +77,19 @@ const plugin: Plugin<Workflows> = definePlugin({
     contribute(outboxReceivers, runReceiver(connection, tracing));
     contribute(reloadGuards, { uses: [transactions, queues, upgrade] });
     return {
-      host: (definition, body, options) =>
-        server.register((it) => it.host(definition, body, options)),
+      host(definition, body, options = {}) {
+        validateStrictly("node.host", options, {
+          allow: option.delegated,
+          authorize: option.function,
+        });
+        if (typeof body !== "function") {
+          throw invalidOption("node.host", "a workflow's body must be a function");
+        }
+        if (server.current === undefined) {
+          needs.policy.demand(needs.identity.self, "serve", definition.name);
+        }
+        return server.register((it) => it.host(definition, body, options));
+      },
       run: (definition, id) => runClient(connection, definition, id) as never,
       runs: ({ name }) => runCollection(connection, name),
     };

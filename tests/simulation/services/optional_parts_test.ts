@@ -1,7 +1,7 @@
 // Plugins that are switched off, and the parts that a client starts on first use.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineQueue, defineService, defineSession } from "../../../mod.ts";
+import { defineQueue, defineService, defineSession, defineWorkflow } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { once } from "../coordination/fixture.ts";
 import { scenario } from "../harness.ts";
@@ -43,6 +43,11 @@ scenario("a client hosts what its policy allows, and no more", once, async (sim)
   );
   const other = defineSession("other", { version: 1, state: z.int(), methods });
   assert.throws(() => client.host(other, counting), { code: "permission_denied" });
+  const invalid = { code: "invalid_argument" };
+  assert.throws(() => client.host(counter, { create: () => 0 }), invalid);
+  const flow = defineWorkflow("flow", { version: 1, input: z.int(), output: z.int() });
+  assert.throws(() => client.host(flow, undefined), invalid);
+  assert.throws(() => client.host(flow, () => 1), { code: "permission_denied" });
   const inMemory = defineSession("counter", {
     version: 1,
     shards: 2,
@@ -50,15 +55,16 @@ scenario("a client hosts what its policy allows, and no more", once, async (sim)
     state: z.int(),
     methods,
   });
-  await client.host(inMemory, counting).whenReady();
+  const first = client.host(inMemory, counting);
+  await assert.rejects(client.host(inMemory, counting).whenReady());
+  await first.whenReady();
   assert.equal(await full.session(inMemory, "k").add(undefined, patient), 1);
 
   const double = defineQueue("double", { version: 1, input: z.int(), output: z.int() });
   const withdrawn = client.work(double, () => assert.fail())[Symbol.asyncDispose]();
-  const mistaken = client.work(double, (it) => it, { concurrency: "many" });
+  assert.throws(() => client.work(double, (it) => it, { concurrency: "many" }), invalid);
   client.work(double, (it) => 2 * it);
   await withdrawn;
-  await assert.rejects(mistaken.whenReady(), { code: "invalid_argument" });
   const { id } = await full.queue(double).add(21);
   assert.equal(await full.queue(double).result(id, patient), 42);
 });

@@ -18,7 +18,6 @@ import type { AnySchema, CallContext } from "../../../../core/contracts/services
 import { type SessionDefinition, sessionLimits } from "../../../../core/contracts/sessions.ts";
 import { asPromise } from "../../../../core/kernel/callback.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
@@ -30,6 +29,7 @@ import { checkLimit, Draft, type Effects, readOnlyError } from "./calls/draft.ts
 import { fillDefaults } from "./state/state_defaults.ts";
 import { hasStrippedFields, strippedFields, withStoredFields } from "./state/unknown_fields.ts";
 import { isParked, parkedCheckMs } from "./timers/timers.ts";
+import { checkHandlers } from "../check_handlers.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
 export type Eventual<T> = T | Promise<T>;
@@ -132,11 +132,7 @@ export class SessionType {
     this.#version = stateVersion;
     this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
     const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
-    const migrate = stateVersion > 1 ? ["migrate"] : [];
-    for (const name of ["create", ...migrate, ...declared.map(([name]) => name)]) {
-      if (typeof handlers?.[name] === "function") continue;
-      throw new MycnetError("invalid_argument", `${this.name}: the handler "${name}" is missing`);
-    }
+    checkHandlers(definition, handlers);
     this.methods = new Map(declared.map(([name, declaration]) => {
       const { input, output, timeout, readOnly = false, outsideEffects } = declaration;
       const handler = handlers[name]!.bind(handlers);

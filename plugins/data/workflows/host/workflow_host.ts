@@ -7,7 +7,6 @@ import type {
   WorkflowDefinition,
 } from "../../../../core/contracts/workflows.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
-import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
 import { workflowUnhosted } from "../../../shared/node/unfinished_work.ts";
 import { literalsOf } from "../run/changes.ts";
 import type { Version } from "../run/task.ts";
@@ -30,10 +29,6 @@ export class WorkflowHost {
     body: Version["body"],
     options: HostWorkflowOptions,
   ): AsyncDisposable & ReadinessProbe {
-    validateStrictly("node.host", options, { allow: option.delegated, authorize: option.function });
-    if (typeof body !== "function") {
-      throw invalidOption("node.host", "a workflow's body must be a function");
-    }
     const { name } = definition;
     const workflow = this.#workflows.getOrInsertComputed(
       name,

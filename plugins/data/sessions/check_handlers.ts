@@ -1,0 +1,15 @@
+/** Checks the handlers of `node.host`, also on a client that has not loaded the code for hosting. */
+import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+
+/** @throws `invalid_argument` if a handler is missing. */
+export function checkHandlers(definition: SessionDefinition, handlers: unknown): void {
+  const { stateVersion = 1 } = definition.session;
+  const methods = Object.keys(definition.methods).filter((name) => name !== "subscribe");
+  const migrate = stateVersion > 1 ? ["migrate"] : [];
+  for (const name of ["create", ...migrate, ...methods]) {
+    if (typeof Object(handlers)[name] === "function") continue;
+    const message = `${definition.name}: the handler "${name}" is missing`;
+    throw new MycnetError("invalid_argument", message);
+  }
+}
