@@ -299,7 +299,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
 
   #attempt(link: PeerLink, { offer }: KnownHost): void {
     this.#isAhead = false;
-    if (this.#attempts === 0) this.#checkTimeLeft();
+    if (this.#attempts === 0 && this.plan.target.session!.runsUserCode) this.#checkTimeLeft();
     if (this.over) return;
     const body = this.body();
     if (body === undefined) return;
