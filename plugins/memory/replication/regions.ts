@@ -187,7 +187,7 @@ export class Regions {
           : Math.max(untilMs, answeredMs + answerTimeoutMs);
         if (
           !over.aborted &&
-          (hasTrait(error, "badRequest", "needsOperator", "overloaded") || host.now() >= limitMs)
+          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded") || host.now() >= limitMs)
         ) throw error;
       }
       await host.sleep(askEveryMs, over).catch(() => {});
