@@ -22,7 +22,10 @@ interface InspectValues {
 }
 
 /** Accepts debuggers until disposed, if the options ask for that. @throws `usage`. */
-export async function openInspector(options: InspectValues): Promise<Disposable | undefined> {
+export async function openInspector(
+  options: InspectValues,
+  note: (text: string) => void,
+): Promise<Disposable | undefined> {
   const given = options["inspect-port"] ?? (options.inspect ? "9229" : undefined);
   if (given === undefined) return undefined;
   const port = Number(given) + Number(options["port-offset"] ?? 0);
@@ -38,5 +41,6 @@ export async function openInspector(options: InspectValues): Promise<Disposable 
       remedy: "Choose another port with --inspect-port.",
     });
   }
+  note(`A debugger can attach to 127.0.0.1:${port}.`);
   return { [Symbol.dispose]: () => inspector.close() };
 }

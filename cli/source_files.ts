@@ -1,6 +1,6 @@
 /** Notices changes of a project's source files, for `mycnet node --watch`. */
 import { textOf } from "@mycnet/protocols/text";
-import { parse } from "jsonc-parser";
+import { parse, type ParseError } from "jsonc-parser";
 import { basename, dirname, join, sep } from "node:path";
 import { MycnetError } from "../core/kernel/errors.ts";
 import { readTextSync } from "../core/kit/text_input.ts";
@@ -20,14 +20,22 @@ function entriesOf(folder: string): Deno.DirEntry[] {
 }
 
 /** Returns a folder's deno.json without the `mycnet` key, which the node reloads by itself. */
-function denoSettings(folder: string): string {
+function denoSettings(folder: string): string | undefined {
   const files = entriesOf(folder).filter(({ name }) => denoConfig.test(name));
   try {
     const texts = files.map(({ name }) => readTextSync(join(folder, name), { lossy: true }));
+    if (texts.length === 0 || !texts.every(isWhole)) return undefined;
     return JSON.stringify(texts.map((it) => ({ ...parse(it), mycnet: undefined })));
   } catch {
-    return ""; // The file is being replaced.
+    return undefined; // The file is being replaced.
   }
+}
+
+/** An editor that saves in place empties the file first. */
+function isWhole(text: string): boolean {
+  const errors: ParseError[] = [];
+  parse(text, errors, { allowTrailingComma: true });
+  return errors.length === 0;
 }
 
 function holdsSources(folder: string): boolean {
@@ -57,7 +65,11 @@ export function watchSources(
       if (kind === "access" || watchers.disposed) continue;
       for (const path of paths.filter((it) => !isSkipped(root, it))) {
         if (dirname(path) === root) watchSubfolders();
-        if (denoConfig.test(basename(path)) && denoSettings(project) !== settings) resolve(path);
+        if (denoConfig.test(basename(path))) {
+          const current = denoSettings(project);
+          if (current === undefined) continue;
+          if (current !== settings) resolve(path);
+        }
         if ([root, project].some((it) => path === join(it, "package.json"))) resolve(path);
         const hasAppeared = kind === "create" || kind === "rename";
         const isSource = sourceFile.test(basename(path)) || hasAppeared && holdsSources(path);

@@ -250,7 +250,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const startMs = startTimeoutOf(context.options["start-timeout"]);
   // Install the signal handlers before anything starts, so that no signal is missed.
   using requests = new StopRequests(io, context.options["exit-with-stdin"]);
-  using _inspector = await openInspector(context.options);
+  using _inspector = await openInspector(context.options, (text) => out.note(text));
   const file = await configOf(io, context.options.config);
   await using log = await openLog(io.stderr, () => runtime.host.wallTime(), level, format);
 
