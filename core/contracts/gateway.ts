@@ -69,6 +69,17 @@ export interface PublicGateway {
     request: Request,
     info?: { readonly remoteAddr?: { readonly transport?: string; readonly hostname?: string } },
   ) => Promise<Response>;
+  /**
+   * Has the application answer the requests on the gateway's own port, except `/readyz`, until
+   * disposed. It passes those for services on to {@linkcode PublicGateway.fetch}.
+   * @throws `duplicate_handler`; `config_invalid` with `listen: false`.
+   */
+  serve(
+    handler: (
+      request: Request,
+      info: { readonly remoteAddr: { readonly hostname: string } },
+    ) => Response | Promise<Response>,
+  ): Disposable;
 }
 
 /** The capability token of {@linkcode PublicGateway}. */

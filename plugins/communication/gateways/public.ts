@@ -10,6 +10,13 @@
  * paths or the connection limit (public/front.ts) restarts the plugin.
  */
 import { resolve } from "node:path";
+import {
+  type HealthReport,
+  healthSources,
+  metricFamilies,
+} from "../../../core/contracts/telemetry.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { tokenFiles } from "../../shared/http/token_files.ts";
 import {
   type Authenticate,
@@ -19,7 +26,6 @@ import {
 import { nodesRemoved } from "../../../core/contracts/identity.ts";
 import { nodeControl, privatePaths, settings } from "../../../core/contracts/node.ts";
 import { services } from "../../../core/contracts/services.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { type ReloadGuard, reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { sameRaw } from "../../../core/kernel/config.ts";
@@ -32,7 +38,7 @@ import { backendAddress } from "./public/front.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { GuestKeys } from "./public/guest_keys.ts";
 import { ListedNames } from "./public/listed_names.ts";
-import { connectionLimit, Listener, readKeyPair } from "./public/listener.ts";
+import { type Answer, connectionLimit, Listener, readKeyPair } from "./public/listener.ts";
 import { Mount } from "./public/mount.ts";
 import { Requests } from "./public/requests.ts";
 import { checkRebind } from "../../shared/network/listening.ts";
@@ -44,6 +50,7 @@ const needs = {
   control: nodeControl,
   unpublishedQueues: live(unpublishedQueues),
   upgrades: live(upgrade),
+  unchecked: live(uncheckedNames),
 };
 type GatewayScope = Scope<Config, typeof needs>;
 
@@ -54,13 +61,13 @@ function tokenPaths({ tokens }: Config): string[] {
 /** Opens the port. A reload may name other certificate files without closing it. */
 function openListener(
   scope: GatewayScope,
-  requests: Requests,
+  answer: Answer,
   starting: Promise<void> | undefined,
 ): Listener {
   const { host, config, needs: { settings: { baseDir } } } = scope;
   const hide = credentialHider(scope, baseDir);
   hide({ keyPath: config.tls?.keyPath });
-  const listener = new Listener({ host, config, baseDir, answer: requests.answer, starting });
+  const listener = new Listener({ host, config, baseDir, answer, starting });
   scope.onReconfigure((next) => {
     const socket = (it: Config) =>
       JSON.stringify([it.bindAddress, it.listen, !it.tls, connectionLimit(it)]);
@@ -157,6 +164,21 @@ function isListedIn(lists: Iterable<(name: string) => boolean>, name: string): b
   return [...lists].some((has) => has(name));
 }
 
+function isRefused({ needs, config }: GatewayScope, name: string): boolean {
+  return [...needs.unchecked].some((it) => it(name, config.requireAuthorize));
+}
+
+/** The deploy that brings the function must not be held up. */
+function authorizeHealth(scope: GatewayScope): HealthReport {
+  const name = scope.config.services.map((it) => it.split("/")[0]).find((it) =>
+    isRefused(scope, it)
+  );
+  if (name === undefined) return { status: "healthy" };
+  const reason = `the gateway refuses all requests for "${name}", because no server has an ` +
+    "`authorize` function; deploy one, or `authorize: () => true` if it is public";
+  return { status: "degraded", reason, allowsDeploy: true };
+}
+
 /** Returns a function that checks the names of a configuration, in place of the previous one's. */
 function nameChecker(
   scope: GatewayScope,
@@ -164,7 +186,13 @@ function nameChecker(
   isUnpublishedQueue: (name: string) => boolean,
 ): (config: Config) => void {
   const { host, needs: { services, control } } = scope;
-  const dependencies = { host, services, hasAuthenticators, isUnpublishedQueue };
+  const dependencies = {
+    host,
+    services,
+    hasAuthenticators,
+    isUnpublishedQueue,
+    isRefused: (name: string) => isRefused(scope, name),
+  };
   let current: ListedNames | undefined;
   scope.own({ [Symbol.dispose]: () => current?.[Symbol.dispose]() });
   return (config) => {
@@ -229,10 +257,12 @@ const plugin: Plugin<PublicGateway> = definePlugin({
     const requests = new Requests({ host, control, calls, access: () => access });
     contributeMetrics(scope, requests);
     scope.contribute(reloadGuards, guardOf(scope, calls, requests));
-    const listener = scope.own(openListener(scope, requests, starting));
+    const mount = scope.lasting("mount", () => new Mount(host, requests));
+    const answer: Answer = (request, peer) => mount.answer(requests, request, peer);
+    const listener = scope.own(openListener(scope, answer, starting));
     const { address } = listener;
     scope.contribute(healthSources, () => listener.health());
-    const mount = scope.lasting("mount", () => new Mount(requests));
+    scope.contribute(healthSources, () => authorizeHealth(scope));
     mount.open(requests, starting);
     closeOnStop(scope, { listener, mount, requests, calls });
     const checkNames = nameChecker(scope, () => functions.size > 0, isUnpublishedQueue);
@@ -253,6 +283,12 @@ const plugin: Plugin<PublicGateway> = definePlugin({
         return isUnused(access.config);
       },
       fetch: mount.fetch,
+      serve(handler) {
+        if (config.listen) return mount.serve(handler);
+        throw new MycnetError("config_invalid", "gateway.serve needs the gateway's own port", {
+          remedy: 'Remove "listen": false from plugins.public-gateway.',
+        });
+      },
       use(authenticate) {
         functions.add(authenticate);
         return { [Symbol.dispose]: () => void functions.delete(authenticate) };

@@ -22,6 +22,7 @@ import { transport } from "../../../core/contracts/transport.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
+import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
 import { MemoryGuard } from "./server/memory_guard.ts";
@@ -123,6 +124,7 @@ const plugin: Plugin<Services> = definePlugin({
     scope.contribute(adminRoutes, node.routingRoutes());
     scope.contribute(adminRoutes, node.authorizeRoutes());
     scope.contribute(metricFamilies, node.ruleMetric());
+    scope.contribute(uncheckedNames, node.isUnchecked);
     scope.contribute(gossipTags, node.tag);
     scope.contribute(reloadGuards, {
       holds: () => node.hasOpenCalls ? "open calls or streams" : undefined,

@@ -246,6 +246,10 @@ export class ServiceNode implements Services, AsyncDisposable {
     }));
   }
 
+  /** See `uncheckedNames`. */
+  readonly isUnchecked = (name: string, isRequired: boolean): boolean =>
+    this.#guardedNames.isUnchecked(name, isRequired);
+
   #newGuardedNames(): GuardedNames {
     const { host, spores, identity: { self } } = this.#deps;
     return new GuardedNames({

@@ -187,7 +187,8 @@ export class Regions {
           : Math.max(untilMs, answeredMs + answerTimeoutMs);
         if (
           !over.aborted &&
-          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded") || host.now() >= limitMs)
+          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded") ||
+            host.now() >= limitMs)
         ) throw error;
       }
       await host.sleep(askEveryMs, over).catch(() => {});

@@ -49,3 +49,33 @@ Deno.test("the handler outlives a restart of the plugin, and refuses once the no
   await assert.rejects(till.echo(1), { code: "closed", mayHaveRun: false });
   assert.equal((await fetch(`${address}/readyz`, { method: "HEAD" })).status, 503);
 });
+
+Deno.test("an application on the gateway's port is answered until that port closes", async () => {
+  await using it = await openShop({});
+  const app = new Hono().get("/", (c) => c.text("home")).all(
+    "/api/*",
+    (c) => it.gateway.fetch(c.req.raw),
+  );
+  it.gateway.serve(app.fetch);
+  assert.throws(() => it.gateway.serve(app.fetch), { code: "duplicate_handler" });
+  const { address } = it.gateway;
+  const till = client<typeof shop>(`${address}/api/services/shop`, { token, webSocket: true });
+  assert.equal(await (await fetch(address)).text(), "home");
+  assert.deepEqual(await Array.fromAsync(till.count(2)), [0, 1]);
+  const stopped = it.front.stop();
+  const init = { method: "POST", headers: { authorization: `Bearer ${token}` } };
+  for (;;) {
+    const response = await fetch(`${address}/api/services/shop/who`, init).catch(() => {});
+    if (response === undefined) break;
+    assert.equal(response.status, 200, await response.text());
+  }
+  await stopped;
+});
+
+Deno.test("health names a service that is refused for the lack of authorize", async () => {
+  await using it = await openShop({});
+  await client<typeof shop>(`${it.gateway.address}/services/shop`, { token }).echo(1);
+  assert.equal(it.front.health().status, "healthy");
+  await it.change({ requireAuthorize: true });
+  assert.match(it.front.health().reasons.join(), /refuses all requests for "shop"/);
+});

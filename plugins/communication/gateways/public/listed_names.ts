@@ -18,6 +18,8 @@ export interface ListedNamesDependencies {
   /** True if the application has added an authenticator. */
   hasAuthenticators(): boolean;
   isUnpublishedQueue(name: string): boolean;
+  /** True if its requests are refused for the lack of an `authorize` function. */
+  isRefused(name: string): boolean;
 }
 
 /** Checks each listed name once, as soon as it is served, until disposed. */
@@ -105,8 +107,8 @@ export class ListedNames implements Disposable {
     const { anonymous, jwt } = this.#config;
     const hasJwtUsers = jwt !== undefined && covers(jwt.services ?? [name], name);
     const hasUsers = hasJwtUsers || hasAuthenticators() || covers(anonymous, name);
-    const isOpen = !this.#config.requireAuthorize &&
-      versions.every((it) => it.session && !it.authorizes);
+    const isOpen = versions.every((it) => it.session && !it.authorizes) &&
+      !this.#dependencies.isRefused(name);
     if (!hasUsers || !isOpen || services.hasMiddleware) return;
     host.log.warn("Every user of the gateway may use every key of a session type or workflow.", {
       name,

@@ -232,8 +232,10 @@ export class Listener implements AsyncDisposable {
     this.#lastActiveMs = this.#deps.host.now();
     const response = await this.#deps.answer(request, peer);
     if (!this.#isClosing || response.status === switchingProtocols) return response;
-    response.headers.set("connection", "close");
+    // The headers of an application's redirect cannot be changed.
+    const last = new Response(response.body, response);
+    last.headers.set("connection", "close");
     await this.#hold;
-    return response;
+    return last;
   }
 }

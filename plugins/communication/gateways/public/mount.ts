@@ -1,16 +1,29 @@
-/** The gateway's `fetch` handler, for a server of the application's own. */
+/** Lets the gateway and the application's routes share a port, whichever of them owns it. */
 import type { PublicGateway } from "../../../../core/contracts/gateway.ts";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { problemOf, problemResponse } from "../../../shared/http/problem.ts";
 import { pathOf } from "../http/routes.ts";
 import { isHandshake } from "../socket/messages.ts";
+import type { Peer } from "./access.ts";
 import type { Requests } from "./requests.ts";
+
+type Handler = Parameters<PublicGateway["serve"]>[0];
 
 /** Passes requests to the running gateway. It outlives a restart of the plugin, as the server does. */
 export class Mount {
   #requests: Requests;
   #state: "starting" | "running" | "stopping" = "starting";
 
-  constructor(requests: Requests) {
+  #handler: Handler | undefined;
+  /** The senders of the requests that the gateway's own port has passed to the handler. */
+  readonly #peers = new WeakMap<Request, Peer>();
+  readonly #log: RateLimitedLogger;
+
+  constructor(host: Host, requests: Requests) {
+    this.#log = new RateLimitedLogger(host);
     this.#requests = requests;
   }
 
@@ -28,7 +41,43 @@ export class Mount {
     if (this.#requests === requests) this.#state = "stopping";
   }
 
+  /** See `PublicGateway.serve`. */
+  serve(handler: Handler): Disposable {
+    if (this.#handler !== undefined) {
+      throw new MycnetError("duplicate_handler", "the gateway's port already has a handler");
+    }
+    this.#handler = handler;
+    const registration = new DisposableStack();
+    registration.defer(() => this.#handler = undefined);
+    return registration;
+  }
+
+  /** Answers a request on the gateway's own port. Never rejects. */
+  answer(requests: Requests, request: Request, peer: Peer): Promise<Response> {
+    const handler = this.#handler;
+    if (handler === undefined || pathOf(request.url) === "/readyz") {
+      return requests.answer(request, peer);
+    }
+    this.#peers.set(request, peer);
+    return inCleanContext(() => Promise.try(handler, request, peer)).catch((error) => {
+      this.#log.say("error", "The handler of the gateway's port failed", errorFields(error));
+      return problemResponse(problemOf(undefined));
+    });
+  }
+
   readonly fetch: PublicGateway["fetch"] = (request, info) => {
+    if (request.bodyUsed) {
+      const remedy = "Pass the request on before any middleware reads it, or read a clone.";
+      const error = new MycnetError(
+        "invalid_argument",
+        "gateway.fetch: the request's body was read already",
+        { remedy },
+      );
+      return Promise.reject(error);
+    }
+    // That port is open only while the gateway can answer.
+    const peer = this.#peers.get(request);
+    if (peer !== undefined) return this.#requests.answer(withoutPrefix(request), peer);
     const hostname = info?.remoteAddr?.hostname ?? "unknown";
     const closed = this.#state === "running"
       ? undefined

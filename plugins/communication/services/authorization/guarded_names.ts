@@ -79,6 +79,12 @@ export class GuardedNames implements Disposable {
     return this.#stateOf(name).isGuarded;
   }
 
+  /** See `uncheckedNames`. */
+  isUnchecked(name: string, isRequired: boolean): boolean {
+    const state = this.#stateOf(name);
+    return state.isUnchecked && (isRequired || state.isGuarded);
+  }
+
   /** Returns the error for a request that needs `authorize`, if none of the servers has one. */
   refusal(name: string): CallError | undefined {
     if (!this.#stateOf(name).isUnchecked) return undefined;
