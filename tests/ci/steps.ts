@@ -26,6 +26,11 @@ export const borneWarnings: readonly BorneWarning[] = [
     place: /\/core\/kernel\/real_host\.ts:/,
     reason: "plugins of the user's own are named in a configuration, so their import is computed",
   },
+  {
+    pattern: /^Warning Failed resolving types\. Could not find package 'global\.d\.ts'/,
+    place: /\/@types\/react\//,
+    reason: "`deno doc` takes a reference path in React's own declarations for a package",
+  },
 ];
 
 /** The steps, the quick ones first. `entryPoints` are the public modules. */

@@ -48,6 +48,8 @@ export const extendedTests: readonly string[] = [
   // restarts/rolling_test.ts, tests/upgrade/leave_test.ts and the simulation of the ticket shop
   "tests/integration/restarts/deploy_test.ts",
   "tests/integration/sessions/tickets_test.ts",
+  // the life simulation
+  "tests/integration/restarts/replacement_test.ts",
   // tests/simulation/gateway/
   "tests/upgrade/authorize_test.ts",
   // s3_store_test.ts

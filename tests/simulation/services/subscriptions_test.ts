@@ -14,7 +14,9 @@ const news = defineService("news", {
 });
 
 type Start = ReturnType<typeof simulatedNode>;
-const start = simulatedNode({ plugins: { static: { seeds: ["server:7000"] } } });
+const start = simulatedNode({
+  plugins: { static: { seeds: ["server:7000"] }, peers: { link: { maxStreams: 100 } } },
+});
 
 /** A server whose followers hear nothing before `told`. */
 function serving(told: Promise<void>, followed: Set<number>): Start {
