@@ -187,7 +187,13 @@ export function asClient(
   });
   const config = gatewayConfig.safeParse(options);
   if (!config.success) throw invalidOption("asClient", formatIssues(config.error.issues));
-  const fetch = inProcessGateway(createHost(), () => node.get(services), config.data, client);
+  const fetch = inProcessGateway(
+    createHost(),
+    () => node.get(services),
+    config.data,
+    client,
+    node.closed,
+  );
   const common = { fetch, attempts: 1 };
   const urlOf = (name: string): string => `http://localhost/services/${name}`;
   return {

@@ -11,17 +11,22 @@ import { authorizationOf, type Config } from "./public/config.ts";
 /**
  * Returns a `fetch` function that answers as a public gateway would, if it listed every name.
  * @param current returns the node's services, which a reload may replace.
+ * @param stopped ends the gateway's timers, which a test's sanitizer would report.
  */
 export function inProcessGateway(
   host: Host,
   current: () => Services,
   config: Config,
   client: GatewayClient,
+  stopped: Promise<void>,
 ): (url: string, init: RequestInit) => Promise<Response> {
   const once = gatewayKeys(host);
   const gateways = new WeakMap<Services, HttpCalls>();
-  const open = (services: Services): HttpCalls =>
-    new HttpCalls({ host, services, limits: config, once, namesNodes: false });
+  const open = (services: Services): HttpCalls => {
+    const calls = new HttpCalls({ host, services, limits: config, once, namesNodes: false });
+    void stopped.then(() => calls.drain(Promise.resolve()));
+    return calls;
+  };
   const caller: Caller = {
     name: client.name,
     sees: () => true,
