@@ -365,7 +365,7 @@ class EtcdCoordination implements Coordination, AsyncDisposable {
     } catch (error) {
       ends.throwIfAborted();
       this.#setup.space.note(error);
-      if (!hasTrait(error, "silent", "nodeFailure")) {
+      if (!hasTrait(error, "silent", "unavailable", "link_lost")) {
         throw error;
       }
       const { message } = error as Error;
