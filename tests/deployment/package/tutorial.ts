@@ -37,7 +37,7 @@ const nodeTerminal = "1";
 /** The last line that a node, three nodes or a web server print when they have started. */
 const readyLine = /^(Press Ctrl-C to stop|Listening on)/;
 /** The files that the nodes do not import, and so do not restart for. */
-const notImported = ["index.html", "page.ts", "site.ts", "app_test.ts"];
+const notImported = ["deno.json", "index.html", "page.ts", "site.ts", "app_test.ts"];
 /** The process ids in the tutorial's table of nodes. */
 const samplePid = /\b4100\d\b/g;
 

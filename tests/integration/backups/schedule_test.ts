@@ -5,6 +5,7 @@ import { createNode } from "../../../mod.ts";
 import { coordination, providePlugin, s3Credentials } from "../../../plugin.ts";
 import { awaitRun, startRun } from "../../../plugins/shared/coordination/manual_runs.ts";
 import { clusterTest } from "../../harness/leaks.ts";
+import { tempFolder } from "../../harness/processes.ts";
 
 function startBucket() {
   const bucket = { keys: new Set(), refusals: 0, saved: Promise.withResolvers() };
@@ -28,7 +29,7 @@ function startBucket() {
 }
 
 /** Each backup is a minute after the last, and a retry comes at once. */
-async function startCluster({ endpoint }, keep) {
+async function startCluster({ endpoint }, keep, cwd) {
   const host = createHost({ log() {} });
   const after = host.after.bind(host);
   const firstRetryMs = 22_500;
@@ -43,7 +44,7 @@ async function startCluster({ endpoint }, keep) {
     "keys": { use: providePlugin("keys", s3Credentials, provider) },
     "mycnet.backups": { folder: "s3://acme/shop", schedule: "0 3 29 2 *", keep, s3: { endpoint } },
   };
-  const node = await createNode({ config: false, host, plugins });
+  const node = await createNode({ config: false, cwd, host, plugins });
   const setup = { host, engine: node.get(coordination), signal: new AbortController().signal };
   for await (const { entries } of setup.engine.watch("cron", setup.signal)) {
     if (entries.length > 0) break;
@@ -57,9 +58,10 @@ async function startCluster({ endpoint }, keep) {
 }
 
 clusterTest("a failed backup is retried, and only its own cluster may delete it", async () => {
+  await using folder = await tempFolder();
   await using bucket = startBucket();
-  await using production = await startCluster(bucket, "all");
-  await using drill = await startCluster(bucket, 1);
+  await using production = await startCluster(bucket, "all", `${folder.path}/production`);
+  await using drill = await startCluster(bucket, 1, `${folder.path}/drill`);
   bucket.refusals = 1;
   assert.equal((await production.backUp()).state, "failed");
   await bucket.saved.promise;
