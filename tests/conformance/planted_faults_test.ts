@@ -37,7 +37,7 @@ function plant(kind: string, suite, config: object, faults: Record<string, unkno
 }
 
 async function edited(kind: string, before: string, after: string) {
-  const source = Deno.readTextFileSync(`${rootPath}templates/${kind}.ts`);
+  const source = Deno.readTextFileSync(`${rootPath}cli/new/templates/${kind}.ts`);
   assert.ok(source.includes(before), before);
   const text = source.replace(before, after)
     .replace("@mycnet/runtime/plugin", import.meta.resolve("../../plugin.ts"));

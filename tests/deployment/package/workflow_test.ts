@@ -27,7 +27,9 @@ Deno.test("package.json has the version, exports and dependencies of deno.json",
     const exported = Object.keys(npm.exports).filter((it) => it !== "./package.json");
     assert.deepEqual(exported, Object.keys(deno.exports));
     for (const [name, range] of Object.entries<string>(npm.peerDependencies ?? {})) {
-      assert.equal(deno.imports[name], `npm:${name}@${range.slice("^".length)}`);
+      // Deno has no open ranges, and a pinned React would be a second copy beside the project's.
+      const version = range.startsWith(">=") ? "*" : range.slice("^".length);
+      assert.equal(deno.imports[name], `npm:${name}@${version}`);
     }
   }
   assert.equal(JSON.parse(read("deno.json")).imports.zod, `npm:zod@${zodVersion}`);
