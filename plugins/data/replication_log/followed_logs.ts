@@ -1,7 +1,7 @@
 /** The logs whose primaries a node looks up, whether it hosts them or not. */
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import type { Peers } from "../../../core/contracts/peers.ts";
-import type { MetricFamily } from "../../../core/contracts/telemetry.ts";
+import type { MetricFamily, MetricSample } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
@@ -48,16 +48,21 @@ export class FollowedLogs implements Disposable {
     });
   }
 
-  /** Counts the shards of those logs. The hosted logs add their samples to this family. */
+  /** The samples of the hosted logs for {@linkcode metric}. */
+  hostedSamples: () => MetricSample[] = () => [];
+
+  /** Counts the shards that do not answer, of hosted and of unreachable logs. */
   readonly metric: MetricFamily = {
     name: "mycnet_shards_unavailable",
     help: "Shards that do not answer, as far as this node can tell.",
     type: "gauge",
-    read: () =>
-      this.#reachability.unreachable.map((it) => ({
+    read: () => [
+      ...this.hostedSamples(),
+      ...this.#reachability.unreachable.map((it) => ({
         labels: { log: it.name },
         value: it.shards ?? 0,
       })),
+    ],
   };
 
   /** See `ReplicationLog.routes`. */

@@ -1,7 +1,11 @@
 /** Health, holdings, metrics and admin routes of a node's replication logs. */
 import { z } from "zod";
 import type { Absence, Holding } from "../../../core/contracts/holders.ts";
-import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
+import type {
+  HealthReport,
+  MetricFamily,
+  MetricSample,
+} from "../../../core/contracts/telemetry.ts";
 import type { LogConfig } from "./config.ts";
 import type { LogHost } from "./hosted_log.ts";
 import type { Logs } from "./logs.ts";
@@ -198,11 +202,6 @@ export function logFamilies(logs: Logs): MetricFamily[] {
       (log) => led(log).filter((it) => it.isShort).length,
     ),
     gauge(
-      "unavailable",
-      "Shards that do not answer, as far as this node can tell.",
-      (log) => log.placers.filter((it) => isUnavailable(log, it)).length,
-    ),
-    gauge(
       "short_of_copies",
       "Shards with fewer running in-sync copies than they have had or could have.",
       (log) => log.placers.filter((it) => it.health.lacksCopies).length,
@@ -229,4 +228,12 @@ export function logRoutes(logs: Logs) {
       handler: async ({ body }) => ({ shards: await logs.acceptLoss(body.name, body.shard) }),
     }),
   ]);
+}
+
+/** Counts the shards of each hosted log that do not answer. */
+export function unavailableShards(logs: Logs): MetricSample[] {
+  return Array.from(logs.hosted, ([name, log]) => ({
+    labels: { log: name },
+    value: log.placers.filter((it) => isUnavailable(log, it)).length,
+  }));
 }

@@ -8,7 +8,7 @@ import type { LogConfig } from "./config.ts";
 import type { FollowedLogs } from "./followed_logs.ts";
 import { Logs } from "./logs.ts";
 import type { LogScope } from "./plugin.ts";
-import { logFamilies, logHealth, logHoldings, logRoutes } from "./reports.ts";
+import { logFamilies, logHealth, logHoldings, logRoutes, unavailableShards } from "./reports.ts";
 
 /** Starts the part. */
 export function startServer(scope: LogScope, config: LogConfig, followed: FollowedLogs): Logs {
@@ -24,5 +24,6 @@ export function startServer(scope: LogScope, config: LogConfig, followed: Follow
   contribute(healthSources, () => logHealth(logs, config));
   contribute(adminRoutes, logRoutes(logs));
   for (const family of logFamilies(logs)) contribute(metricFamilies, family);
+  followed.hostedSamples = () => unavailableShards(logs);
   return logs;
 }
