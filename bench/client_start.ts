@@ -67,8 +67,9 @@ export async function benchClientStart({ starts }: BenchOptions): Promise<Report
     { id: "server", type: "sclerotia" },
     { id: "client", type: "hyphae" },
   ]);
-  const [ours, before] = [rootPath, `${folder.path}/previous/`]
-    .map((root) => ({ root, path: root + programPath }));
+  const previousRoot = `${folder.path}/previous/`;
+  const ours = { root: rootPath, path: rootPath + programPath };
+  const before = { root: previousRoot, path: previousRoot + programPath };
   await unpackInto(before.root, previousRelease);
   await Deno.copyFile(ours.path, before.path);
   const { stateDir } = cluster;

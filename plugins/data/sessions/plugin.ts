@@ -82,7 +82,7 @@ const plugin: Plugin<Sessions> = definePlugin({
           policy.demand(identity.self, "serve", definition.name);
         }
         return server.register(({ hosting }) =>
-          hosting.host(definition, handlers as unknown as AnyHandlers, options)
+          hosting.host(definition, handlers as AnyHandlers, options)
         );
       },
       session: sessionClients(services),

@@ -34,7 +34,8 @@ function tokenOf(sub: string, seconds: number): Promise<string> {
 async function startSite(stack: AsyncDisposableStack) {
   const cluster = stack.use(await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" }))));
   const port = freePort();
-  const [gateways, gossip] = [0, 1].map(() => ids.map(() => `127.0.0.1:${freePort()}`));
+  const gateways = ids.map(() => `127.0.0.1:${freePort()}`);
+  const gossip = ids.map(() => `127.0.0.1:${freePort()}`);
   const supervisors: Child[] = [];
   for (const [at, id] of ids.entries()) {
     const gateway = {

@@ -310,7 +310,9 @@ async function* changes(
   signal: AbortSignal,
 ): AsyncGenerator<TableChange, void, undefined> {
   using watcher = member.watch(tables, signal);
-  let [at, told, skipped] = [after, after, 0];
+  let at = after;
+  let told = after;
+  let skipped = 0;
   /** The revision at which the stream has caught up. Infinity once that has been reported. */
   let present = member.state.revision;
   for (let isQuiet = false; !signal.aborted;) {
