@@ -88,6 +88,17 @@ export function resolveMember(members: readonly Member[], specifier: string): st
   return undefined;
 }
 
+/** Returns the path of what a file imports, or undefined for a package from elsewhere. */
+export function resolveImport(
+  members: readonly Member[],
+  from: string,
+  specifier: string,
+): string | undefined {
+  return specifier.startsWith(".")
+    ? resolveRelative(from, specifier)
+    : resolveMember(members, specifier);
+}
+
 const layerOf = (path: string) => layers.findIndex((it) => it.holds.test(path));
 
 const isAbove = (path: string, layer: number) => path.startsWith("tests/") || layerOf(path) > layer;
@@ -217,9 +228,7 @@ export function checkCycles(files: readonly ScannedFile[], members: readonly Mem
     trail.push(path);
     for (const { specifier, dynamic } of byPath.get(path)?.imports ?? []) {
       if (specifier === undefined || dynamic) continue;
-      const target = specifier.startsWith(".")
-        ? resolveRelative(path, specifier)
-        : resolveMember(members, specifier);
+      const target = resolveImport(members, path, specifier);
       if (target === undefined || !byPath.has(target)) continue;
       if (state.get(target) === "open") {
         const circle = [...trail.slice(trail.indexOf(target)), target].join(" -> ");

@@ -4,6 +4,7 @@
  */
 import { checkFeatureNames } from "./feature_names.ts";
 import { checkFileReferences } from "./file_references.ts";
+import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import house, { directReaders, impure, longFunctions } from "./plugin.ts";
 import { scan } from "./scan.ts";
@@ -36,6 +37,7 @@ export function repositoryRules(
       checkLayers(code, members, packages),
     "core implements no feature": () => checkCore(code),
     "the layers beneath queues and workflows name neither": () => checkFeatureNames(files),
+    "every imported name is exported": () => checkImportedNames(code, members),
     "nothing imports in a circle": () => checkCycles(code, members),
     "clocks, timers and randomness are read in one file, and protocols/ is pure": () =>
       code.filter(needsPlugin).flatMap(({ path, text }) =>

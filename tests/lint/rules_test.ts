@@ -2,6 +2,7 @@
 // it; and its nearest innocent neighbour, which it must leave alone.
 import assert from "node:assert/strict";
 import { checkFileReferences } from "./file_references.ts";
+import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import plugin, { maxFunctionLines } from "./plugin.ts";
 import { scan } from "./scan.ts";
@@ -390,4 +391,14 @@ Deno.test("missing headers and silent ignores are seen", () => {
   assert.match(ignore("no-explicit-any")[0].message, /the reason/);
   assert.match(ignore("house/host-only -- because")[0].message, /tests\/lint/);
   assert.deepEqual(ignore("no-explicit-any -- only the output type matters"), []);
+});
+
+Deno.test("an import of a name that has moved is found", () => {
+  const files = plant({
+    "a_test.ts": 'import { kept, moved, passed, renamed as other } from "./a.ts";',
+    "a.ts": 'export const kept = 1; export { kept as renamed }; export * from "./b.ts";',
+    "b.ts": "export function passed() {} function moved() {}",
+  });
+  const found = checkImportedNames(files.map(scan), members);
+  sees(found.map((it) => it.message), /a\.ts does not export moved/);
 });
