@@ -10,7 +10,7 @@ import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { argument, fail, importSessions, serve } from "./serve.mjs";
 
-const { folder, ports: [primary, standby], hasStandby = true } = argument;
+const { folder, ports: [primary, standby], hasStandby = true, sharedBuffers = "128MB" } = argument;
 const root = "/usr/lib/postgresql";
 const programs = `${root}/${readdirSync(root).sort().at(-1)}/bin`;
 /** PostgreSQL refuses to run as root. */
@@ -24,7 +24,7 @@ const command = (program, ...args) => [
 const start = (data, port) =>
   spawn(...command(
     "postgres",
-    ...["-D", data, "-p", port, "-h", "127.0.0.1", "-k", ""],
+    ...["-D", data, "-p", port, "-h", "127.0.0.1", "-k", "", "-B", sharedBuffers],
     ...hasStandby ? ["-c", "synchronous_standby_names=*"] : [],
   )).on("error", fail);
 

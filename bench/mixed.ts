@@ -1,0 +1,114 @@
+/**
+ * An ordinary application's load, after YCSB, beside PostgreSQL and the previous release.
+ *
+ *     deno run -A bench/mixed.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
+ *
+ * There are a twentieth of `--size` records with ten fields of 100 bytes, chosen by a Zipfian
+ * distribution. Workload A is half updates of one field, B has 5% updates, C only reads, and a page
+ * is 20 records of one owner. Each cluster has three host processes, mutual TLS and three copies.
+ * PostgreSQL has one synchronous standby and no TLS. "Tuned" is with read leases and partitions.
+ *
+ * The floor of a read is a plain call with the same answer, which the last rows measure.
+ */
+import { pathToFileURL } from "node:url";
+import { freePorts } from "../tests/harness/ports.ts";
+import { rootPath, tempFolder } from "../tests/harness/processes.ts";
+import { previousRelease, unpackInto } from "../tests/upgrade/releases.ts";
+import { startOurs } from "./coordination.ts";
+import type { Round } from "./lib/load.ts";
+import type { BenchOptions } from "./lib/options.ts";
+import { Program } from "./lib/program.ts";
+import type { Report } from "./lib/report.ts";
+import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { runBenches } from "./lib/run.ts";
+import { startPeer } from "./sessions.ts";
+
+const programPath = "bench/programs/mixed.ts";
+const callersOf = {
+  A: [1, 16, 256],
+  B: [1, 16, 256],
+  C: [1, 16, 256],
+  page: [1, 16],
+  plain: [1, 16, 256],
+};
+const warmUp = { inFlight: 64, ms: 2000 };
+
+type Clients = Record<"tuned" | "default" | "previous" | "postgres", Program | undefined>;
+type Row = Report["rows"][number];
+
+async function startClients(
+  stack: AsyncDisposableStack,
+  records: number,
+  options: BenchOptions,
+): Promise<Clients> {
+  const previousRoot = `${stack.use(await tempFolder()).path}/`;
+  await unpackInto(previousRoot, previousRelease);
+  for (const path of [programPath, "bench/programs/mixed_load.ts"]) {
+    await Deno.copyFile(rootPath + path, previousRoot + path);
+  }
+  const start = async (root: string, isTuned: boolean): Promise<Program> =>
+    (await startOurs(stack, pathToFileURL(root + programPath), { records, isTuned })).client;
+  const ports = freePorts(2);
+  const server = await startPeer(stack, "postgres", options, { ports, sharedBuffers: "256MB" });
+  const client = new URL("./programs/mixed_postgres.ts", import.meta.url);
+  return {
+    postgres: server && stack.use(await Program.start(client, { port: ports[0], records })),
+    tuned: await start(rootPath, true),
+    default: await start(rootPath, false),
+    previous: await start(previousRoot, false),
+  };
+}
+
+function ratesOf(
+  clients: Clients,
+  what: string,
+  rounds: number,
+  load: typeof warmUp,
+): Promise<Record<keyof Clients, number[]>> {
+  const side = (client: Program | undefined, what: string) => async (): Promise<number> =>
+    (await client?.ask<Round>("load", { what, ...load }))?.perSecond ?? NaN;
+  return alternate(rounds, {
+    tuned: side(clients.tuned, what),
+    default: side(clients.default, what),
+    previous: side(clients.previous, what),
+    postgres: side(clients.postgres, what === "plain" ? "C" : what),
+  });
+}
+
+/** Measures all sides in turns. */
+export async function benchMixed(options: BenchOptions): Promise<Report> {
+  const { seconds, rounds, size } = options;
+  const records = Math.round(size / 20);
+  await using stack = new AsyncDisposableStack();
+  const clients = await startClients(stack, records, options);
+  for (const client of Object.values(clients).filter((it) => it !== undefined)) {
+    for (let isFull = false; !isFull;) isFull = await client.ask<boolean>("fill");
+  }
+  const rows: Row[] = [];
+  for (const [workload, counts] of Object.entries(callersOf)) {
+    await ratesOf(clients, workload, 2, warmUp);
+    for (const callers of counts) {
+      const rates = await ratesOf(clients, workload, rounds, {
+        inFlight: callers,
+        ms: 1000 * seconds / rounds,
+      });
+      rows.push({
+        workload,
+        callers,
+        "tuned": median(rates.tuned),
+        "PostgreSQL": median(rates.postgres),
+        "tuned to it": medianRatio(rates.tuned, rates.postgres),
+        "default to it": medianRatio(rates.default, rates.postgres),
+        "default to previous": medianRatio(rates.default, rates.previous),
+      });
+    }
+  }
+  return {
+    bench: "mixed",
+    what: `operations per second on ${records} records; the previous release is ${previousRelease}`,
+    columns: Object.keys(rows[0]).map((key) => ({ key, title: key })),
+    rows,
+  };
+}
+
+if (import.meta.main) await runBenches([benchMixed]);
