@@ -128,11 +128,18 @@ export interface ShardPrimary {
   reserve?(bytes: number, encode: (sequence: number) => Uint8Array): boolean;
   /**
    * Resolves once all entries appended so far are committed and applied, and every in-sync backup
-   * has confirmed this term since the call. Await it before every answer, reads included. Calls in
+   * has confirmed this term since the call. Await it, or `confirmed`, before every answer. Calls in
    * one turn of the event loop share one promise, and promises settle in order.
    * @throws `lease_lost` if the term ends first. The next primary may still commit the entries.
    */
   committed(): Promise<void>;
+  /**
+   * Takes the place of `committed` after a read of applied state. It waits for no entry and no disk,
+   * only for the backups to confirm this term.
+   * @returns undefined if a read lease makes that unnecessary.
+   * @throws `lease_lost` if the term ends first.
+   */
+  confirmed?(): Promise<void> | undefined;
   /**
    * Keeps this node from applying later entries until disposed, so that nothing can depend on them.
    * They are still replicated. Only one hold may exist at a time.

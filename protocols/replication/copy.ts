@@ -155,6 +155,11 @@ export class ShardCopy {
     this.#owesAck ||= entries.length === 0 || this.#matched <= this.#durable;
   }
 
+  /** True if this copy has accepted an append of an epoch, and knows no later one. */
+  follows(epoch: number): boolean {
+    return epoch === this.#epoch && this.#round > 0;
+  }
+
   /** Returns a refusal that describes this copy. */
   reject(round: number, previous: number): ShardReject {
     const { last } = this.log;

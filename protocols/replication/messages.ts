@@ -130,6 +130,22 @@ export interface ShardReport {
   readonly recovery: number;
 }
 
+/** Asks a copy whether it still follows the primary, or answers that it does. Release 5 cannot read it. */
+export interface ShardConfirmation {
+  /** The kind of message: the question or its answer. */
+  readonly kind: "confirm" | "confirmed";
+  /** The shard's number. */
+  readonly shard: number;
+  /** The primary's epoch. */
+  readonly epoch: number;
+  /** The id of the copy that is asked. */
+  readonly copy: number;
+  /** The primary's round counter. */
+  readonly round: number;
+  /** For how long the copy will not lead the shard, in ms; 0 for no such promise. */
+  readonly leaseMs: number;
+}
+
 /** Any message about a shard. */
 export type ShardMessage =
   | ShardAppend
@@ -138,7 +154,8 @@ export type ShardMessage =
   | ShardSnapshot
   | ShardLoaded
   | ShardInquiry
-  | ShardReport;
+  | ShardReport
+  | ShardConfirmation;
 
 /** The messages about the shards of one log. */
 export interface LogMessages {
@@ -154,9 +171,19 @@ const hostBatchVersion = 2;
 const maxNameLength = 127;
 
 /** A kind's byte is its position here. */
-const kinds = ["append", "ack", "reject", "snapshot", "loaded", "inquiry", "report"] as const;
+const kinds = [
+  "append",
+  "ack",
+  "reject",
+  "snapshot",
+  "loaded",
+  "inquiry",
+  "report",
+  "confirm",
+  "confirmed",
+] as const;
 
-type RareMessage = Exclude<ShardMessage, ShardAppend | ShardAck>;
+type RareMessage = Exclude<ShardMessage, ShardAppend | ShardAck | ShardConfirmation>;
 
 /** The numbers of each rare kind of message, in wire order. */
 const numberFields = {
@@ -222,6 +249,7 @@ function writeBatch(writer: ByteWriter, messages: readonly ShardMessage[]): void
     writer.byte(kinds.indexOf(message.kind));
     if (message.kind === "append") writeAppend(writer, message);
     else if (message.kind === "ack") writeAck(writer, message);
+    else if ("leaseMs" in message) writeConfirmation(writer, message);
     else writeByFields(writer, message);
   }
 }
@@ -268,6 +296,21 @@ function readAck(reader: ByteReader): ShardAck {
   };
 }
 
+function writeConfirmation(writer: ByteWriter, it: ShardConfirmation): void {
+  writer.number(it.shard).number(it.epoch).number(it.copy).number(it.round).number(it.leaseMs);
+}
+
+function readConfirmation(reader: ByteReader, kind: ShardConfirmation["kind"]): ShardConfirmation {
+  return {
+    kind,
+    shard: reader.number("shard"),
+    epoch: reader.number("epoch"),
+    copy: reader.number("copy"),
+    round: reader.number("round"),
+    leaseMs: reader.number("leaseMs"),
+  };
+}
+
 function writeByFields(writer: ByteWriter, message: RareMessage): void {
   const numbers = message as unknown as Record<string, number>;
   for (const name of numberFields[message.kind]) writer.number(numbers[name]);
@@ -294,7 +337,9 @@ export function decodeShardMessages(bytes: Uint8Array): ShardMessage[] {
     const kind = kinds[reader.byte("kind", kinds.length - 1)];
     if (kind === "append") messages.push(readAppend(reader));
     else if (kind === "ack") messages.push(readAck(reader));
-    else messages.push(readByFields(reader, kind));
+    else if (kind === "confirm" || kind === "confirmed") {
+      messages.push(readConfirmation(reader, kind));
+    } else messages.push(readByFields(reader, kind));
   }
   return messages;
 }

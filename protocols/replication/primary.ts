@@ -8,7 +8,7 @@
  * A learner that lags may slow the commits: see pace.ts.
  */
 import type { ShardCopy } from "./copy.ts";
-import type { ShardAck, ShardAppend, ShardReject } from "./messages.ts";
+import type { ShardAck, ShardAppend, ShardConfirmation, ShardReject } from "./messages.ts";
 import { CatchUpPace } from "./pace.ts";
 import type { ShardMember } from "./placement.ts";
 
@@ -47,12 +47,25 @@ class Follower implements FollowerProgress {
   sentCommit = 0;
   sentRound = 0;
   ackedRound = 0;
+  /** The highest round that it has confirmed without an append, and the highest with a lease. */
+  confirmedRound = 0;
+  leasedRound = 0;
   /** Refusals of earlier rounds concern a position that has been given up. */
   validRound = 0;
   idleTicks = 0;
   readonly pace = new CatchUpPace();
 
   constructor(readonly node: string) {}
+
+  /** Forgets what the node has acknowledged, and notes which copy it has. */
+  reset(copy: number): void {
+    this.copy = copy;
+    this.matched =
+      this.ackedRound =
+      this.confirmedRound =
+      this.leasedRound =
+        0;
+  }
 }
 
 /** Ships a shard's entries to its followers and decides what is committed. */
@@ -70,6 +83,10 @@ export class ShardLeader {
   /** Counted learners. Those that were proposed stay until the record changes. */
   #joining: (ShardMember & { proposed: boolean })[] = [];
   #round = 1;
+  /** The latest round that is sent in appends. Later ones only confirm reads. */
+  #appendRound = 1;
+  /** The round at the latest tick. */
+  #tickRound = 0;
   #confirmed = 0;
   /** The commit position at the latest tick. */
   #tickCommit = 0;
@@ -110,7 +127,7 @@ export class ShardLeader {
   get hasAppends(): boolean {
     const { last } = this.#copy.log;
     for (const it of this.#followers.values()) {
-      if (it.sent < last || it.sentRound < this.#round) return true;
+      if (it.sent < last || it.sentRound < this.#appendRound) return true;
     }
     return false;
   }
@@ -175,7 +192,42 @@ export class ShardLeader {
 
   /** Starts a round. Once it is confirmed, this node was still the primary after this call. */
   nextRound(): number {
-    return ++this.#round;
+    this.#appendRound = ++this.#round;
+    return this.#round;
+  }
+
+  /**
+   * Like {@linkcode nextRound}, but the copies answer without waiting for their disks. If a question
+   * or its answer is lost, a tick repeats the round in appends.
+   * @param send returns false if the node must be asked in an append instead.
+   */
+  nextReadRound(
+    leaseMs: number,
+    send: (node: string, question: ShardConfirmation) => boolean,
+  ): number {
+    const round = ++this.#round;
+    const { epoch } = this;
+    const { shard } = this.#copy;
+    for (const { node, copy } of [...this.#backups, ...this.#joining]) {
+      const isSent = send(node, { kind: "confirm", shard, epoch, copy, round, leaseMs });
+      if (!isSent) this.#appendRound = round;
+    }
+    return round;
+  }
+
+  /** Handles an answer to {@linkcode nextReadRound}. */
+  handleConfirmed(node: string, { epoch, copy, round, leaseMs }: ShardConfirmation): void {
+    const it = this.#followers.get(node);
+    if (it?.copy !== copy || epoch !== this.epoch || round > this.#round) return;
+    it.confirmedRound = Math.max(it.confirmedRound, round);
+    if (leaseMs > 0) it.leasedRound = Math.max(it.leasedRound, round);
+  }
+
+  /** True if every copy that is or may become a member has granted a lease in this round or later. */
+  isLeased(round: number): boolean {
+    const hasGranted = (it: ShardMember): boolean =>
+      (this.#followerOf(it)?.leasedRound ?? 0) >= round;
+    return this.#mayCommit && this.#backups.every(hasGranted) && this.#joining.every(hasGranted);
   }
 
   /** Passes the appends that are due to `send`, for the nodes whose links have room. */
@@ -190,7 +242,7 @@ export class ShardLeader {
       if (it.sent < log.base) it.needsSnapshot = true;
       if (it.needsSnapshot) continue;
       const room = windowBytes - log.bytesBetween(Math.max(it.matched, it.windowStart), it.sent);
-      const isDue = it.sent < log.last || it.sentRound < this.#round;
+      const isDue = it.sent < log.last || it.sentRound < this.#appendRound;
       if (!isDue || room <= 0 || !canSend(it.node)) continue;
       const maxBytes = it.sent < commit ? Math.min(room, catchUpAppendBytes) : room;
       const { previous, previousEpoch, epochs, entries } = log.after(it.sent, maxBytes);
@@ -220,8 +272,7 @@ export class ShardLeader {
     if (ack.matched > log.last || ack.round > this.#round) return false;
     if (ack.copy !== it.copy) {
       if (ack.round < it.validRound) return false;
-      it.copy = ack.copy;
-      it.matched = it.ackedRound = 0;
+      it.reset(ack.copy);
     }
     if (ack.matched > it.matched || ack.round > it.ackedRound) it.idleTicks = 0;
     const before = it.matched;
@@ -244,6 +295,7 @@ export class ShardLeader {
     }
     it.pace.stop();
     this.#joining.push({ node, copy: ack.copy, proposed: false });
+    this.#repeatReadRound(this.#round);
     return it.matched >= needed;
   }
 
@@ -258,8 +310,7 @@ export class ShardLeader {
     if (it === undefined || reject.epoch < this.epoch || it.needsSnapshot) return;
     if (reject.round < it.validRound) return;
     const { log, lineage } = this.#copy;
-    it.copy = reject.copy;
-    it.matched = it.ackedRound = 0;
+    it.reset(reject.copy);
     if (reject.copy === 0 || reject.lineage !== lineage) it.needsSnapshot = true;
     else if (reject.previous <= reject.commit) {
       if (this.#backups.some(({ copy }) => copy === reject.copy)) return "behind";
@@ -274,8 +325,7 @@ export class ShardLeader {
   handleInstalled(node: string, copy: number, sequence: number): void {
     const it = this.#followers.get(node);
     if (it === undefined) return;
-    it.copy = copy;
-    it.matched = it.ackedRound = 0;
+    it.reset(copy);
     this.#rewind(it, sequence);
   }
 
@@ -294,6 +344,8 @@ export class ShardLeader {
     const { commit } = this.#copy;
     this.#ticksWithoutCommit = commit === this.#tickCommit ? this.#ticksWithoutCommit + 1 : 0;
     this.#tickCommit = commit;
+    this.#repeatReadRound(this.#tickRound);
+    this.#tickRound = this.#round;
     const isIdle = this.#ticksWithoutCommit >= spreadTicks;
     for (const it of this.#followers.values()) {
       it.pace.handleTick(this.#copy.log.last);
@@ -312,7 +364,7 @@ export class ShardLeader {
 
   /** Advances the copy's commit position and the confirmed round. */
   advance(): void {
-    if (this.#backups.length + 1 < this.#minCopies || !this.#isAccepted) return;
+    if (!this.#mayCommit) return;
     let matched = this.#copy.durable;
     let round = this.#round;
     for (const members of [this.#backups, this.#joining]) {
@@ -320,7 +372,7 @@ export class ShardLeader {
         const it = this.#followerOf(member);
         if (it === undefined) return;
         matched = Math.min(matched, it.matched);
-        round = Math.min(round, it.ackedRound);
+        round = Math.min(round, Math.max(it.ackedRound, it.confirmedRound));
       }
     }
     if (matched < this.start) return;
@@ -329,6 +381,15 @@ export class ShardLeader {
     }
     this.#copy.commitTo(matched);
     this.#confirmed = Math.max(this.#confirmed, round);
+  }
+
+  get #mayCommit(): boolean {
+    return this.#backups.length + 1 >= this.#minCopies && this.#isAccepted;
+  }
+
+  /** Has appends confirm a round for reads that is still open. */
+  #repeatReadRound(round: number): void {
+    if (round > this.#confirmed && round > this.#appendRound) this.nextRound();
   }
 
   /** Returns the last entry up to `wanted` that a learner's pace allows to commit. */

@@ -11,6 +11,7 @@ export interface LogConfig {
   readonly minCopies: number;
   readonly minDatacenters: number;
   readonly persistent: boolean;
+  readonly readLeases: boolean;
   readonly failureTimeout: number;
   readonly replaceAfter: number;
 }
@@ -31,6 +32,10 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
     "Set to false on a node whose state folder does not outlive it. It then holds no copies of " +
       "durable logs and sessions, even if its program hosts them. Read when hosting starts.",
   ),
+  readLeases: z.boolean().default(false).describe(
+    "Lets a primary answer reads for up to 200 ms without asking its backups. A machine whose " +
+      "clocks stand still can then answer with stale data. Needs a finalized upgrade.",
+  ),
   failureTimeout: duration("1.5s", { minMs: 100 })
     .describe("How long a host may be silent before its shards fail over."),
   replaceAfter: duration("15s").describe(
@@ -41,5 +46,12 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
   path: ["minDatacenters"],
   error: "must not exceed copies, since each datacenter needs one",
 }).meta({
-  "x-remote": ["copies", "minCopies", "minDatacenters", "failureTimeout", "replaceAfter"],
+  "x-remote": [
+    "copies",
+    "minCopies",
+    "minDatacenters",
+    "readLeases",
+    "failureTimeout",
+    "replaceAfter",
+  ],
 });

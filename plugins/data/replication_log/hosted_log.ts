@@ -1,5 +1,9 @@
 /** A log on a node that hosts it. It joins the parts in hosting/, and reports their state. */
-import { answersShardProbe, type ShardMessage } from "@mycnet/protocols/replication";
+import {
+  answersShardProbe,
+  type ShardConfirmation,
+  type ShardMessage,
+} from "@mycnet/protocols/replication";
 import type { HostedLog, ShardPrimary } from "../../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
@@ -16,6 +20,7 @@ import { Registration } from "./hosting/registration.ts";
 import type { OwnState } from "./own_status.ts";
 import type { CompleteDefinition } from "./placement_context.ts";
 import { ShardPlacer } from "./placer.ts";
+import { confirmingRelease } from "./reads/confirmations.ts";
 import type { LogRecords } from "./records.ts";
 import { Replicator } from "./replicator.ts";
 import type { Shard } from "./shard.ts";
@@ -79,6 +84,8 @@ export class LogHost implements HostedLog, LogContext {
       flusher,
       budgets: dependencies.budgets,
       canSend,
+      canConfirm: (node) => canSend(node) && (this.releaseOf(node) ?? 0) >= confirmingRelease,
+      usesLeases: () => dependencies.config.readLeases && records.format >= confirmingRelease,
       takesSharedFormat: (node) =>
         Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,
       planLater,
@@ -214,10 +221,12 @@ export class LogHost implements HostedLog, LogContext {
   receive(node: string, messages: readonly ShardMessage[]): void {
     // The first plan informs all shards.
     if (!this.#copies.takesMessages || !this.placers[0].isInformed) return;
+    const questions: ShardConfirmation[] = [];
     for (const message of messages) {
       const shard = this.replicator.shards[message.shard];
       if (shard === undefined) continue;
-      if (message.kind === "report") {
+      if (message.kind === "confirm") questions.push(message);
+      else if (message.kind === "report") {
         this.placers[message.shard].recovery.handleReport(node, message);
       } else if (message.kind === "inquiry") {
         this.replicator.send(node, shard.report(this.records.recovery));
@@ -225,6 +234,7 @@ export class LogHost implements HostedLog, LogContext {
         this.placers[message.shard].verifier.handleAnswer(message);
       } else this.replicator.receive(node, shard, message);
     }
+    if (questions.length > 0) this.replicator.confirm(node, questions);
   }
 
   /** See {@linkcode Planner.tick}. */

@@ -351,6 +351,7 @@ export class Logs implements AsyncDisposable {
     let isHeard = false;
     for (const [log, batch] of batches) isHeard = this.#receiveBatch(link, log, batch) || isHeard;
     if (isHeard) this.#monitor.heard(link.peer.id);
+    this.#channel.flush(); // Reads wait for these answers.
   }
 
   /** Returns false if the batch is ignored or refused. */

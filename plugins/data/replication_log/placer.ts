@@ -289,6 +289,8 @@ export class ShardPlacer {
       if (best !== own) {
         return () => this.#write(record, { epoch: record.epoch + 1, members: ledBy(best, record) });
       }
+      const leasedMs = record.handover === record.epoch ? 0 : shard.promisedMs;
+      if (leasedMs > 0) return () => this.#pause(leasedMs);
       shard.lead(record, this.#previous);
       this.#previous = undefined;
       this.#tend(view, shard.leader!, waited);
@@ -414,6 +416,7 @@ export class ShardPlacer {
   async #handOver(record: ShardRecord, successor: ShardMember): Promise<boolean> {
     const { shard } = this;
     try {
+      shard.term?.lease.end();
       await this.finishWork();
       const members = ledBy(successor, record);
       const epoch = record.epoch + 1;
@@ -421,6 +424,11 @@ export class ShardPlacer {
     } finally {
       if (shard.leader?.epoch === record.epoch) shard.resign("the shard is moving");
     }
+  }
+
+  async #pause(ms: number): Promise<boolean> {
+    await this.#context.host.sleep(Math.ceil(ms), this.#context.signal);
+    return true;
   }
 
   async #write(record: ShardRecord, change: Partial<ShardRecord>): Promise<boolean> {

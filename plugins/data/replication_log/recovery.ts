@@ -155,6 +155,8 @@ export class ShardRecovery {
       : await this.#startHistory(stored !== undefined, epoch, keepsCopy);
     this.#createdCopy = stored === undefined ? id : undefined;
     if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
+    // The lost copies may have granted a lease.
+    if (stored !== undefined) shard.promiseNotToLead();
     const isWritten = await records.write(shard.number, {
       version: records.versionAfter(stored),
       epoch: Math.max(epoch, shard.copy.epoch + 1),

@@ -5,6 +5,7 @@
 import {
   type CopyWrite,
   copyWriteBytes,
+  type ShardConfirmation,
   type ShardMessage,
   type ShardReject,
 } from "@mycnet/protocols/replication";
@@ -22,6 +23,11 @@ import type { EntryBudgets } from "./entry_budget.ts";
 import type { Flushable, Flusher } from "./flusher.ts";
 import { type DiskContents, LogDisk } from "./journal/log_disk.ts";
 import type { SharedJournal } from "./journal/shared_journal.ts";
+import {
+  answerConfirmation,
+  type ConfirmationDependencies,
+  Confirmations,
+} from "./reads/confirmations.ts";
 import { Shard, type ShardOwner } from "./shard.ts";
 import { Snapshots } from "./snapshots.ts";
 
@@ -38,7 +44,8 @@ export interface LogStorage {
 }
 
 /** The dependencies of {@linkcode Replicator}. */
-export interface ReplicatorDependencies {
+export interface ReplicatorDependencies
+  extends Pick<ConfirmationDependencies, "canConfirm" | "usesLeases"> {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -68,6 +75,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
   readonly #dependencies: ReplicatorDependencies;
+  readonly #confirmations: Confirmations;
   readonly #log: RateLimitedLogger;
   readonly #stopped = new AbortController();
   /** The same as the signal says, which is too slow to ask for each message. */
@@ -109,6 +117,12 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#ticksLeft = this.shards.map(() => 0);
     this.#isDirty = this.shards.map(() => false);
     this.snapshots = new Snapshots(this);
+    this.#confirmations = new Confirmations({
+      ...dependencies,
+      owner: this,
+      queue: (node, messages) => dependencies.channel.queueBatch(node, this.#route, messages),
+      advance: (shard) => this.#advance(shard),
+    });
   }
 
   /** Why this node cannot take part in the log for now, if it cannot. */
@@ -175,6 +189,23 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#markDirty(shard);
   }
 
+  confirmLater(shard: Shard): void {
+    this.#wake(shard);
+    this.#confirmations.askSoon(shard);
+  }
+
+  useLease(shard: Shard): boolean {
+    return this.#confirmations.useLease(shard);
+  }
+
+  /** Answers a primary's questions in the channel's next flush. */
+  confirm(node: string, questions: readonly ShardConfirmation[]): void {
+    if (this.#isStopped) return;
+    const answers = questions.map((it) => answerConfirmation(this.shards[it.shard], it))
+      .filter((it) => it !== undefined);
+    if (answers.length > 0) this.#dependencies.channel.queueBatch(node, this.#route, answers);
+  }
+
   send(node: string, message: ShardMessage): void {
     this.#queue(node, message);
     this.#dependencies.flusher.flushSoon(this);
@@ -203,6 +234,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         this.#advance(shard);
         if (shard.leader?.hasAppends) break;
         return;
+      case "confirmed":
+        shard.leader?.handleConfirmed(node, message);
+        return this.#advance(shard);
       case "reject":
         this.#handleReject(shard, node, message);
         break;

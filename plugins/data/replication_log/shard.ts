@@ -13,6 +13,7 @@ import type { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { BudgetShare, type EntryBudgets } from "./entry_budget.ts";
+import { leaseMs, ReadLease } from "./reads/lease.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";
 import { Term } from "./term.ts";
 
@@ -25,6 +26,10 @@ export interface ShardOwner {
   readonly budgets: EntryBudgets;
   /** Schedules a flush of the shard. */
   flushLater(shard: Shard): void;
+  /** Schedules a round that confirms the shard's reads. */
+  confirmLater(shard: Shard): void;
+  /** See `Confirmations.useLease`. */
+  useLease(shard: Shard): boolean;
   /** Schedules a placement step for the shard. */
   planLater(shard: Shard): void;
   /** See `ShardPrimary.requestNewerHost`. */
@@ -82,6 +87,7 @@ export class Shard {
   #term: Term | undefined;
   #isLeading = false;
   #isEmpty = false;
+  #promisedUntilMs = -Infinity;
 
   constructor(owner: ShardOwner, number: number) {
     this.#owner = owner;
@@ -135,6 +141,16 @@ export class Shard {
     return this.leader?.pacedBy;
   }
 
+  /** For how much longer another primary may hold a read lease, in ms. */
+  get promisedMs(): number {
+    return Math.max(0, this.#promisedUntilMs - this.#owner.host.now());
+  }
+
+  /** Keeps this node from leading the shard for the length of a read lease. */
+  promiseNotToLead(): void {
+    this.#promisedUntilMs = this.#owner.host.now() + leaseMs;
+  }
+
   /** Keeps a term that has not begun to lead from doing so, because it is about to end. */
   withholdTerm(): void {
     if (this.#term !== undefined && !this.#isLeading) this.#term.isEnding = true;
@@ -143,6 +159,8 @@ export class Shard {
   /** Reads the record that the journal held. */
   recall(): void {
     this.record = this.copy.record.length === 0 ? undefined : decodeRecord(this.copy.record);
+    // Promises are not stored, and the previous process may have made one.
+    if (this.copy.id !== 0) this.promiseNotToLead();
   }
 
   /** Connects the state. One that does not fit the journal is no longer in sync. */
@@ -206,14 +224,22 @@ export class Shard {
       previous,
       epochOffset: record.epochOffset,
       refusal: () => this.refusal ?? this.#owner.refusal(),
-      changed: () => this.#handleWork(),
+      changed: () => {
+        this.#owner.flushLater(this);
+        this.#handleWork();
+      },
+      lease: new ReadLease(this.#owner.host, leader),
+      useLease: () => this.#owner.useLease(this),
+      confirmLater: () => {
+        this.#owner.confirmLater(this);
+        this.#handleWork();
+      },
       requestNewerHost: () => this.#owner.requestNewerHost(this),
     });
     this.#owner.flushLater(this);
   }
 
   #handleWork(): void {
-    this.#owner.flushLater(this);
     if (!this.plansOnWork) return;
     this.plansOnWork = false;
     this.#owner.planLater(this);

@@ -3,17 +3,11 @@ import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { logLimits, type ShardPrimary } from "../../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
+import type { ReadLease } from "./reads/lease.ts";
+import { RoundWaiters } from "./round_waiters.ts";
 
-/** Beyond this many batches, waiters join the latest one. */
-const maxBatches = 1024;
 /** The most that may be reserved in one entry, in bytes. */
 const maxReservedBytes = 1024 * 1024;
-
-/** The callers of `committed` in one turn. */
-interface Batch extends PromiseWithResolvers<void> {
-  sequence: number;
-  round: number;
-}
 
 /** The dependencies of {@linkcode Term}. */
 export interface TermDependencies {
@@ -28,6 +22,11 @@ export interface TermDependencies {
   refusal(): MycnetError | undefined;
   /** Schedules a flush. */
   changed(): void;
+  readonly lease: ReadLease;
+  /** See `Confirmations.useLease`. */
+  useLease(): boolean;
+  /** Schedules a round for reads. */
+  confirmLater(): void;
   requestNewerHost(): boolean;
 }
 
@@ -42,14 +41,15 @@ export class Term implements ShardPrimary {
   readonly lineage: number;
   readonly previous: ShardPrimary["previous"];
   readonly signal: AbortSignal;
+  readonly lease: ReadLease;
   /** The last entry that may be applied, during a hold. */
   heldAt: number | undefined;
   /** True once a planned move waits for the last commit. A later one might be rejected. */
   isEnding = false;
   readonly #dependencies: TermDependencies;
   readonly #ended = new AbortController();
-  readonly #batches: Batch[] = [];
-  #open: Batch | undefined;
+  readonly #commits = new RoundWaiters();
+  readonly #reads = new RoundWaiters();
   #encode: ((sequence: number) => Uint8Array) | undefined;
   #reservedBytes = 0;
   #error: MycnetError | undefined;
@@ -60,13 +60,14 @@ export class Term implements ShardPrimary {
     this.epoch = dependencies.leader.epoch + (dependencies.epochOffset ?? 0);
     this.lineage = dependencies.copy.lineage;
     this.previous = dependencies.previous;
+    this.lease = dependencies.lease;
     this.signal = this.#ended.signal;
   }
 
   /** True if nothing waits for the backups. */
   get isIdle(): boolean {
     const { copy } = this.#dependencies;
-    const isAwaited = this.#open !== undefined || this.#batches.length > 0;
+    const isAwaited = !this.#commits.isEmpty || !this.#reads.isEmpty;
     return !isAwaited && this.#encode === undefined && copy.commit === copy.log.last;
   }
 
@@ -107,13 +108,20 @@ export class Term implements ShardPrimary {
   }
 
   committed(): Promise<void> {
-    if (this.#open !== undefined) return this.#open.promise;
     if (this.#error !== undefined) return Promise.reject(this.#error);
+    const { unsealed } = this.#commits;
+    if (unsealed !== undefined) return unsealed;
     this.#dependencies.changed();
-    if (this.#batches.length >= maxBatches) return (this.#open = this.#batches.pop()!).promise;
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
-    this.#open = { promise, resolve, reject, sequence: 0, round: 0 };
-    return promise;
+    return this.#commits.open();
+  }
+
+  confirmed(): Promise<void> | undefined {
+    if (this.#error !== undefined) return Promise.reject(this.#error);
+    if (this.#dependencies.useLease()) return undefined;
+    const { unsealed } = this.#reads;
+    if (unsealed !== undefined) return unsealed;
+    this.#dependencies.confirmLater();
+    return this.#reads.open();
   }
 
   hold(): Disposable {
@@ -132,21 +140,20 @@ export class Term implements ShardPrimary {
 
   /** Closes this turn's batch. Call it before the turn's messages are sent. */
   seal(): void {
-    const batch = this.#open;
-    if (batch === undefined) return;
-    this.#open = undefined;
-    batch.sequence = this.#dependencies.copy.log.last;
-    batch.round = this.#dependencies.leader.nextRound();
-    this.#batches.push(batch);
+    const { copy, leader } = this.#dependencies;
+    if (this.#commits.unsealed !== undefined) this.#commits.seal(copy.log.last, leader.nextRound());
+  }
+
+  /** Has this turn's reads wait for a round. */
+  sealReads(round: number): void {
+    this.#reads.seal(0, round);
   }
 
   /** Resolves the batches that are applied and confirmed. */
   settle(applied: number): void {
     const { confirmed } = this.#dependencies.leader;
-    const batches = this.#batches;
-    while (batches.length > 0 && batches[0].sequence <= applied && batches[0].round <= confirmed) {
-      batches.shift()!.resolve();
-    }
+    this.#reads.settle(applied, confirmed);
+    this.#commits.settle(applied, confirmed);
   }
 
   /** Ends the term and rejects all waiters. */
@@ -155,13 +162,10 @@ export class Term implements ShardPrimary {
     const error = this.#error = new MycnetError("lease_lost", message, {
       remedy: "Retry on the shard's current primary.",
     });
-    const batches = [...this.#batches.splice(0), ...this.#open ? [this.#open] : []];
-    this.#open = this.#encode = undefined;
+    this.#encode = undefined;
     this.#ended.abort(error);
-    for (const batch of batches) {
-      batch.promise.catch(() => {});
-      batch.reject(error);
-    }
+    this.#reads.rejectAll(error);
+    this.#commits.rejectAll(error);
   }
 
   #checkOpen(): void {

@@ -38,7 +38,8 @@ const changes = z.array(z.tuple([z.int(), z.int()]));
 const parts = {
   version: 1,
   shards: 3,
-  state: z.object({ value: z.int(), changes }),
+  state: z.object({ key: z.string(), value: z.int(), changes }),
+  indexes: { byKey: { on: ["key"], orderBy: "value" } },
   methods: {
     read: { input: z.void(), output: z.int() },
     peek: { input: z.void(), output: z.int(), readOnly: true },
@@ -56,13 +57,25 @@ class Registers {
   readonly #answered: Operation<Request, number>[] = [];
   readonly #unanswered = new Map<Request, { begin: number; error?: CallError }>();
   readonly #lastSeen = new Map<string, number>();
-  readonly #plugins = { static: { seeds: ["a:7000", "b:7000", "c:7000"] }, raft: true };
+  readonly #plugins = {
+    static: { seeds: ["a:7000", "b:7000", "c:7000"] },
+    raft: true,
+    policy: { allow: [{ nodes: ["u", "v"], read: ["sessions"] }] },
+  };
   #clock = 0;
 
-  constructor(readonly sim: Simulation, readonly durability: Durability) {}
+  constructor(
+    readonly sim: Simulation,
+    readonly durability: Durability,
+    readonly readLeases: boolean,
+  ) {}
 
-  static async start(sim: Simulation, durability: Durability): Promise<Registers> {
-    const world = new Registers(sim, durability);
+  static async start(
+    sim: Simulation,
+    durability: Durability,
+    readLeases = false,
+  ): Promise<Registers> {
+    const world = new Registers(sim, durability, readLeases);
     for (const name of "abc") await world.addHost(name);
     const caller = simulatedNode({ node: { type: "rhizomorph" }, plugins: world.#plugins });
     for (const name of "uv") world.callers.push(await sim.node(name, caller));
@@ -72,13 +85,16 @@ class Registers {
   }
 
   async addHost(name: string): Promise<void> {
-    const start = simulatedNode({ plugins: this.#plugins });
+    const { readLeases } = this;
+    const start = simulatedNode({
+      plugins: { ...this.#plugins, "replication-log": { readLeases } },
+    });
     const definition = defineSession("register", { ...parts, durability: this.durability });
     this.hosts.push(
       await this.sim.node(name, async (host, context) => {
         const node = await start(host, context);
         node.host(definition, {
-          create: () => ({ value: 0, changes: [] }),
+          create: (key) => ({ key, value: 0, changes: [] }),
           read: (_, { state }) => state.value,
           peek: (_, { state }) => state.value,
           increment(id, { state }) {
@@ -121,7 +137,7 @@ class Registers {
         ? session.swap({ id, from }, { timeout })
         : kind === "increment"
         ? session.increment(id, { timeout })
-        : (id % 4 < 2 ? session.read : session.peek)(undefined, { timeout }));
+        : this.#read(node.value, key, timeout));
       this.#unanswered.delete(input);
       this.#answered.push({ client: node.name, input, output, begin: id, end: ++this.#clock });
       if (output !== refused) {
@@ -133,6 +149,14 @@ class Registers {
       this.#unanswered.set(input, { begin: id, error: error as CallError });
       return false;
     }
+  }
+
+  /** Reads with the key's lock, without it, or by a query. */
+  async #read(node: Node, key: string, timeout: number): Promise<number> {
+    const way = this.sim.random.pick(["read", "peek", "query"] as const);
+    if (way !== "query") return await node.session(register, key)[way](undefined, { timeout });
+    const found = await node.sessions(register).index("byKey", { key }).first({ timeout });
+    return found?.state.value ?? 0;
   }
 
   /** Waits until every key answers. */
@@ -219,9 +243,16 @@ async function injectFault(world: Registers, host: SimNode<Node>): Promise<void>
 }
 
 /** Durable sessions get overlapping faults and a power cut. Those in memory get one at a time. */
-async function randomFaults(sim: Simulation, durability: Durability): Promise<void> {
+async function randomFaults(
+  sim: Simulation,
+  durability: Durability,
+  readLeases = false,
+): Promise<void> {
   const { random } = sim;
-  const world = await Registers.start(sim, durability);
+  const world = await Registers.start(sim, durability, readLeases);
+  if (readLeases) {
+    for (const { name } of world.hosts) sim.clock(name).drift(random.pick([-50_000, 0, 50_000]));
+  }
   using _watch = watchHealth(sim, world.hosts);
   const joinsAt = random.below(4);
   await world.underLoad(async () => {
@@ -274,6 +305,11 @@ for (const durability of ["disk", "memory"] as const) {
     await world.check();
   });
 }
+
+scenario("reads and queries under leases are linearizable under random faults", {
+  ...once,
+  seeds: 2,
+}, (sim) => randomFaults(sim, "disk", true));
 
 Deno.test("the check catches a primary that answers before its backups have the change", async () => {
   const original = Object.getOwnPropertyDescriptor(Term.prototype, "committed")!;

@@ -120,7 +120,7 @@ export class LogWorld {
   async read(shard: number, name: string) {
     const before = [...this.acknowledged[shard]];
     const values = this.values.get(name)![shard];
-    await this.logs.get(name).primary(shard).committed();
+    await this.logs.get(name).primary(shard).confirmed();
     if (!new Set(values).isSupersetOf(new Set(before))) {
       this.sim.fail(`${name} answered a stale read of shard ${shard}`);
     }

@@ -85,7 +85,7 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
 export async function untilCurrent(primary: Primary): Promise<void> {
   const { type, term, participant } = primary;
   await raceTimeout<unknown>(type.host, outcomesMs, participant.outcomes.all(), () => {});
-  await term.answer(null);
+  await term.confirmRead();
   checkServing(primary);
 }
 

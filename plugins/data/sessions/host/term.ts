@@ -143,6 +143,12 @@ export class Term implements PrimaryTerm {
     return value && viewRecord(value);
   }
 
+  /** Returns true if a row of some kind has an uncommitted change. */
+  hasUncommitted(isOfKind: (row: string) => boolean): boolean {
+    for (const row of this.#rows.keys()) if (isOfKind(row)) return true;
+    return false;
+  }
+
   /** Returns true if a session has an uncommitted change. */
   isChanging(key: string): boolean {
     return this.#rows.has(recordRow(key));
@@ -217,6 +223,13 @@ export class Term implements PrimaryTerm {
   /** Resolves with a result once everything that it may depend on is committed. */
   answer<T>(result: T): Promise<T> {
     return this.primary.committed().then(() => result, this.#lost);
+  }
+
+  /** Returns a promise if a read of committed rows must wait before it is answered. */
+  confirmRead(): Promise<void> | undefined {
+    const { primary } = this;
+    const confirming = primary.confirmed === undefined ? primary.committed() : primary.confirmed();
+    return confirming?.catch(this.#lost);
   }
 
   /** Marks an error as a refusal: the change was fine, but cannot be taken for now. */

@@ -93,6 +93,13 @@ export function termRow({ id, secret }: RowSpace, kind: TermRowKind, term: strin
   return catalogRow + id + kinds[kind] + hashOf(secret, term);
 }
 
+/** True for the catalog, and for the rows that tell whether an index's entries are complete. */
+export function affectsReadiness(row: string): boolean {
+  const kind = row[headLength - 1];
+  const isOfTerm = kind === kinds.entry || kind === kinds.claim || kind === kinds.todo;
+  return row.startsWith(catalogRow) && !isOfTerm;
+}
+
 /** Returns the key of a mark of a session. Those of the oldest states come first. */
 export function markRow(
   { id }: RowSpace,

@@ -15,7 +15,7 @@ import { isVisible } from "./projected_entries.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
 import { obstacleTo } from "./readiness.ts";
 import type { EntriesInput, HostPage, PageInput } from "./requests.ts";
-import { entryRows, positionOfEntry, sessionIn } from "./rows.ts";
+import { affectsReadiness, entryRows, positionOfEntry, sessionIn } from "./rows.ts";
 import { asStored, indexesFormat, labelOf, levelIn, type StateLevel } from "./spec.ts";
 
 /** A host's page ends with the session that takes its states beyond this size, in bytes. */
@@ -107,7 +107,12 @@ async function untilCurrent(parts: readonly Part[], term: string): Promise<void>
     within === "stored" ? [] : primary.indexes.builder.projector.catchUp(index, within) ?? []
   );
   if (conversions.length > 0) await Promise.all(conversions);
-  await Promise.all(parts.map((it) => it.primary.term.answer(null)));
+  await Promise.all(parts.map(untilConfirmed));
+}
+
+/** An index looks ready as soon as that is appended, but its entries are read only once committed. */
+function untilConfirmed({ primary: { term } }: Part): Promise<unknown> | undefined {
+  return term.hasUncommitted(affectsReadiness) ? term.answer(null) : term.confirmRead();
 }
 
 /** Returns the outcomes of the prepared transactions that change sessions with a term. */

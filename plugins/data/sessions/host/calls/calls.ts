@@ -185,13 +185,14 @@ export class Calls {
     return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
   }
 
-  /** Defers the expiry of a session that was read without its lock. */
-  touch(key: string): void {
+  /** Defers the expiry of a session that was read without its lock. Returns true if that was due. */
+  touch(key: string): boolean {
     const term = this.#term;
-    if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return;
+    if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return false;
     const time = this.#type.host.wallTime();
     const rows = this.#type.touchOf(key, term.recordOf(key), time);
     if (rows.length > 0) this.#tryAppend({ time, rows });
+    return rows.length > 0;
   }
 
   /** Appends a handler's changes, if it has any, with the result for retries of `context`. */

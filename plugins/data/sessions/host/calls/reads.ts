@@ -52,10 +52,12 @@ export class Reads {
       const invocation = { key, method, input, call: context, record, effects };
       const outcome = this.#calls.run(invocation, context);
       result = (outcome instanceof Promise ? await outcome : outcome).result;
-      this.#calls.touch(key);
     } catch (error) {
-      return await term.fail(error);
+      await term.confirmRead();
+      throw error;
     }
-    return await term.answer(result);
+    const confirming = this.#calls.touch(key) ? term.answer(null) : term.confirmRead();
+    if (confirming !== undefined) await confirming;
+    return result;
   }
 }

@@ -1,0 +1,142 @@
+// Reads are confirmed without disks, or covered by leases. Neither may be stale.
+import assert from "node:assert/strict";
+import { leaseMs, ReadLease } from "../../../plugins/data/replication_log/reads/lease.ts";
+import { Shard } from "../../../plugins/data/replication_log/shard.ts";
+import { simulate, type Simulation } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+import { LogWorld } from "./fixture.ts";
+
+const once = { seeds: 1, runs: 1, network: { delay: { kind: "constant", ms: 0.5 } } } as const;
+
+/** The voter is apart and the timeout is short, so that a takeover is faster than a lease. */
+function start(sim: Simulation, readLeases: boolean, failureTimeout = 100) {
+  const config = { readLeases, failureTimeout };
+  return LogWorld.start(sim, "abc", { voters: "v", config, definition: { shards: 1 } });
+}
+
+async function timeOf(sim: Simulation, work: () => Promise<unknown>) {
+  const since = sim.now;
+  await work();
+  return sim.now - since;
+}
+
+/** Reads and writes on every node that takes itself for the primary. */
+async function underLoad(world: LogWorld, ms: number) {
+  for (const end = world.sim.now + ms; world.sim.now < end;) {
+    for (const name of world.primaries(0)) {
+      world.read(0, name).catch(() => {});
+      world.append(0, name).catch(() => {});
+    }
+    await world.sim.run(10);
+  }
+}
+
+/** Cuts the primary off just after it has got a lease. */
+async function isolatePrimary(world: LogWorld) {
+  const [primary] = world.primaries(0);
+  await world.sim.run(leaseMs);
+  await world.read(0, primary);
+  const others = Object.keys(world.nodes).filter((it) => it !== primary);
+  return world.sim.partition([primary], others);
+}
+
+async function takeover(sim: Simulation) {
+  const world = await start(sim, true);
+  sim.clock(world.primaries(0)[0]).drift(-190_000);
+  using _cut = await isolatePrimary(world);
+  await underLoad(world, 600);
+  assert.ok(world.acknowledged[0].size > 0);
+}
+
+scenario("a read does not wait for the disk write that is ahead of it", once, async (sim) => {
+  const world = await start(sim, false, 1500);
+  const [primary] = world.primaries(0);
+  for (const name of world.hosts) world.nodes[name].disk.delayMs = 100;
+  const writing = timeOf(sim, () => world.append(0));
+  await sim.run(2);
+  const readMs = await timeOf(sim, () => world.read(0, primary));
+  assert.ok(readMs >= 1 && readMs < 3, `${readMs} ms`);
+  assert.ok(await writing >= 100);
+});
+
+scenario("reads keep their lease alive, and it ends without them", once, async (sim) => {
+  const world = await start(sim, true, 1500);
+  const [primary] = world.primaries(0);
+  const readMs = () => timeOf(sim, () => world.read(0, primary));
+  assert.ok(await readMs() > 0);
+  for (let count = 0; count < 50; count++) {
+    await sim.run(20);
+    assert.equal(await readMs(), 0);
+  }
+  await sim.run(leaseMs);
+  assert.ok(await readMs() > 0);
+  // After a suspension, only the wall clock has advanced.
+  sim.clock(primary).step(leaseMs);
+  assert.ok(await readMs() > 0);
+});
+
+scenario("a backup takes over only after the lease of a slow clock", once, takeover);
+
+scenario("leases delay a failover by at most their length", once, async (sim) => {
+  const world = await start(sim, true);
+  using _cut = await isolatePrimary(world);
+  await sim.run(leaseMs + 30);
+  assert.equal(world.primaries(0).length, 2);
+});
+
+scenario("leased reads stay current under faults and moves", { ...once, seeds: 3 }, async (sim) => {
+  const { random } = sim;
+  const world = await start(sim, true);
+  for (const name of world.hosts) sim.clock(name).drift(random.pick([-100_000, 100_000]));
+  const faults = [
+    async (name: string) => {
+      using _cut = sim.partition([name], [..."vabc"].filter((it) => it !== name));
+      await sim.run(random.below(500));
+    },
+    (name: string) => world.nodes[name].pause(random.below(500)),
+    async (name: string) => {
+      world.nodes[name].crash();
+      await world.nodes[name].start();
+    },
+    async (name: string) => {
+      await world.nodes[name].stop();
+      await world.nodes[name].start();
+    },
+  ];
+  for (let round = 0; round < 4; round++) {
+    const [primary = "a"] = world.primaries(0);
+    const other = random.pick(world.hosts.filter((it) => it !== primary));
+    const strike = (name: string) =>
+      sim.run(random.below(200)).then(() => random.pick(faults)(name));
+    await Promise.all([
+      underLoad(world, 1200),
+      strike(primary),
+      strike(other),
+      round === 2 && world.add("d"),
+    ]);
+  }
+  await sim.run(20_000);
+  await world.assertIntact();
+});
+
+const { check } = ReadLease.prototype;
+const everGranted = new WeakSet();
+const plantedFaults = {
+  "a lease that lasts too long": [ReadLease.prototype, "check", function (this: ReadLease) {
+    if (check.call(this) !== "none") everGranted.add(this);
+    return everGranted.has(this) ? "valid" : "none";
+  }],
+  "a backup that breaks its promise": [Shard.prototype, "promiseNotToLead", () => {}],
+} as const;
+
+for (const [fault, [target, method, planted]] of Object.entries(plantedFaults)) {
+  Deno.test(`the check catches ${fault}`, async () => {
+    const original = Reflect.get(target, method);
+    Reflect.set(target, method, planted);
+    try {
+      await assert.rejects(simulate({ ...once, seed: 1 }, takeover), /stale read/);
+    } finally {
+      Reflect.set(target, method, original);
+    }
+  });
+}
