@@ -52,6 +52,12 @@ const shardBatch = messageTypes["shards.batch"];
  * handles about 300 MB/s on the thread that also commits, and a datacenter's network is faster.
  */
 const shardDataTypes: readonly number[] = [shardBatch, messageTypes["sessions.data"]];
+/**
+ * The same holds for calls below this size, at the levels `low` and `medium`. Setting zstd up on both
+ * ends takes as long as the rest of such a call.
+ */
+const smallCallBytes = 8 * 1024;
+const serviceCall = messageTypes["service.call"];
 /** A link with longer round trips is distant or congested, and compresses those types too. In ms. */
 const slowRoundTripMs = 50;
 /** Consecutive failures to shrink after which a message type is skipped. */
@@ -278,7 +284,9 @@ export class LinkCompressor implements LinkCompression {
     if (this.isWan || level === steps[2]) return false;
     if (type === shardBatch && size < smallBatchBytes) return true;
     // A few slow round trips may be pauses of either process.
-    return level === steps[0] && shardDataTypes.includes(type) && this.#slowRoundTrips < 5;
+    if (this.#slowRoundTrips >= 5) return false;
+    if (type === serviceCall) return size < smallCallBytes && this.#algorithm === "zstd";
+    return level === steps[0] && shardDataTypes.includes(type);
   }
 
   #deflate(bytes: Uint8Array, level: number, zstd = deflate): Uint8Array {

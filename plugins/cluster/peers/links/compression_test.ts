@@ -272,3 +272,13 @@ Deno.test("level low also compresses the data of shards while round trips stay l
     false,
   ]);
 });
+
+Deno.test("small calls are compressed only between datacenters or at the highest level", () => {
+  const type = messageTypes["service.call"];
+  const compressor = new LinkCompressor("medium");
+  assert.equal(compressor.compress(text(2000), type), undefined);
+  assert.ok(compressor.compress(text(10_000), type));
+  assert.ok(new LinkCompressor("high").compress(text(2000), type));
+  compressor.isWan = true;
+  assert.ok(compressor.compress(text(2000), type));
+});
