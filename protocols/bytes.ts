@@ -3,9 +3,25 @@
  * @module
  */
 
+/** From this size, comparing four bytes at a time repays the cost of two views. */
+const minWordwiseBytes = 256;
+
 /** True if both hold the same bytes. Not constant-time: do not use it for secrets. */
 export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
-  return a === b || spanIs(a, 0, a.length, b);
+  if (a === b) return true;
+  return a.length < minWordwiseBytes ? spanIs(a, 0, a.length, b) : sameWords(a, b);
+}
+
+function sameWords(a: Uint8Array, b: Uint8Array): boolean {
+  const { length } = a;
+  if (length !== b.length) return false;
+  const first = new DataView(a.buffer, a.byteOffset, length);
+  const second = new DataView(b.buffer, b.byteOffset, length);
+  const last = length - 4;
+  for (let at = 0; at < last; at += 4) {
+    if (first.getInt32(at, true) !== second.getInt32(at, true)) return false;
+  }
+  return first.getInt32(last, true) === second.getInt32(last, true);
 }
 
 /** True if the bytes from `start` to `end` are those of `other`. Allocates nothing. */

@@ -5,6 +5,7 @@
  * entirely, so that error messages are produced in one place (mod.ts).
  */
 import { decodeUtf8 } from "../utf8.ts";
+import { minPlatformLength, readAscii, writeAscii } from "./platform_text.ts";
 
 /** Encodes a value that is not plain. Throws if it has no encoding. */
 export type EncodeRest = (value: unknown) => Uint8Array;
@@ -13,12 +14,10 @@ export type EncodeRest = (value: unknown) => Uint8Array;
 const tooDeep = new Error("nested too deeply");
 
 const initialBytes = 4096;
-/** Longer strings have a longer header, and are left to the library. */
-const maxInlineEncodeLength = 255;
 const { charCodeAt } = String.prototype;
 
 /**
- * Encodes plain values: null, undefined, booleans, numbers, short ASCII strings, byte arrays,
+ * Encodes plain values: null, undefined, booleans, numbers, ASCII strings, byte arrays,
  * arrays and plain objects.
  *
  * The output is identical to the library's, at less than half the cost: strings are not measured
@@ -154,7 +153,7 @@ export class PlainEncoder {
     // of `length` and `charCodeAt` per character, unless it knows the value's type and the
     // function.
     const { length } = `${text}`;
-    if (length > maxInlineEncodeLength) return this.#other(text);
+    if (length >= minPlatformLength) return this.#longText(text, length);
     this.#reserve(2 + length);
     const bytes = this.#bytes;
     let at = this.#at;
@@ -170,6 +169,16 @@ export class PlainEncoder {
       bytes[at++] = unit;
     }
     this.#at = at;
+  }
+
+  #longText(text: string, length: number): void {
+    const start = this.#at;
+    this.#size(length, 0xd9);
+    if (writeAscii(text, new Uint8Array(this.#buffer, this.#at, length))) this.#at += length;
+    else {
+      this.#at = start;
+      this.#other(text);
+    }
   }
 
   #number(value: number): void {
@@ -221,24 +230,24 @@ export class PlainEncoder {
   }
 
   #binary(value: Uint8Array): void {
-    const { length } = value;
+    this.#size(value.length, 0xc4);
+    this.#bytes.set(value, this.#at);
+    this.#at += value.length;
+  }
+
+  /** Writes a header, and reserves its `length` bytes. `short` is the type byte of the 8-bit form. */
+  #size(length: number, short: number): void {
     this.#reserve(5 + length);
     const bytes = this.#bytes;
     if (length < 0x100) {
-      bytes[this.#at] = 0xc4;
+      bytes[this.#at] = short;
       bytes[this.#at + 1] = length;
       this.#at += 2;
     } else if (length < 0x10000) {
-      bytes[this.#at] = 0xc5;
+      bytes[this.#at] = short + 1;
       this.#view.setUint16(this.#at + 1, length);
       this.#at += 3;
-    } else {
-      bytes[this.#at] = 0xc6;
-      this.#view.setUint32(this.#at + 1, length);
-      this.#at += 5;
-    }
-    bytes.set(value, this.#at);
-    this.#at += length;
+    } else this.#word(short + 2, length);
   }
 
   #other(value: unknown): void {
@@ -450,7 +459,11 @@ export class PlainDecoder {
   }
 
   #text(length: number): string {
-    return textOf(this.#bytes, this.#skip(length), length);
+    const bytes = this.#bytes;
+    const start = this.#skip(length);
+    if (length < minPlatformLength) return textOf(bytes, start, length);
+    return readAscii(new Uint8Array(bytes.buffer, bytes.byteOffset + start, length)) ??
+      textOf(bytes, start, length);
   }
 
   #binary(length: number): Uint8Array {
