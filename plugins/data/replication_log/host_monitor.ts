@@ -18,11 +18,14 @@ import { baseFormat } from "../../shared/node/cluster_format.ts";
 import type { Channel } from "./channel.ts";
 import { type LogConfig, sharedFormat } from "./config.ts";
 import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
+import { PingSchedule, rareTicks } from "./ping_schedule.ts";
 
 /** The frame type of pings. As a request, it is the question of a stopping node. */
 export const statusType: number = messageTypes["shards.status"];
 /** How long a host is still tracked after the last question about it or message from it, in ms. */
 const interestMs = 5000;
+/** The first release that may ping rarely, and understands alerts. */
+const alertingRelease = 6;
 
 const statusSchema = z.lazy(() =>
   z.object({
@@ -38,6 +41,10 @@ interface Tracked {
   askedMs: number;
   /** When it was last heard, or when tracking began. */
   heardMs: number;
+  /** Since when its silence counts. Infinite while it is not watched. */
+  watchedSinceMs: number;
+  /** True if the other hosts know of its present silence. */
+  isReported: boolean;
   /** Undefined before the first status. */
   logs: ReadonlyMap<string, OwnState> | undefined;
   release?: number;
@@ -54,6 +61,7 @@ interface Tracked {
 /** The dependencies of {@linkcode HostMonitor}. */
 export interface MonitorDependencies {
   readonly host: Host;
+  readonly self: string;
   readonly policy: Policy;
   readonly channel: Channel;
   readonly config: LogConfig;
@@ -71,12 +79,14 @@ export class HostMonitor implements Disposable {
   readonly #owned = new DisposableStack();
   #tickMs: number;
   readonly #status: OwnStatus;
+  readonly #schedule: PingSchedule;
   #isAnnouncing = false;
 
   constructor(dependencies: MonitorDependencies) {
     this.#dependencies = dependencies;
     const { host, channel, answer } = dependencies;
     this.#status = new OwnStatus(dependencies.hosted);
+    this.#schedule = new PingSchedule(dependencies.self);
     this.#tickMs = host.now();
     this.#owned.use(
       channel.handle(statusType, (link, _name, body) => this.#receive(link, body), answer),
@@ -130,6 +140,11 @@ export class HostMonitor implements Disposable {
     return this.#tracked.get(node)?.versions?.get(log) ?? 0;
   }
 
+  /** Notes that work waits for a host. */
+  watch(node: string): void {
+    this.#schedule.watch(node);
+  }
+
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
     const it = this.#tracked.get(node);
@@ -155,15 +170,26 @@ export class HostMonitor implements Disposable {
     // A pause of this process does not count as silence of the other hosts.
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
     this.#tickMs = nowMs;
-    let ping: Uint8Array | undefined;
+    const asked: [string, Tracked][] = [];
     for (const [node, it] of this.#tracked) {
       it.heardMs = Math.min(nowMs, it.heardMs + stalledMs);
-      if (nowMs - it.askedMs - stalledMs <= interestMs) {
-        ping ??= this.#status.periodicPing();
+      it.watchedSinceMs += stalledMs;
+      if (nowMs - it.askedMs - stalledMs <= interestMs) asked.push([node, it]);
+      else if (nowMs - it.heardMs > config.failureTimeout) this.#tracked.delete(node);
+    }
+    if (asked.length === 0) return;
+    this.#schedule.tick(
+      asked.filter(([, it]) => !it.isDown && takesAlerts(it)).map(([node]) => node),
+    );
+    const ping = this.#status.periodicPing();
+    for (const [node, it] of asked) {
+      if (nowMs - it.heardMs > (rareTicks + 2) * periodMs) this.#schedule.watch(node);
+      if (this.#schedule.isDue(node)) {
         // Release 4 knows no checksums.
         this.#send(node, (it.release ?? 0) >= sharedFormat ? ping : this.#status.encode(true));
-        if (nowMs - it.heardMs > config.failureTimeout) this.#setDown(node, true);
-      } else if (nowMs - it.heardMs > config.failureTimeout) this.#tracked.delete(node);
+      }
+      if (this.#schedule.isWatched(node)) this.#judge(node, it, periodMs);
+      else it.watchedSinceMs = Infinity;
     }
   }
 
@@ -171,10 +197,43 @@ export class HostMonitor implements Disposable {
     this.#owned.dispose();
   }
 
+  #judge(node: string, it: Tracked, periodMs: number): void {
+    const { failureTimeout } = this.#dependencies.config;
+    const nowMs = this.#tickMs;
+    it.watchedSinceMs = Math.min(it.watchedSinceMs, nowMs);
+    // The host may not watch this node in turn.
+    if (nowMs - it.heardMs > 1.5 * periodMs && takesAlerts(it)) this.#askForStatus(node);
+    const silentMs = nowMs - Math.max(it.heardMs, it.watchedSinceMs);
+    const isSuspect = silentMs > failureTimeout / 2;
+    if (isSuspect && !it.isReported && this.#schedule.isNeighbour(node)) {
+      for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
+    }
+    it.isReported = isSuspect;
+    if (silentMs > failureTimeout) this.#setDown(node, true);
+  }
+
+  /** Gives a host that an observer has found silent the rest of the timeout to answer. */
+  #takeAlert(observer: string, node: string): void {
+    const { host, config } = this.#dependencies;
+    const it = this.#tracked.get(node);
+    const isOfHost = (this.#tracked.get(observer)?.logs?.size ?? 0) > 0;
+    if (it === undefined || !isOfHost) return;
+    this.#schedule.watch(node);
+    if (it.watchedSinceMs !== Infinity) return;
+    it.watchedSinceMs = host.now() - config.failureTimeout / 2;
+    this.#askForStatus(node);
+  }
+
+  #askForStatus(node: string): void {
+    this.#send(node, encode({ repeat: true }));
+  }
+
   #track(node: string, nowMs: number): Tracked {
     return this.#tracked.getOrInsertComputed(node, () => ({
       askedMs: -Infinity,
       heardMs: nowMs,
+      watchedSinceMs: nowMs,
+      isReported: false,
       logs: undefined,
       isDown: false,
       isSilent: false,
@@ -197,10 +256,11 @@ export class HostMonitor implements Disposable {
   #receive(link: PeerLink, body: Uint8Array): void {
     const node = link.peer.id;
     if (this.#takeRepeat(node, crc32(body))) return;
-    const message = decode(body) as { checksum?: unknown; repeat?: unknown };
+    const message = decode(body) as Readonly<Record<string, unknown>>;
     if (message.repeat === true) this.#send(node, this.#status.encode(true));
+    else if (typeof message.silent === "string") this.#takeAlert(node, message.silent);
     else if (message.checksum === undefined) this.#read(link, message, crc32(body));
-    else if (!this.#takeRepeat(node, message.checksum)) this.#send(node, encode({ repeat: true }));
+    else if (!this.#takeRepeat(node, message.checksum)) this.#askForStatus(node);
   }
 
   /** Handles a ping that says the same as the last one. Returns false for any other checksum. */
@@ -242,4 +302,8 @@ export class HostMonitor implements Disposable {
     if (before === undefined) changed();
     else differing.forEach((name) => changed(name));
   }
+}
+
+function takesAlerts({ release = 0 }: Tracked): boolean {
+  return release >= alertingRelease;
 }

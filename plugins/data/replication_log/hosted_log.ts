@@ -73,7 +73,10 @@ export class LogHost implements HostedLog, LogContext {
     const { name, shards } = definition;
     const planLater = (shard?: Shard) => this.planLater(shard);
     const self = dependencies.self.node;
-    const canSend = (node: string) => channel.canSend(node) && !hosts.isOutdated(node);
+    const canSend = (node: string): boolean => {
+      dependencies.monitor.watch(node);
+      return channel.canSend(node) && !hosts.isOutdated(node);
+    };
     this.replicator = new Replicator({
       host,
       self,

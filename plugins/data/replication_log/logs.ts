@@ -131,6 +131,7 @@ export class Logs implements AsyncDisposable {
     const answer = () => encode({ ...this.jointStop.answer(), transfers: this.transfers.own() });
     const monitor = new HostMonitor({
       host,
+      self: dependencies.identity.self.id,
       policy,
       channel,
       config,
