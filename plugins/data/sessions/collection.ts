@@ -7,8 +7,14 @@ import type {
 } from "../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
-import type { OpenClient } from "./data/client.ts";
-import { entryOf, listSessions, queryOf, totalOf } from "./data/listing.ts";
+import type { TypeShards } from "../../shared/backup/shard_requests.ts";
+import {
+  ownQuery,
+  type QueryAdmission,
+  type QueryRequest,
+} from "../../shared/queries/query_admission.ts";
+import { defaultTimeoutMs, type OpenClient } from "./data/client.ts";
+import { type AdmitRound, entryOf, listSessions, queryOf, totalOf } from "./data/listing.ts";
 import { inVersion } from "./data/state_conversion.ts";
 
 const keyPart = {
@@ -27,21 +33,36 @@ const listRules: OptionRules<SessionListOptions> = {
 };
 
 /** See `Node.sessions`. */
-export function collectionOf(open: OpenClient, definition: SessionDefinition): SessionCollection {
-  const shardsFor = ({ timeout, signal }: SessionQueryOptions) =>
-    open(definition.name, {
-      signal,
-      timeoutMs: timeout === undefined ? undefined : parseDuration(timeout),
-    });
+export function collectionOf(
+  open: OpenClient,
+  admission: QueryAdmission,
+  definition: SessionDefinition,
+): SessionCollection {
+  const { name } = definition;
+  const requestFor = (
+    what: string,
+    { timeout, signal }: SessionQueryOptions,
+    isContinued = false,
+  ) =>
+    ownQuery(`${what} of ${name}`, parseDuration(timeout ?? defaultTimeoutMs), signal, isContinued);
+  const shardsFor = (query: QueryRequest, timeoutMs = query.timeoutMs) =>
+    open(name, { signal: query.signal, timeoutMs, query });
+  const run = <T>(query: QueryRequest, ask: (shards: TypeShards) => Promise<T>): Promise<T> =>
+    admission.run(query, async ({ leftMs }) => await ask(await shardsFor(query, leftMs)));
   const total = (method: string, of: "sessions" | "bytes") => async (options = {}) => {
     validateStrictly(method, options, queryRules);
-    return await totalOf(await shardsFor(options), of);
+    return await run(requestFor("totals", options), (shards) => totalOf(shards, of));
   };
   async function* list(options: SessionListOptions = {}) {
     validateStrictly("list", options, listRules);
-    const shards = await shardsFor(options);
+    let request = requestFor("listings", options);
+    const shards = await shardsFor(request);
+    const admit: AdmitRound = async (round) => {
+      await run(request, round);
+      request = requestFor("listings", options, true);
+    };
     const { stateVersion = 1 } = definition.session;
-    for await (const batch of listSessions(shards, { ...queryOf(options), stateVersion })) {
+    for await (const batch of listSessions(shards, { ...queryOf(options), stateVersion }, admit)) {
       const sessions = await inVersion(shards, stateVersion, batch);
       for (const session of sessions) yield entryOf(definition, session);
     }

@@ -16,13 +16,15 @@ const adminTimeoutMs = 15_000;
 export function dataHandler(dependencies: ServerDependencies): MessageHandler {
   return {
     request(exchange, _fields, body) {
-      answer(dependencies, exchange.link.peer, isAssembled(body) ? body : new Uint8Array(body))
+      const closed = new AbortController();
+      const owned = isAssembled(body) ? body : new Uint8Array(body);
+      answer(dependencies, exchange.link.peer, owned, closed.signal)
         .then(async (response) => {
           while (exchange.link.full) await exchange.link.writable(undefined, response.length);
           exchange.respond(response);
         })
         .catch((error) => exchange.fail(encodeFailure(failureOf(error, "the request failed"))));
-      return { item() {}, end() {}, writable() {}, closed() {} };
+      return { item() {}, end() {}, writable() {}, closed: () => closed.abort() };
     },
   };
 }

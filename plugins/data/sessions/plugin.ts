@@ -18,6 +18,7 @@ import { sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { QueryAdmission } from "../../shared/queries/query_admission.ts";
 import { checkHandlers } from "./check_handlers.ts";
 import { sessionClients } from "./client.ts";
 import { shardOpener } from "./data/client.ts";
@@ -58,8 +59,8 @@ const plugin: Plugin<Sessions> = definePlugin({
   async setup(scope): Promise<Sessions> {
     const { needs, host, signal, contribute } = scope;
     const { services, log, identity, policy } = needs;
-    const answerLocally = async (body: Uint8Array): Promise<Uint8Array> =>
-      await (server.current ?? await server.get()).answer(body);
+    const answerLocally = async (body: Uint8Array, ended: AbortSignal): Promise<Uint8Array> =>
+      await (server.current ?? await server.get()).answer(body, ended);
     const open = shardOpener({ ...needs, host, signal, answerLocally });
     const server = await deferOnClient(
       scope,
@@ -67,7 +68,8 @@ const plugin: Plugin<Sessions> = definePlugin({
       serverModule,
       (it) => it.startServer(scope, open),
     );
-    const indexes = new IndexClient({ host, log, open, signal });
+    const admission = new QueryAdmission(host);
+    const indexes = new IndexClient({ host, log, open, admission, signal });
     contribute(sessionShards, open);
     contribute(
       engineHosts,
@@ -86,7 +88,7 @@ const plugin: Plugin<Sessions> = definePlugin({
         );
       },
       session: sessionClients(services),
-      collection: (definition) => collectionOf(open, definition),
+      collection: (definition) => collectionOf(open, admission, definition),
       query: (definition, name, conditions) => indexes.query(definition, name, conditions),
     };
   },

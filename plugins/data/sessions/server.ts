@@ -9,6 +9,7 @@ import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { isRunning } from "../../shared/backup/shard_requests.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { QueryScheduler } from "../../shared/queries/query_scheduler.ts";
 import type { OpenClient } from "./data/client.ts";
 import { lossRoutes } from "./data/losses.ts";
 import { answer } from "./data/server.ts";
@@ -24,7 +25,7 @@ import { migrationRoutes } from "./schema/routes.ts";
 export interface SessionServer {
   readonly hosting: SessionHost;
   /** Answers this node's own request for data. */
-  answer(body: Uint8Array): Promise<Uint8Array>;
+  answer(body: Uint8Array, signal: AbortSignal): Promise<Uint8Array>;
 }
 
 /** Starts the part. */
@@ -35,6 +36,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
     const { cluster, type, id } = identity.self;
     return { cluster, type, id };
   };
+  const queries = new QueryScheduler(host);
   const hosting: SessionHost = own(
     new SessionHost({
       host,
@@ -42,6 +44,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
       log,
       databases,
       self,
+      queries,
       suspects: needs.suspects,
       memoryLimitBytes: needs.settings?.memoryLimitBytes,
       receivers: needs.receivers,
@@ -54,7 +57,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
       openIndexHosts: open,
     }),
   );
-  const access = { ...needs, host, signal, hosting };
+  const access = { ...needs, host, signal, hosting, queries };
   own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(access)));
   contribute(adminRoutes, dataRoutes(open, () => host.id()));
   contribute(adminRoutes, indexRoutes({ host, log, open }));
@@ -76,5 +79,5 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
   contribute(metricFamilies, diskMetric(() => hosting.diskBytes));
   contribute(metricFamilies, conversionMetric(() => hosting.shardsToConvert));
   for (const family of sessionMetrics(statistics)) contribute(metricFamilies, family);
-  return { hosting, answer: (body) => answer(access, identity.self, body) };
+  return { hosting, answer: (body, ended) => answer(access, identity.self, body, ended) };
 }

@@ -8,11 +8,18 @@ import type {
 import type { RunState, WorkflowStatus } from "../../../core/contracts/workflows.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { EngineClient, type RequestAnswer, type RequestInput } from "../../shared/shards/client.ts";
+import {
+  EngineClient,
+  type RequestAnswer,
+  type RequestInput,
+  requestMs,
+} from "../../shared/shards/client.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import { parseDuration } from "../../../core/kernel/config.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";
 import type { RequiredFormat } from "../../shared/shards/outbox.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
+import { ownQuery, QueryAdmission } from "../../shared/queries/query_admission.ts";
 import { numberAt } from "./bulk_wire.ts";
 import { defaultShards, wholeShardKeyOf } from "./shard_keys.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";
@@ -49,12 +56,14 @@ export class Connection {
   readonly #logs: Iterable<ReplicationLog>;
   /** The format that the cluster is known to have. */
   #format = 0;
+  readonly #admission: QueryAdmission;
   readonly #clients = new Map<string, EngineClient<Requests>>();
 
   constructor(host: Host, { sessions, upgrades, logs }: Providers, signal: AbortSignal) {
     this.#upgrades = upgrades;
     this.#logs = logs;
     this.host = host;
+    this.#admission = new QueryAdmission(host);
     this.signal = signal;
     this.#sessions = sessions;
   }
@@ -129,8 +138,10 @@ export class Connection {
     options?: SessionCallOptions,
     bounds?: readonly number[],
   ): Promise<{ runs: RunHeader[]; next: string | undefined }> {
-    const page = (await this.#askAll(name, "list", query, options)).flat()
-      .sort((a, b) => a[0] < b[0] ? -1 : 1).slice(0, query.limit);
+    const page =
+      (await this.#askAll(name, "list", query, options, bounds !== undefined || query.after !== ""))
+        .flat()
+        .sort((a, b) => a[0] < b[0] ? -1 : 1).slice(0, query.limit);
     const selected = page.filter(([position]) => {
       const number = numberAt(position);
       return bounds === undefined || number <= bounds[number % bounds.length];
@@ -138,16 +149,25 @@ export class Connection {
     return { runs: selected.map((it) => it[1]), next: page[query.limit - 1]?.[0] };
   }
 
-  /** Asks every shard, and returns the answers in the order of the shards. */
+  /**
+   * Asks every shard, and returns the answers in the order of the shards.
+   * @param isContinued see `ownQuery`.
+   */
   async #askAll<K extends "status" | "list">(
     name: string,
     request: K,
     input: RequestInput<Requests[K]>,
     options: SessionCallOptions | undefined,
+    isContinued = false,
   ): Promise<RequestAnswer<Requests[K]>[]> {
     const shards = await this.shardsOf(name, options);
     const ids = Array.from({ length: shards }, (_, shard) => wholeShardKeyOf(shard, shards));
-    return await Promise.all(ids.map((id) => this.ask({ name, id }, request, input, options)));
+    const timeoutMs = parseDuration(options?.timeout ?? requestMs);
+    const query = ownQuery(`listings of ${name}`, timeoutMs, options?.signal, isContinued);
+    return await this.#admission.run(query, ({ leftMs }) => {
+      const limited = { ...options, timeout: leftMs };
+      return Promise.all(ids.map((id) => this.ask({ name, id }, request, input, limited)));
+    });
   }
 
   #clientOf(workflow: string): EngineClient<Requests> {

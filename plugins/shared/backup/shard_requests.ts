@@ -187,6 +187,11 @@ export interface ShardsOptions {
   readonly timeoutMs?: number | undefined;
   /** True for a caller that retries by itself. */
   readonly isOnce?: boolean | undefined;
+  /**
+   * Set for a program's query, which fails early if a host is overloaded. `client` is the gateway's
+   * client for whom it asks.
+   */
+  readonly query?: { readonly client?: string | undefined } | undefined;
   /** The admin token on whose behalf this node asks, for the audit log. */
   readonly by?: string | undefined;
 }

@@ -101,6 +101,12 @@ export interface EngineShard extends ShardRows {
     call: SessionCallContext | undefined,
     decide: () => T,
   ): Promise<T>;
+  /**
+   * Reads many rows for a call, in turn with the host's other queries. Other calls may run first.
+   * @param kind see `QueryRequest.kind`.
+   * @throws as `QueryScheduler.run`.
+   */
+  query<T>(kind: string, call: SessionCallContext, read: () => T): Promise<Awaited<T>>;
   /** Waits briefly for prepared transactions, whose callers may already have been answered. */
   settled(): Promise<unknown>;
   /** Resolves when all writes so far are committed. */
@@ -189,6 +195,11 @@ export type HostEngine = <State>(
 
 /** The slot through which the sessions plugin hosts engines. */
 export const engineHosts: Slot<HostEngine> = slot("mycnet.engine_hosts");
+
+/** True for the requests with which engines list or count their rows. See `EngineShard.query`. */
+export function isQuery(method: string, input: unknown): boolean {
+  return method === "list" || (method === "bulk" && Object(input).action === "count");
+}
 
 /** Returns the error for an attempt to replace one row of an engine. */
 export function rowsAreLinked(type: string): MycnetError {

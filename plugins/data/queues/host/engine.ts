@@ -10,7 +10,7 @@ import { serviceName } from "../../../../core/kit/define_service.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { JobBatch } from "../../../shared/shards/jobs.ts";
-import type { EngineShard, ShardEngine } from "../../../shared/shards/engine.ts";
+import { type EngineShard, isQuery, type ShardEngine } from "../../../shared/shards/engine.ts";
 import type { OutcomeRequest } from "../../../shared/shards/watched_jobs.ts";
 import { queueFull } from "../wire.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
@@ -74,11 +74,10 @@ export class QueueEngine implements ShardEngine {
       throw new CallError("conflict", "all queues are paused by a restore", { remedy });
     }
     if (reads.includes(method)) await this.#shard.settled();
-    return await requests[method as keyof typeof requests](
-      this.#admitQueue(key),
-      input as never,
-      context,
-    );
+    const answer = (): unknown =>
+      requests[method as keyof typeof requests](this.#admitQueue(key), input as never, context);
+    if (!isQuery(method, input)) return await answer();
+    return await this.#shard.query(`listings of ${key}`, context, answer);
   }
 
   prefetch(method: string, input: unknown, name: string): Promise<unknown> | undefined {

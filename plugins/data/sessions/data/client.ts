@@ -35,7 +35,8 @@ import type {
 import type { DataRequest, DataResponse } from "./server.ts";
 import { needsNewerCode } from "./state_conversion.ts";
 
-const defaultTimeoutMs = 30_000;
+/** How long a request is retried by default, in ms. */
+export const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
 /** The requests that carry a backup's blocks. They must not delay calls or lease renewals. */
@@ -54,7 +55,7 @@ const lastConverters = new WeakMap<LogRoutes, string>();
 export interface ClientDependencies {
   readonly log: ReplicationLog;
   /** Answers a request for a shard that this node hosts. */
-  readonly answerLocally: (body: Uint8Array) => Promise<Uint8Array>;
+  readonly answerLocally: (body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array>;
   readonly host: Host;
   readonly identity: Identity;
   readonly messenger: Messenger;
@@ -203,6 +204,9 @@ class ShardClient implements TypeShards, IndexHosts {
         this.#checkWanted();
         if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
         if (statedReason(error) === "newer_state") throw error;
+        // A host refuses after half of the time, and a retry would then only add to its load.
+        const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
+        if (isShed && this.#options.query !== undefined) throw error;
         if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
         await backOff(host, retries, failures, signal);
         await askAll(shards, failures + 1);
@@ -265,7 +269,7 @@ class ShardClient implements TypeShards, IndexHosts {
     timeoutMs: number,
   ): Promise<readonly unknown[]> {
     this.#checkWanted();
-    const { by, signal } = this.#options;
+    const { by, query, signal } = this.#options;
     const ended = new AbortController();
     const end = (why: string): void => ended.abort(new Error(why));
     using _timer = this.#dependencies.host.after(timeoutMs, () => end("it did not respond"));
@@ -273,7 +277,10 @@ class ShardClient implements TypeShards, IndexHosts {
     using _watch = this.#routes.onChange(() => {
       if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
     });
-    const body = encode({ type: this.type, shards, ...request, by } satisfies DataRequest);
+    const client = query?.client?.slice(0, 512);
+    const body = encode(
+      { type: this.type, shards, ...request, by, timeoutMs, client } satisfies DataRequest,
+    );
     const priority = isBulk(request.request) ? "low" : "normal";
     const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;
     const sent = withoutCallContext(() => this.#deliver(owner, body, options));
@@ -295,7 +302,7 @@ class ShardClient implements TypeShards, IndexHosts {
     try {
       return await orAborted(
         owner === self.id
-          ? this.#dependencies.answerLocally(body)
+          ? this.#dependencies.answerLocally(body, options.signal)
           : messenger.request(owner, "sessions.data", body, options),
         options.signal,
       );

@@ -39,27 +39,31 @@ interface Cursor {
   readonly unread: { readonly order: string; readonly session: ListedSession }[];
 }
 
+/** Runs one round of requests of a listing, on the shards that it passes to it. */
+export type AdmitRound = (round: (shards: TypeShards) => Promise<void>) => Promise<void>;
+
 /** Yields sessions in batches. A key never changes its shard, so none is missed or repeated. */
 export async function* listSessions(
   shards: TypeShards,
   query: ListQuery,
+  admit: AdmitRound = (round) => round(shards),
 ): AsyncGenerator<ListedSession[]> {
   const { after } = query;
   const maxBytes = Math.ceil(roundBytes / Math.max(8, shards.all.length));
   const cursors = shards.all.map((shard): Cursor => (
     { shard, after, pages: 0, refillAt: 0, unread: [] }
   ));
-  const fetch = async (cursor: Cursor): Promise<void> => {
+  const fetch = async (from: TypeShards, cursor: Cursor): Promise<void> => {
     const limit = Math.min(maxPageSessions, firstPageSessions * 4 ** cursor.pages);
     const input = { ...query, after: cursor.after!, limit, maxBytes, isFirst: !cursor.pages++ };
-    const { sessions, next } = await shards.ask(cursor.shard, "list", input);
+    const { sessions, next } = await from.ask(cursor.shard, "list", input);
     for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });
     cursor.after = next;
     cursor.refillAt = sessions.length >> 1;
   };
   for (let open = cursors; open.length > 0;) {
     const low = open.filter((it) => it.unread.length <= it.refillAt);
-    await forEachConcurrently(low, concurrentShards, fetch);
+    await admit((from) => forEachConcurrently(low, concurrentShards, (it) => fetch(from, it)));
     open = open.filter((it) => it.after !== undefined);
     // Every shard has been read up to here.
     const bound = open.map((it) => keyOrder(it.after!)).sort().at(0);

@@ -11,6 +11,7 @@ import type { LiveList } from "../../../../core/kernel/plugin.ts";
 import { type ErrorReason, statedReason } from "../../../../core/kit/error_reason.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
+import type { QueryScheduler, RunQuery } from "../../../shared/queries/query_scheduler.ts";
 import type { HostedType } from "../host/hosted_type.ts";
 import type { SessionHost } from "../host/session_host.ts";
 import type { IndexRequests, IndexWrites } from "../indexes/requests.ts";
@@ -27,6 +28,7 @@ export interface ServerDependencies {
   readonly log: ReplicationLog;
   readonly databases: Databases;
   readonly policy: Policy;
+  readonly queries: QueryScheduler;
   readonly audits: LiveList<AuditSink>;
 }
 
@@ -47,6 +49,9 @@ const requestSchema = z.lazy(() =>
       .optional(),
     input: z.record(z.string(), z.unknown()).nullable(),
     by: z.string().max(255).optional(),
+    // Release 5 sends none, and gives up an attempt after this time.
+    timeoutMs: z.number().min(0).default(15_000),
+    client: z.string().max(512).optional(),
   })
 );
 
@@ -62,6 +67,10 @@ export interface DataRequest {
   readonly operation?: keyof IndexRequests | undefined;
   readonly input: unknown;
   readonly by?: string | undefined;
+  /** How long the sender waits for the answer. */
+  readonly timeoutMs?: number | undefined;
+  /** See `ShardsOptions.query`. */
+  readonly client?: string | undefined;
 }
 
 /** The result of each shard, or the first error. */
@@ -98,14 +107,18 @@ const audited: Partial<
   rebuild: ["write", "rebuilt an index"],
 };
 
-/** Answers an encoded request with an encoded response. It never rejects. */
+/**
+ * Answers an encoded request with an encoded response. It never rejects.
+ * @param signal aborts when the sender has given up, which ends a query.
+ */
 export async function answer(
   dependencies: ServerDependencies,
   from: Principal,
   body: Uint8Array,
+  signal: AbortSignal,
 ): Promise<Uint8Array> {
   try {
-    return encode({ results: await resultsOf(dependencies, from, body) });
+    return encode({ results: await resultsOf(dependencies, from, body, signal) });
   } catch (error) {
     const { remedy } = partsOf(error, "remedy");
     return encode({
@@ -121,9 +134,10 @@ async function resultsOf(
   dependencies: ServerDependencies,
   from: Principal,
   body: Uint8Array,
+  signal: AbortSignal,
 ): Promise<unknown[]> {
   const parsed = requestSchema.parse(decodeViews(body));
-  const { type, shards, request, operation = "status", input, by } = parsed;
+  const { type, shards, request, operation = "status", input, by, timeoutMs, client } = parsed;
   const isOfHost = isHostsCheck(dependencies, from, parsed);
   if (!isOfHost) authorize(dependencies.policy, from, { ...parsed, operation });
   if (request === "list") pageSchema.parse(input);
@@ -141,13 +155,18 @@ async function resultsOf(
     const line = { node: from.id, type: from.type, act, what: `sessions/${type}${key}`, reason };
     for (const audit of dependencies.audits) audit.note({ ...line, allowed: true, token: by });
   }
+  const runQuery: RunQuery = (kind, query) =>
+    dependencies.queries.run(
+      { kind, caller: from.id, client: client ?? by, timeoutMs, signal },
+      query,
+    );
   if (request === "index") {
-    const target = { shared: hosted.indexes, primaries, from: from.id };
+    const target = { shared: hosted.indexes, primaries, from: from.id, runQuery };
     const handler = isWrite(operation) ? indexWrites[operation] : indexReads[operation];
     return [await handler(target, input as never)];
   }
   return await Promise.all(
-    primaries.map(async (it) => await handlers[request](it, input as never)),
+    primaries.map(async (it) => await handlers[request](it, input as never, runQuery)),
   );
 }
 

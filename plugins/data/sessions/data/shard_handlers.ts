@@ -1,13 +1,18 @@
 /** The common types of the code that answers requests on a shard's primary. */
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { InputOf, ResultOf, ShardRequests } from "../../../shared/backup/shard_requests.ts";
+import type { RunQuery } from "../../../shared/queries/query_scheduler.ts";
 import { restoreProblem } from "../host/restore_state.ts";
 import type { Eventual } from "../host/session_type.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 
 /** The handlers of some requests. */
 export type ShardHandlers<Names extends keyof ShardRequests> = {
-  readonly [R in Names]: (primary: Primary, input: InputOf<R>) => Eventual<ResultOf<R>>;
+  readonly [R in Names]: (
+    primary: Primary,
+    input: InputOf<R>,
+    runQuery: RunQuery,
+  ) => Eventual<ResultOf<R>>;
 };
 
 /** @throws `unavailable` if the shard is moving, or being restored or repaired. */

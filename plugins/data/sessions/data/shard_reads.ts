@@ -2,8 +2,7 @@
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
-import type { ListedSession, PageQuery } from "../../../shared/backup/shard_requests.ts";
-import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
+import type { ListedSession, PageQuery, ResultOf } from "../../../shared/backup/shard_requests.ts";
 import { byOrder, type LiveRow, recordRows, sortable } from "../../shard_store/row_order.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import type { ShardCopy } from "../../shard_store/shard_copy.ts";
@@ -15,6 +14,8 @@ import { cannotMigrate } from "./state_conversion.ts";
 
 /** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
 const outcomesMs = 5000;
+/** About how long the database takes for one part of a total, in ms. */
+const totalPartMs = 1;
 
 /** The requests that only read. */
 export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list" | "get"> = {
@@ -25,54 +26,28 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
     return engine?.isEmpty() ?? term.copy.scan(recordRows).next().done === true;
   },
 
-  async total(primary, { of }) {
-    const { type, term: { copy } } = primary;
-    await untilCurrent(primary);
-    const parts = of === "bytes"
-      ? copy.totals("size", ["", "~"])
-      : copy.totals("count", recordRows);
-    let total = 0;
-    for await (const part of parts) {
-      total += part;
-      await yieldToEventLoop(type.host);
-      checkServing(primary);
-    }
-    return total;
-  },
+  total: (primary, { of }, runQuery) =>
+    runQuery(`totals of ${primary.type.name}`, async (step) => {
+      const { copy } = primary.term;
+      await untilCurrent(primary);
+      const parts = of === "bytes"
+        ? copy.totals("size", ["", "~"])
+        : copy.totals("count", recordRows);
+      let total = 0;
+      for await (const part of parts) {
+        total += part;
+        await step(() => checkServing(primary), totalPartMs);
+      }
+      return total;
+    }),
 
-  async list(primary, query) {
-    const { type, term } = primary;
-    await term.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
-    // Later pages need no confirmation: a later term has all that the first page's term had.
-    if (query.isFirst) await untilCurrent(primary);
-    checkServing(primary);
-    const { rows, hasMore } = recordsAfter(term.copy, query);
-    const time = type.host.wallTime();
-    const migrates = query.states === "migrated" &&
-      (query.stateVersion ?? type.stateVersion) === type.stateVersion;
-    const sessions: ListedSession[] = [];
-    for (const row of rows) {
-      const record = viewRecord(row.value);
-      const shown = query.hasLateTimer
-        ? record.timers.filter((it) => it[1] <= time || it[4] > 0 || isParked(it))
-        : record.timers;
-      if (query.hasLateTimer && shown.length === 0) continue;
-      const key = sessionOfRow(row.key)!;
-      const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
-      const { stateVersion, state } = migrates && type.isOlder(record)
-        ? await inCleanContext(() => type.migrate(key, record)).catch((error) =>
-          Promise.reject(cannotMigrate(type.name, key, error))
-        )
-        : record;
-      const [bytes, changedAt] = [record.state.length, record.changedAt ?? 0];
-      sessions.push(
-        query.states === "none"
-          ? [key, bytes, changedAt, timers, stateVersion]
-          : [key, bytes, changedAt, timers, stateVersion, state],
-      );
-    }
-    return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };
-  },
+  list: (primary, query, runQuery) =>
+    runQuery(`listings of ${primary.type.name}`, async (step) => {
+      await primary.term.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
+      // Later pages need no confirmation: a later term has all that the first page's term had.
+      if (query.isFirst) await untilCurrent(primary);
+      return await step(() => listPage(primary, query));
+    }),
 
   async get(primary, { key }) {
     await untilCurrent(primary);
@@ -80,6 +55,37 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
     return row === undefined ? null : imageOf(row, primary.term.copy);
   },
 };
+
+async function listPage(primary: Primary, query: PageQuery): Promise<ResultOf<"list">> {
+  const { type, term } = primary;
+  checkServing(primary);
+  const { rows, hasMore } = recordsAfter(term.copy, query);
+  const time = type.host.wallTime();
+  const migrates = query.states === "migrated" &&
+    (query.stateVersion ?? type.stateVersion) === type.stateVersion;
+  const sessions: ListedSession[] = [];
+  for (const row of rows) {
+    const record = viewRecord(row.value);
+    const shown = query.hasLateTimer
+      ? record.timers.filter((it) => it[1] <= time || it[4] > 0 || isParked(it))
+      : record.timers;
+    if (query.hasLateTimer && shown.length === 0) continue;
+    const key = sessionOfRow(row.key)!;
+    const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
+    const { stateVersion, state } = migrates && type.isOlder(record)
+      ? await inCleanContext(() => type.migrate(key, record)).catch((error) =>
+        Promise.reject(cannotMigrate(type.name, key, error))
+      )
+      : record;
+    const [bytes, changedAt] = [record.state.length, record.changedAt ?? 0];
+    sessions.push(
+      query.states === "none"
+        ? [key, bytes, changedAt, timers, stateVersion]
+        : [key, bytes, changedAt, timers, stateVersion, state],
+    );
+  }
+  return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };
+}
 
 /** Waits until the committed rows have every change that was answered before. */
 export async function untilCurrent(primary: Primary): Promise<void> {

@@ -26,6 +26,8 @@ import {
   type ShardEngine,
   type ShardRows,
 } from "../../../shared/shards/engine.ts";
+import type { QueryScheduler } from "../../../shared/queries/query_scheduler.ts";
+import { requestMs } from "../../../shared/shards/client.ts";
 import { recordRows } from "../../shard_store/row_order.ts";
 import type { PendingOutcomes } from "../participant/pending_outcomes.ts";
 import { receiptOf } from "./calls/calls.ts";
@@ -59,6 +61,7 @@ export class EngineRunner {
   readonly #outcomes: PendingOutcomes;
   readonly #subscriptions: Subscriptions;
   readonly #definition: EngineDefinition;
+  readonly #queries: QueryScheduler;
   readonly #ownWrites = new WeakSet<readonly Row[]>();
   /** By key, the turn of the latest call that waits for the disk, or behind one that does. */
   readonly #turns = new Map<string, Promise<unknown>>();
@@ -70,7 +73,9 @@ export class EngineRunner {
     outcomes: PendingOutcomes,
     subscriptions: Subscriptions,
     definition: EngineDefinition,
+    queries: QueryScheduler,
   ) {
+    this.#queries = queries;
     this.#type = type;
     this.#term = term;
     this.#outcomes = outcomes;
@@ -208,12 +213,29 @@ export class EngineRunner {
         const earlier = call && this.#storedResult(call);
         return earlier === undefined ? decide() : decode(earlier) as T;
       },
+      query: (kind, call, read) =>
+        this.#query(kind, call, () => {
+          signal.throwIfAborted();
+          return read();
+        }),
       get: (key) => rows.get(key),
       scan: (prefix, after, expected) => rows.scan(prefix, after, expected),
       write: (writes, call) => rows.write(writes, call),
       prefetch: (key) => rows.prefetch?.(key),
       prefetchRange: (after, expected) => rows.prefetchRange?.(after, expected),
     };
+  }
+
+  #query<T>(kind: string, call: SessionCallContext, read: () => T): Promise<Awaited<T>> {
+    const request = {
+      kind,
+      caller: call.caller.id,
+      client: call.metadata.client,
+      priority: call.ambient.priority,
+      timeoutMs: Math.min(call.deadline(), requestMs),
+      signal: call.signal,
+    };
+    return this.#queries.run(request, (step) => step(read));
   }
 
   #storedRows(signal: AbortSignal): ShardRows {

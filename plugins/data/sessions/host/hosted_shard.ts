@@ -6,6 +6,7 @@ import type {
 } from "../../../../core/contracts/replication_log.ts";
 import type { Deadlines } from "../../../../core/kit/time.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
+import type { QueryScheduler } from "../../../shared/queries/query_scheduler.ts";
 import { CutRows } from "../../shard_store/cuts/cut_rows.ts";
 import { bulkBlockOf } from "../../shard_store/replication/bulk_entry.ts";
 import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
@@ -36,6 +37,7 @@ export interface ShardDependencies
     TransactionDependencies,
     Pick<SchedulerDependencies, "type" | "counters" | "log" | "self" | "timerSlots" | "suspects"> {
   readonly deadlines: Deadlines;
+  readonly queries: QueryScheduler;
   /** Checks whether a backup or restore is still running. */
   readonly isRunning: (run: number) => Promise<boolean>;
   readonly engine?: EngineDefinition | undefined;
@@ -131,7 +133,14 @@ export class HostedShard implements ShardState {
     const scheduler = new Scheduler({ ...this.#dependencies, term, calls, subscriptions });
     const reads = new Reads(term, calls, participant);
     const engine = definition &&
-      new EngineRunner(type, term, participant.outcomes, subscriptions, definition);
+      new EngineRunner(
+        type,
+        term,
+        participant.outcomes,
+        subscriptions,
+        definition,
+        this.#dependencies.queries,
+      );
     const parts = {
       term,
       cut,

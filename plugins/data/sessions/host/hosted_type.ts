@@ -25,6 +25,7 @@ import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
 import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
+import type { QueryScheduler } from "../../../shared/queries/query_scheduler.ts";
 import type { ShardDatabase } from "../../shard_store/database/database.ts";
 import { DecryptedRows } from "../../shard_store/database/decrypted_rows.ts";
 import { encryptAll } from "../../shard_store/database/encryption.ts";
@@ -53,6 +54,7 @@ export interface HostedTypeDependencies extends TransactionDependencies, DeployC
   readonly database: () => ShardDatabase;
   readonly budget: RowBudget;
   readonly suspects: Suspects;
+  readonly queries: QueryScheduler;
   /** Called when a shard has changed. */
   readonly changed: (() => void) | undefined;
   readonly self: () => Principal;
@@ -115,6 +117,7 @@ export class HostedType implements AsyncDisposable {
       engine,
       self: node.self,
       suspects: node.suspects,
+      queries: node.queries,
       isRunning: node.isRunning,
       transactions: node.transactions,
       signal: node.signal,

@@ -15,6 +15,7 @@ import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
+import type { QueryScheduler } from "../../../shared/queries/query_scheduler.ts";
 import { compact } from "../../shard_store/database/compaction.ts";
 import { fileName, openInMemory, type ShardDatabase } from "../../shard_store/database/database.ts";
 import { DiskFile } from "../../shard_store/database/disk_file.ts";
@@ -42,6 +43,7 @@ export interface SessionHostDependencies extends TransactionDependencies, Deploy
   readonly databases: Databases;
   readonly receivers: Iterable<OutboxReceiver>;
   readonly suspects: Suspects;
+  readonly queries: QueryScheduler;
   /** See `Settings.memoryLimitBytes`. */
   readonly memoryLimitBytes?: number | undefined;
   readonly self: () => Principal;

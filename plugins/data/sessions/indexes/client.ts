@@ -24,13 +24,18 @@ import {
 } from "../../../../core/kit/options.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  ownQuery,
+  type QueryAdmission,
+  type QueryRequest,
+} from "../../../shared/queries/query_admission.ts";
 import { entryOf } from "../data/listing.ts";
 import { inVersion } from "../data/state_conversion.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { queryPage } from "./pages.ts";
 import type { EntriesInput, IndexHosts, OpenIndexHosts, PageInput } from "./requests.ts";
-import { specsOf } from "./spec.ts";
+import { labelOf, specsOf } from "./spec.ts";
 
 export const defaultLimit = 100;
 const defaultTimeoutMs = 30_000;
@@ -55,6 +60,7 @@ export interface IndexClientDependencies {
   readonly host: Host;
   readonly log: ReplicationLog;
   readonly open: OpenIndexHosts;
+  readonly admission: QueryAdmission;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
 }
@@ -85,15 +91,17 @@ export class IndexClient {
       throw invalidOption("index", `${definition.name} declares no index "${String(name)}"${hint}`);
     }
     const entries = entriesFor(definition.name, spec, conditions);
+    const label = labelOf(definition.name, spec);
     const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
       const input = pageInputOf(entries, options);
-      const hosts = await this.#open(definition, options);
-      const { sessions: stored, next } = await queryPage(hosts, input, spec.unique);
-      const sessions = await inVersion(hosts, spec.stateVersion, stored);
-      return {
-        items: sessions.map((it) => entryOf(definition, it)),
-        next: next && cursorOf(spec.signature, next),
-      };
+      return await this.#run(definition, `queries of ${label}`, options, async (hosts) => {
+        const { sessions: stored, next } = await queryPage(hosts, input, spec.unique);
+        const sessions = await inVersion(hosts, spec.stateVersion, stored);
+        return {
+          items: sessions.map((it) => entryOf(definition, it)),
+          next: next && cursorOf(spec.signature, next),
+        };
+      });
     };
     return {
       async page(options = {}) {
@@ -106,8 +114,12 @@ export class IndexClient {
       },
       count: async (options = {}) => {
         validateStrictly("count", options, countRules);
-        const hosts = await this.#open(definition, options);
-        const answers = await hosts.askHosts(hosts.all, "count", () => entries);
+        const answers = await this.#run(
+          definition,
+          `counts of ${label}`,
+          options,
+          (hosts) => hosts.askHosts(hosts.all, "count", () => entries),
+        );
         return answers.reduce((sum, it) => sum + it.result, 0);
       },
       watch: (options = {}) => {
@@ -117,17 +129,28 @@ export class IndexClient {
     };
   }
 
-  /** Waits for the type's first host, because the programs of a new cluster start in any order. */
-  async #open(
+  /** Runs a query once it is admitted. */
+  #run<T>(
     { name }: SessionDefinition,
+    kind: string,
     { timeout, signal }: SessionQueryOptions,
-  ): Promise<IndexHosts> {
+    ask: (hosts: IndexHosts) => Promise<T>,
+  ): Promise<T> {
+    const query = ownQuery(kind, parseDuration(timeout ?? defaultTimeoutMs), signal);
+    return this.#dependencies.admission.run(
+      query,
+      async ({ leftMs }) => await ask(await this.#open(name, query, leftMs)),
+    );
+  }
+
+  /** Waits for the type's first host, because the programs of a new cluster start in any order. */
+  async #open(name: string, query: QueryRequest, timeoutMs: number): Promise<IndexHosts> {
     const { host, open, signal: stopped } = this.#dependencies;
-    let timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
+    const { signal } = query;
     const untilMs = host.now() + timeoutMs;
     for (let failures = 0;; failures++) {
       try {
-        return await open(name, { signal, timeoutMs });
+        return await open(name, { signal, timeoutMs, query });
       } catch (error) {
         if (codeOf(error) !== "not_found" || host.now() >= untilMs) throw error;
       }

@@ -3,6 +3,7 @@ import { z } from "zod";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import type { RunQuery } from "../../../shared/queries/query_scheduler.ts";
 import { convertHere } from "../data/local_conversion.ts";
 import { checkServing } from "../data/shard_handlers.ts";
 import { recordRows } from "../../shard_store/row_order.ts";
@@ -35,6 +36,7 @@ export interface IndexTarget {
   readonly primaries: readonly Primary[];
   /** The id of the node that asks. */
   readonly from: string;
+  readonly runQuery: RunQuery;
 }
 
 type Handlers<Names extends keyof IndexRequests> = {
@@ -46,17 +48,23 @@ const pageSchema = z.lazy(() => z.object({ limit: z.int().min(1).max(indexLimits
 
 /** The handlers of the requests that only read. */
 export const indexReads: Handlers<keyof IndexReads> = {
-  async page({ shared, primaries, from }, input) {
+  async page({ shared, primaries, from, runQuery }, input) {
     pageSchema.parse(input);
-    const watched = input.watch && shared.watchers.register(from, input);
-    const page = await readPage(primaries, input);
-    if (watched === undefined) return page;
-    const isFull = page.hasMore && page.items.length === input.limit;
-    if (isFull) watched.narrow(page.items.at(-1)![0]);
-    return { ...page, instance: watched.instance };
+    return await runQuery(`queries of ${labelOf(shared.type.name, input)}`, async (step) => {
+      const watched = input.watch && shared.watchers.register(from, input);
+      const page = await readPage(primaries, input, step);
+      if (watched === undefined) return page;
+      const isFull = page.hasMore && page.items.length === input.limit;
+      if (isFull) watched.narrow(page.items.at(-1)![0]);
+      return { ...page, instance: watched.instance };
+    });
   },
 
-  count: ({ primaries }, input) => countEntries(primaries, input),
+  count: ({ shared, primaries, runQuery }, input) =>
+    runQuery(
+      `counts of ${labelOf(shared.type.name, input)}`,
+      (step) => countEntries(primaries, input, step),
+    ),
 
   changes: ({ shared, from }, input) => shared.watchers.poll(from, input),
 

@@ -3,8 +3,8 @@ import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions"
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import type { QueryStep } from "../../../shared/queries/query_scheduler.ts";
 import { checkServing } from "../data/shard_handlers.ts";
 import { needsNewerCode } from "../data/state_conversion.ts";
 import { type LiveRow, type RowRange, sortable } from "../../shard_store/row_order.ts";
@@ -24,7 +24,7 @@ const pageBytes = 4 * 1024 * 1024;
 const outcomesMs = 5000;
 /** The most sessions that are read ahead, since each may have a megabyte. */
 const maxPrefetched = 64;
-/** The entries that a count reads without a pause. */
+/** The entries that a count reads in one step. */
 const countedRows = 2048;
 
 /** One shard's part of a query. */
@@ -145,13 +145,25 @@ function checkUnchanged({ primary, index, within }: Part): void {
 }
 
 /** Returns the first sessions of some shards. */
-export async function readPage(primaries: readonly Primary[], input: PageInput): Promise<HostPage> {
+export async function readPage(
+  primaries: readonly Primary[],
+  input: PageInput,
+  step: QueryStep,
+): Promise<HostPage> {
   const parts = primaries.map((it) => partOf(it, input));
   // The disk is read while the backups confirm, and again only if a shard has changed meanwhile.
-  const [early] = await Promise.all([prefetchPage(parts, input), untilCurrent(parts, input.term)]);
-  parts.forEach(checkUnchanged);
-  const isCurrent = parts.every((it, at) => it.primary.term.copy.applied === early.applied[at]);
-  const found = isCurrent ? early.found : firstEntries(parts, input);
+  const [early] = await Promise.all([
+    prefetchPage(parts, input, step),
+    untilCurrent(parts, input.term),
+  ]);
+  return await step(() => {
+    parts.forEach(checkUnchanged);
+    const isCurrent = parts.every((it, at) => it.primary.term.copy.applied === early.applied[at]);
+    return pageOf(isCurrent ? early.found : firstEntries(parts, input), input);
+  });
+}
+
+function pageOf(found: readonly Found[], input: PageInput): HostPage {
   const items: HostPage["items"][number][] = [];
   let bytes = 0;
   for (const { primary, position } of found) {
@@ -166,18 +178,22 @@ export async function readPage(primaries: readonly Primary[], input: PageInput):
 async function prefetchPage(
   parts: readonly Part[],
   input: PageInput,
+  step: QueryStep,
 ): Promise<{ found: Found[]; applied: number[] }> {
   await Promise.all(
     parts.map((it) => it.primary.term.copy.prefetchGroup(it.range, input.isBackward)),
   );
-  const found = firstEntries(parts, input);
-  const applied = parts.map((it) => it.primary.term.copy.applied);
-  await Promise.all(
-    found.slice(0, Math.min(input.limit, maxPrefetched)).map((it) => {
-      return it.primary.term.copy.prefetch(recordRow(sessionIn(it.position)));
-    }),
-  );
-  return { found, applied };
+  return await step(async () => {
+    parts.forEach(checkUnchanged);
+    const found = firstEntries(parts, input);
+    const applied = parts.map((it) => it.primary.term.copy.applied);
+    await Promise.all(
+      found.slice(0, Math.min(input.limit, maxPrefetched)).map((it) => {
+        return it.primary.term.copy.prefetch(recordRow(sessionIn(it.position)));
+      }),
+    );
+    return { found, applied };
+  });
 }
 
 /** Merges the entries of the shards, up to one more than a page. */
@@ -224,27 +240,33 @@ function listedSession({ type, term }: Primary, key: string, name: string): List
 export async function countEntries(
   primaries: readonly Primary[],
   input: EntriesInput,
+  step: QueryStep,
 ): Promise<number> {
   const parts = primaries.map((it) => partOf(it, input));
   const reads = parts.map((it) => it.primary.term.copy.prefetchGroup(it.range, false));
   await Promise.all([...reads, untilCurrent(parts, input.term)]);
   let total = 0;
-  let unpaused = 0;
   for (const part of parts) {
-    const { type, term: { copy } } = part.primary;
-    for (let after = part.range[0], count = countedRows; count === countedRows;) {
-      checkUnchanged(part);
-      count = 0;
-      for (const row of copy.scan([after, part.range[1]], countedRows).take(countedRows)) {
-        after = row.key;
-        count++;
-        if (isVisible(row.value, part.within)) total++;
-      }
-      unpaused += count;
-      if (unpaused < countedRows) continue;
-      unpaused = 0;
-      await Promise.all([yieldToEventLoop(type.host), copy.prefetchRange(after, countedRows)]);
+    for (let after = part.range[0];;) {
+      const { count, next } = await step(() => countSome(part, after));
+      total += count;
+      if (next === undefined) break;
+      after = next;
+      await part.primary.term.copy.prefetchRange(after, countedRows);
     }
   }
   return total;
+}
+
+/** Counts a shard's next entries. `next` is set if more may follow. */
+function countSome(part: Part, after: string): { count: number; next: string | undefined } {
+  checkUnchanged(part);
+  let count = 0;
+  let rows = 0;
+  for (const row of part.primary.term.copy.scan([after, part.range[1]], countedRows)) {
+    rows++;
+    if (isVisible(row.value, part.within)) count++;
+    if (rows === countedRows) return { count, next: row.key };
+  }
+  return { count, next: undefined };
 }

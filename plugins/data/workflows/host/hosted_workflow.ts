@@ -8,7 +8,12 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { markedKeyError } from "../../../../core/kit/marked_keys.ts";
 import { invalidOption } from "../../../../core/kit/options.ts";
-import type { EngineShard, HostEngine, ShardEngine } from "../../../shared/shards/engine.ts";
+import {
+  type EngineShard,
+  type HostEngine,
+  isQuery,
+  type ShardEngine,
+} from "../../../shared/shards/engine.ts";
 import { fromSessions, sumCounts } from "../connection.ts";
 import { codeVersionOf } from "../newer_host.ts";
 import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
@@ -281,6 +286,10 @@ export class HostedWorkflow implements WorkflowContext {
     };
     try {
       const caughtUp = deliveries.beforeRequest(call, runRequests.includes(method));
+      if (isQuery(method, input)) {
+        await caughtUp;
+        return await runs.shard.query(`listings of ${this.name}`, context, answer);
+      }
       if (caughtUp === undefined) return await answer();
       await caughtUp;
       return await runs.shard.load([], context, answer);

@@ -1,0 +1,43 @@
+/**
+ * An adaptive concurrency limit, in the manner of TCP Vegas (Brakmo and Peterson, 1995).
+ *
+ * Work that takes much longer than it does alone has been queued somewhere. By Little's law, its
+ * duration then falls in proportion to the concurrency, at the same throughput. Work that is slow
+ * in any case, as between datacenters, keeps the full limit.
+ */
+
+/** With two, one long piece of work does not hold up all others. */
+const minLimit = 2;
+const maxLimit = 1024;
+/** Work may be delayed by a quarter of its timeout, within these bounds, in ms. */
+const minDelayMs = 25;
+const maxDelayMs = 200;
+
+/** The limit for one kind of work. It starts at its maximum. */
+export class ConcurrencyLimit {
+  #limit = maxLimit;
+  /** The duration without queueing. */
+  #baseMs = Infinity;
+
+  get value(): number {
+    return this.#limit;
+  }
+
+  /** Records work that has succeeded. @param concurrency how many ran, including this one. */
+  recordSuccess(concurrency: number, tookMs: number, timeoutMs: number): void {
+    this.#baseMs = concurrency <= minLimit ? tookMs : Math.min(this.#baseMs, tookMs);
+    const allowedMs = this.#baseMs + Math.min(maxDelayMs, Math.max(minDelayMs, timeoutMs / 4));
+    const fitting = concurrency * allowedMs / tookMs;
+    if (tookMs > allowedMs) this.#lowerTo(fitting);
+    else if (fitting >= this.#limit + 1) this.#limit = Math.min(maxLimit, this.#limit + 1);
+  }
+
+  /** Records work that has started, and then failed because of overload. */
+  recordOverload(concurrency: number): void {
+    this.#lowerTo(concurrency / 2);
+  }
+
+  #lowerTo(limit: number): void {
+    this.#limit = Math.max(minLimit, Math.min(this.#limit, Math.floor(limit)));
+  }
+}
