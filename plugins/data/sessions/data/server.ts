@@ -102,6 +102,7 @@ const audited: Partial<
   clear: ["write", "restored a backup"],
   page: ["read", "queried an index"],
   count: ["read", "queried an index"],
+  resume: ["read", "queried an index"],
   check: ["read", "checked an index"],
   startDrop: ["write", "dropped an index"],
   rebuild: ["write", "rebuilt an index"],

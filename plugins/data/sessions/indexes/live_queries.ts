@@ -3,6 +3,9 @@
  *
  * Readers of the same query share it. A page is read only when a reader asks for a newer one than
  * the last, so a slow reader costs nothing and skips to the latest page.
+ *
+ * After a shard has moved, its new primary gets the queries in batches, and compares their pages
+ * with that shard. Only those that differ are read again.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import type { LogRoutes } from "../../../../core/contracts/replication_log.ts";
@@ -14,14 +17,23 @@ import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { statedReason } from "../../../../core/kit/error_reason.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
+import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { inVersion } from "../data/state_conversion.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
-import { fillPage, mergePages } from "./pages.ts";
-import type { OpenHosts, PageInput } from "./requests.ts";
+import { digestOf, fillPage, type MergedPage, mergePages } from "./pages.ts";
+import {
+  type IndexHosts,
+  type OpenHosts,
+  type PageInput,
+  type ResumedWatch,
+  resumedWatches,
+  type WatchInput,
+} from "./requests.ts";
 
-/** After a failover all pages are read again, which must leave room for other requests. */
+/** After a restore all pages are read again, which must leave room for other requests. */
 const concurrentReads = 16;
+const concurrentResumes = 8;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
 /** A type is `not_found` until its first host has started. */
 const mayStart = (error: unknown): boolean => hasTrait(error, "transient", "closed", "not_found");
@@ -42,6 +54,8 @@ export interface LiveDependencies {
 interface VersionedPage {
   readonly version: number;
   readonly sessions: readonly ListedSession[];
+  /** The page before its states were converted. */
+  readonly stored: MergedPage;
 }
 
 interface LiveQuery {
@@ -68,6 +82,8 @@ interface Feed {
   readonly closed: AbortController;
   /** The queries that the host may know. */
   readonly queries: Set<number>;
+  /** The shards for which it may watch them. */
+  readonly shards: Set<number>;
   readonly ended: number[];
   instance: string | undefined;
 }
@@ -80,6 +96,9 @@ export class LiveQueries {
   readonly #feeds = new Map<string, Feed>();
   /** By signature, so that an index which does not answer delays no other. */
   readonly #turns = new Map<string, Semaphore>();
+  /** The shards whose primaries may not know the queries. */
+  readonly #unwatched = new Set<number>();
+  #isResuming = false;
   #lastId = 0;
   #readers = 0;
   #placement: Disposable | undefined;
@@ -216,28 +235,69 @@ export class LiveQueries {
     const read = ++query.reads;
     const feeds = new Map<readonly number[], Feed>();
     const answers = await hosts.askHosts(hosts.all, "page", (shards, node) => {
-      const feed = this.#feedOf(node);
-      feed.queries.add(id);
+      const feed = this.#feedOf(node, shards);
       feeds.set(shards, feed);
-      return { ...query.input, watch: { feed: feed.id, id, read } };
+      return { ...query.input, watch: addWatch(feed, id, read) };
     });
     for (const { shards, result } of answers) this.#confirm(feeds.get(shards)!, result.instance!);
     const first = mergePages(answers.map((it) => it.result), query.input);
-    const sessions = await fillPage(hosts, query.input, first);
-    query.page = { version, sessions: await inVersion(hosts, query.input.stateVersion, sessions) };
+    const stored = await fillPage(hosts, query.input, first);
+    const sessions = await inVersion(hosts, query.input.stateVersion, stored.sessions);
+    query.page = { version, sessions, stored };
   }
 
   /** A new primary knows no watcher, and an old one may be unable to say so. */
   #followPlacement(shards: readonly number[]): Disposable {
     const routes = this.#dependencies.routes();
-    const terms = () =>
-      shards.map((it) => `${routes.owner(it)} ${routes.term?.(it)?.epoch}`).join();
+    const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term?.(it)?.epoch}`);
     let known = terms();
     return routes.onChange(() => {
       const current = terms();
-      if (current !== known) this.#markChanged(this.#byId.keys());
+      this.#resume(shards.filter((_, at) => current[at] !== known[at]));
       known = current;
     });
+  }
+
+  /** Has the primaries of some shards watch all queries again. */
+  #resume(shards: Iterable<number>): void {
+    for (const shard of shards) this.#unwatched.add(shard);
+    if (!this.#isResuming) void withoutCallContext(() => this.#resumeAll());
+  }
+
+  async #resumeAll(): Promise<void> {
+    this.#isResuming = true;
+    while (this.#unwatched.size > 0) {
+      const shards = [...this.#unwatched];
+      this.#unwatched.clear();
+      // The pages that change most are the most likely to have changed during the move.
+      const queries = [...this.#byId.values()].sort((a, b) => b.reads - a.reads);
+      const batches = Map.groupBy(queries, (_, at) => Math.floor(at / resumedWatches)).values();
+      await forEachConcurrently(batches, concurrentResumes, (batch) =>
+        // A host of release 5 does not know the request. The reads report any other error.
+        this.#resumeBatch(shards, batch).catch(() => this.#markChanged(batch.map((it) => it.id))));
+    }
+    this.#isResuming = false;
+  }
+
+  async #resumeBatch(moved: readonly number[], batch: readonly LiveQuery[]): Promise<void> {
+    const hosts = await this.#dependencies.open({});
+    const isCurrent = (it: LiveQuery): boolean => it.page?.version === it.version;
+    // A read that is under way may have asked the previous primary.
+    this.#markChanged(batch.filter((it) => !isCurrent(it)).map((it) => it.id));
+    const current = batch.filter(isCurrent);
+    if (current.length === 0) return;
+    const feeds = new Map<readonly number[], Feed>();
+    const answers = await hosts.askHosts(moved, "resume", (shards, node) => {
+      const open = current.filter((it) => it.readers > 0);
+      if (open.length === 0) throw new MycnetError("cancelled", "the live queries have ended");
+      const feed = this.#feedOf(node, shards);
+      feeds.set(shards, feed);
+      return { watches: open.map((it) => resumedWatch(it, feed, hosts, shards)) };
+    });
+    for (const { shards, result } of answers) {
+      this.#confirm(feeds.get(shards)!, result.instance);
+      this.#markChanged(result.changed);
+    }
   }
 
   #markChanged(ids: Iterable<number>): void {
@@ -249,15 +309,18 @@ export class LiveQueries {
     }
   }
 
-  #feedOf(node: string): Feed {
-    return this.#feeds.getOrInsertComputed(node, () => ({
+  #feedOf(node: string, shards: readonly number[]): Feed {
+    const feed = this.#feeds.getOrInsertComputed(node, () => ({
       id: this.#dependencies.host.id(),
       node,
       closed: new AbortController(),
       queries: new Set(),
+      shards: new Set(),
       ended: [],
       instance: undefined,
     }));
+    for (const shard of shards) feed.shards.add(shard);
+    return feed;
   }
 
   /** Starts to poll a feed, once its host has created it. */
@@ -268,14 +331,16 @@ export class LiveQueries {
     void this.#poll(feed, instance).catch(() => {}).then(() => this.#close(feed));
   }
 
-  /** Ends when a notice may have been lost. The pages are read again then, and report any error. */
+  /** Ends when a notice may have been lost. */
   async #poll(feed: Feed, instance: string): Promise<void> {
     const hosts = await this.#dependencies.open({ signal: feed.closed.signal });
     for (;;) {
       const input = { feed: feed.id, instance, ended: feed.ended.splice(0) };
-      const changed = await hosts.askNode(feed.node, "changes", input);
-      if (changed === null) return;
+      const notices = await hosts.askNode(feed.node, "changes", input);
+      if (notices === null) return;
+      const { changed, moved } = Array.isArray(notices) ? { changed: notices, moved: [] } : notices;
       this.#markChanged(changed);
+      this.#resume(moved);
     }
   }
 
@@ -283,7 +348,7 @@ export class LiveQueries {
     if (feed.closed.signal.aborted) return;
     feed.closed.abort();
     this.#feeds.delete(feed.node);
-    this.#markChanged(feed.queries);
+    this.#resume(feed.shards);
     // Otherwise the host forgets the feed when it is no longer polled.
     withoutCallContext(() => this.#sendEnd(feed)).catch(() => {});
   }
@@ -293,6 +358,23 @@ export class LiveQueries {
     const hosts = await this.#dependencies.open({});
     await hosts.askNode(node, "changes", { feed: id, instance, ended: [], isLast: true });
   }
+}
+
+function addWatch(feed: Feed, id: number, read: number): WatchInput {
+  feed.queries.add(id);
+  return { feed: feed.id, id, read, canResume: true };
+}
+
+function resumedWatch(
+  { id, input, reads, page }: LiveQuery,
+  feed: Feed,
+  hosts: IndexHosts,
+  shards: readonly number[],
+): ResumedWatch {
+  const { sessions, next } = page!.stored;
+  const own = sessions.filter(([key]) => shards.includes(hosts.shardOf(key)));
+  const watch = addWatch(feed, id, reads);
+  return { ...input, watch, count: own.length, digest: digestOf(own), last: next ?? null };
 }
 
 function haveSameStates(a: readonly ListedSession[], b: readonly ListedSession[]): boolean {

@@ -1,4 +1,5 @@
 /** Reads a page from all hosts of a type, and merges their answers. */
+import { createHash } from "node:crypto";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { mebibyte } from "../../../../core/kit/byte_size.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
@@ -45,7 +46,7 @@ export async function fillPage(
   hosts: IndexHosts,
   input: PageInput,
   first: MergedPage,
-): Promise<readonly ListedSession[]> {
+): Promise<MergedPage> {
   let { sessions, next } = first;
   while (next !== undefined && sessions.length < input.limit) {
     if (sessions.reduce((sum, [, bytes]) => sum + bytes, 0) > maxLiveMiB * mebibyte) {
@@ -60,7 +61,7 @@ export async function fillPage(
     sessions = [...sessions.filter(([key]) => !keys.has(key)), ...more.sessions];
     next = more.next;
   }
-  return sessions;
+  return { sessions, next };
 }
 
 /** Asks each host for its likely share of the page, and for a whole page if that was too little. */
@@ -90,6 +91,16 @@ async function readShards(
 function likelyShare(limit: number, fraction: number): number {
   const mean = limit * fraction;
   return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))));
+}
+
+/** Returns a hash of the keys and states of some sessions. */
+export function digestOf(sessions: readonly ListedSession[]): string {
+  if (sessions.length === 0) return "";
+  const hash = createHash("sha256");
+  for (const [key, bytes, , , stateVersion, state] of sessions) {
+    hash.update(JSON.stringify([key, bytes, stateVersion])).update(state!);
+  }
+  return hash.digest("base64");
 }
 
 /** Merges the pages of hosts. A page that its size has cut short ends the merged one too. */

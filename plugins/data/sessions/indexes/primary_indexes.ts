@@ -61,9 +61,8 @@ export class PrimaryIndexes {
       transactionsEnded: () => transactions().outcomes.all(),
     });
     this.admission = new Admission(this.own, this.unique, shared.open, this.builder.projector);
-    term.primary.signal.addEventListener("abort", () => shared.watchers.notifyAll(), {
-      once: true,
-    });
+    const { signal, shard } = term.primary;
+    signal.addEventListener("abort", () => shared.watchers.notifyOfMove(shard), { once: true });
     this.resume();
   }
 

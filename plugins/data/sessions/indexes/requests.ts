@@ -26,10 +26,37 @@ export interface PageInput extends EntriesInput {
   readonly limit: number;
   /** True if the caller asks again when it finds nothing, so that the answer may lack sessions. */
   readonly isProbe?: boolean;
-  /** Set if the caller wants to be told when the page changes. `read` rises with each of its reads. */
-  readonly watch?:
-    | { readonly feed: string; readonly id: number; readonly read: number }
-    | undefined;
+  /** Set if the caller wants to be told when the page changes. */
+  readonly watch?: WatchInput | undefined;
+}
+
+/** Names a live query. */
+export interface WatchInput {
+  readonly feed: string;
+  readonly id: number;
+  /** Rises with each of its reads. */
+  readonly read: number;
+  /** True if the feed takes {@linkcode Notices}. Release 5 reads every page again after a move. */
+  readonly canResume?: boolean;
+}
+
+/** The most watches of one `resume` request. */
+export const resumedWatches = 256;
+
+/** A live query, and what its page has of the shards that a request names. */
+export interface ResumedWatch extends PageInput {
+  readonly watch: WatchInput;
+  /** The number of those sessions, and their `digestOf`. */
+  readonly count: number;
+  readonly digest: string;
+  /** The position at which the whole page ends, if other sessions follow. */
+  readonly last: string | null;
+}
+
+/** The ids of the watches to read again, and the shards for which all have to be resumed. */
+export interface Notices {
+  readonly changed: number[];
+  readonly moved: number[];
 }
 
 /** The first sessions of a host's shards. */
@@ -140,7 +167,9 @@ export interface IndexReads {
   page(input: PageInput): HostPage;
   count(input: EntriesInput): number;
   /** Names no shard. Returns the ids of the watches to read again, or null for an unknown feed. */
-  changes(input: ChangesInput): number[] | null;
+  changes(input: ChangesInput): number[] | Notices | null;
+  /** Since release 6. Registers watches of one feed, and returns the ids of those to read again. */
+  resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
   /** Returns the shards that may have each unique term, or null if that is not known yet. */
   claimants(input: { signature: string; terms: readonly ShardTerm[] }): (number[] | null)[];
   /** Names one shard. */
@@ -184,7 +213,7 @@ export interface IndexHosts {
   readonly type: string;
   /** The numbers of all shards. */
   readonly all: readonly number[];
-  /** Returns the shard that stores the claims of a term. */
+  /** Returns the shard of a session's key, or the one that stores the claims of a term. */
   shardOf(term: string): number;
   /**
    * Asks the primaries of some shards, each host once, and returns the answers of the hosts. Every

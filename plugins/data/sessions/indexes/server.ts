@@ -12,15 +12,17 @@ import type { Primary } from "../host/hosted_shard.ts";
 import { changeClaims, claimantsOf } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
 import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";
-import type {
-  Holding,
-  IndexInput,
-  IndexReads,
-  IndexRequests,
-  IndexResult,
-  IndexWrites,
-  ShardTerm,
+import {
+  type Holding,
+  type IndexInput,
+  type IndexReads,
+  type IndexRequests,
+  type IndexResult,
+  type IndexWrites,
+  resumedWatches,
+  type ShardTerm,
 } from "./requests.ts";
+import { findChanged } from "./resumed_watches.ts";
 import { checkSome } from "./shard_check.ts";
 import { countEntries, indexFor, indexOn, readPage } from "./shard_queries.ts";
 import { statusOf } from "./shard_status.ts";
@@ -46,6 +48,11 @@ type Handlers<Names extends keyof IndexRequests> = {
 /** The bounds of a page, which any node that may read sessions can ask for. */
 const pageSchema = z.lazy(() => z.object({ limit: z.int().min(1).max(indexLimits.pageItems) }));
 
+const resumeSchema = z.lazy(() => {
+  const watch = z.object({ count: z.int().min(0).max(indexLimits.pageItems) });
+  return z.object({ watches: z.array(watch).min(1).max(resumedWatches) });
+});
+
 /** The handlers of the requests that only read. */
 export const indexReads: Handlers<keyof IndexReads> = {
   async page({ shared, primaries, from, runQuery }, input) {
@@ -67,6 +74,14 @@ export const indexReads: Handlers<keyof IndexReads> = {
     ),
 
   changes: ({ shared, from }, input) => shared.watchers.poll(from, input),
+
+  resume({ shared, primaries, from, runQuery }, input) {
+    resumeSchema.parse(input);
+    return runQuery(`live queries of ${shared.type.name}`, async (step) => {
+      const [{ instance }] = input.watches.map((it) => shared.watchers.register(from, it));
+      return { instance, changed: await findChanged(primaries, input.watches, step) };
+    });
+  },
 
   claimants: ({ primaries }, { signature, terms }) =>
     forEachShard(primaries, terms, (primary, terms) => {

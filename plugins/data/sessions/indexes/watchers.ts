@@ -3,14 +3,14 @@
  *
  * A watcher is only told that its page may have changed, once, and then reads it again. Each node
  * collects these notices for all its watchers with one long poll, its _feed_. A feed that is not
- * polled is forgotten, and its node then reads all its pages again.
+ * polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
  */
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../../core/kernel/host.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { type Interval, IntervalTree } from "./intervals.ts";
-import { type ChangesInput, type PageInput, pollMs } from "./requests.ts";
+import { type ChangesInput, type Notices, type PageInput, pollMs } from "./requests.ts";
 
 const feedExpiryMs = 3 * pollMs;
 /** A node reports the watchers that have ended only with its next poll. */
@@ -44,6 +44,8 @@ interface Feed {
   readonly instance: string;
   readonly watches: Map<number, Watch>;
   readonly changed: number[];
+  /** The shards that have moved since the last poll, unless its node cannot resume watches. */
+  readonly moved: Set<number> | undefined;
   expiry: Timer | undefined;
   wake: (() => void) | undefined;
 }
@@ -83,9 +85,9 @@ export class Watchers implements Disposable {
 
   /** Has a watch notified of later changes. Call it before its page is read. @throws `overloaded`. */
   register(node: string, input: PageInput): WatchedRead {
-    const { id, read } = input.watch!;
+    const { id, read, canResume = false } = input.watch!;
     const feed = this.#feeds.get(`${node} ${input.watch!.feed}`) ??
-      this.#addFeed(`${node} ${input.watch!.feed}`);
+      this.#addFeed(`${node} ${input.watch!.feed}`, canResume);
     const watch = feed.watches.get(id) ?? this.#addWatch(feed, input);
     if (read >= watch.read) {
       watch.requests = read === watch.read ? watch.requests + 1 : 1;
@@ -114,13 +116,22 @@ export class Watchers implements Disposable {
     }
   }
 
-  /** Notifies every watch, because a shard has moved or its entries no longer count. */
+  /** Tells each feed that this host's term of a shard has ended. */
+  notifyOfMove(shard: number): void {
+    for (const feed of this.#feeds.values()) {
+      if (feed.moved === undefined) feed.watches.forEach(notify);
+      else feed.moved.add(shard);
+      feed.wake?.();
+    }
+  }
+
+  /** Notifies every watch, because a shard's entries no longer count. */
   notifyAll(): void {
     for (const feed of this.#feeds.values()) feed.watches.forEach(notify);
   }
 
   /** Waits a while for notified watches, and returns their ids. Returns null for an unknown feed. */
-  async poll(node: string, input: ChangesInput): Promise<number[] | null> {
+  async poll(node: string, input: ChangesInput): Promise<number[] | Notices | null> {
     const feed = this.#feeds.get(`${node} ${input.feed}`);
     if (feed?.instance !== input.instance) return null;
     if (input.isLast) {
@@ -130,25 +141,30 @@ export class Watchers implements Disposable {
     this.#renew(feed);
     for (const id of input.ended) this.#removeWatch(feed.watches.get(id));
     feed.wake?.();
-    if (feed.changed.length === 0) {
+    if (feed.changed.length === 0 && !feed.moved?.size) {
       const woken = Promise.withResolvers<void>();
       using _timer = this.#host.after(pollMs, woken.resolve);
       feed.wake = woken.resolve;
       await woken.promise;
     }
-    return this.#feeds.get(feed.name) === feed ? feed.changed.splice(0) : null;
+    if (this.#feeds.get(feed.name) !== feed) return null;
+    const changed = feed.changed.splice(0);
+    const moved = [...feed.moved ?? []];
+    feed.moved?.clear();
+    return moved.length === 0 ? changed : { changed, moved };
   }
 
   [Symbol.dispose](): void {
     for (const feed of this.#feeds.values()) this.#removeFeed(feed);
   }
 
-  #addFeed(name: string): Feed {
+  #addFeed(name: string, canResume: boolean): Feed {
     const feed: Feed = {
       name,
       instance: this.#host.id(),
       watches: new Map(),
       changed: [],
+      moved: canResume ? new Set() : undefined,
       expiry: undefined,
       wake: undefined,
     };

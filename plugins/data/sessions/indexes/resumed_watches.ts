@@ -1,0 +1,40 @@
+/** Takes over live queries for some shards, after a move or after notices may have been lost. */
+import type { QueryStep } from "../../../shared/queries/query_scheduler.ts";
+import { sortable } from "../../shard_store/row_order.ts";
+import { checkServing } from "../data/shard_handlers.ts";
+import type { Primary } from "../host/hosted_shard.ts";
+import { digestOf } from "./pages.ts";
+import type { ResumedWatch } from "./requests.ts";
+import { readPage } from "./shard_queries.ts";
+
+/** Returns the ids of the watches whose pages differ from these shards. */
+export async function findChanged(
+  primaries: readonly Primary[],
+  watches: readonly ResumedWatch[],
+  step: QueryStep,
+): Promise<number[]> {
+  primaries.forEach(checkServing);
+  const changed: number[] = [];
+  await Promise.all(watches.map(async (it) => {
+    // The watcher's own read reports an error.
+    const isSame = await step(() => isUnchanged(primaries, it, step).catch(() => false));
+    if (!isSame) changed.push(it.watch.id);
+  }));
+  // After another move, the sender asks the next primary instead of reading every page.
+  primaries.forEach(checkServing);
+  return changed;
+}
+
+async function isUnchanged(
+  primaries: readonly Primary[],
+  watch: ResumedWatch,
+  step: QueryStep,
+): Promise<boolean> {
+  const { last, isBackward, count, digest } = watch;
+  const { items, hasMore } = await readPage(primaries, { ...watch, limit: count + 1 }, step);
+  if (digestOf(items.slice(0, count).map((it) => it[1])) !== digest) return false;
+  if (items.length === count) return !hasMore;
+  if (last === null) return false;
+  const following = sortable(items[count][0]);
+  return isBackward ? following < sortable(last) : following > sortable(last);
+}
