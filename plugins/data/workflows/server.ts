@@ -24,6 +24,7 @@ import { hideBodyRejections } from "./run/rejections.ts";
 import { CommitComparison } from "./run_comparison.ts";
 import type { NodeParts } from "./run/task.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
+import { TimeSlicer } from "../../shared/node/time_slicer.ts";
 import { workflowsSource } from "./application.ts";
 
 /** Starts the part. */
@@ -45,6 +46,7 @@ export function startServer(
     suspects: needs.suspects,
     runCacheBytes: () => runCacheBytes(hosting.shardCount, needs.settings?.memoryLimitBytes),
     undonePeriods: [],
+    slicer: new TimeSlicer(host),
     commitTokens: new Set(),
     attempts: new ChurnSet(),
     isDraining: false,

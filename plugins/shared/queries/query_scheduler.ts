@@ -1,25 +1,17 @@
 /**
  * Runs the queries, counts and listings of a host in short steps, so that its calls go on.
  *
- * The steps of all queries together get one time slice, and then the event loop serves other work.
- * Callers get equal shares of that time. A query ends at its first step after its deadline or its
- * cancellation.
+ * A query ends at its first step after its deadline or its cancellation.
  */
-import { WorkQueue } from "@mycnet/protocols/balancing";
 import type { Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import { abortedError } from "../../../core/kit/timeout.ts";
-import { yieldToEventLoop } from "../network/input_budget.ts";
+import { TimeSlicer } from "../node/time_slicer.ts";
 import { QueryAdmission, type QueryRequest, tooManyQueries } from "./query_admission.ts";
-
-/** A slice is as long as the other work before it took, within these bounds, in ms. */
-const minSliceMs = 4;
-const maxSliceMs = 10;
 
 /**
  * Runs synchronous work in its turn. Anything may have changed by then.
- * @param laterMs an estimate of what the work leaves to promises, which cannot be measured.
+ * @param laterMs see `TimeSlicer.run`.
  * @throws if the query is no longer wanted.
  */
 export type QueryStep = <T>(work: () => T, laterMs?: number) => Promise<Awaited<T>>;
@@ -31,22 +23,21 @@ export type RunQuery = <T>(kind: string, query: (step: QueryStep) => Promise<T>)
 export class QueryScheduler {
   readonly #host: Host;
   readonly #admission: QueryAdmission;
-  /** Each returns its cost in ms. The admitted queries bound their number. */
-  readonly #steps = new WorkQueue<() => number>();
-  #sliceLeftMs = minSliceMs;
-  #isWorking = false;
+  readonly #slicer: TimeSlicer;
 
   constructor(host: Host) {
     this.#host = host;
+    this.#slicer = new TimeSlicer(host);
     this.#admission = new QueryAdmission(host);
   }
 
   /** Admits a query, and runs it. @throws `overloaded`, `aborted`; `unavailable` at its deadline. */
   run<T>(request: QueryRequest, query: (step: QueryStep) => Promise<T>): Promise<T> {
     const host = this.#host;
-    const { caller, client = "", kind, priority = "normal", timeoutMs, signal } = request;
+    const { caller, client = "", kind, priority, timeoutMs, signal } = request;
     const untilMs = host.now() + timeoutMs;
-    const line = `${client} ${kind}`;
+    // A page does not wait behind the steps of its own client's counts.
+    const share = { caller, client: `${client} ${kind}`, priority };
     let queuedMs = 0;
     const checkWanted = (nowMs: number): void => {
       if (nowMs < untilMs && !signal?.aborted) return;
@@ -56,39 +47,15 @@ export class QueryScheduler {
       throw new CallError("unavailable", `the query did not finish within ${timeoutMs} ms`);
     };
     return this.#admission.run(request, (admitted) =>
-      query(<R>(work: () => R, laterMs = 0) => {
-        const result = Promise.withResolvers<Awaited<R>>();
+      query((work, laterMs) => {
         const askedMs = host.now();
-        const runStep = (): number => {
-          const sinceMs = host.now();
-          queuedMs += sinceMs - askedMs;
+        return this.#slicer.run(share, () => {
+          const nowMs = host.now();
+          queuedMs += nowMs - askedMs;
           admitted.noteProgress();
-          try {
-            checkWanted(sinceMs);
-            result.resolve(work() as Awaited<R>);
-          } catch (error) {
-            result.reject(error);
-          }
-          return host.now() - sinceMs + laterMs;
-        };
-        this.#steps.add(runStep, caller, priority, line);
-        if (!this.#isWorking) void withoutCallContext(() => this.#work());
-        return result.promise;
+          checkWanted(nowMs);
+          return work();
+        }, laterMs);
       }));
-  }
-
-  async #work(): Promise<void> {
-    this.#isWorking = true;
-    while (this.#steps.size > 0) {
-      const step = this.#steps.next()!;
-      const costMs = step.work();
-      this.#steps.took(step, costMs);
-      this.#sliceLeftMs -= costMs;
-      if (this.#sliceLeftMs > 0) continue;
-      const sinceMs = this.#host.now();
-      await yieldToEventLoop(this.#host);
-      this.#sliceLeftMs = Math.min(maxSliceMs, Math.max(minSliceMs, this.#host.now() - sinceMs));
-    }
-    this.#isWorking = false;
   }
 }

@@ -48,6 +48,11 @@ async function storeAndRun(owner: TaskOwner, task: Task, slot?: SuspectSlot): Pr
   task.progress.node = workflow.parts.node;
   store.saveStep(record, task.step);
   await store.committed();
+  await workflow.parts.slicer.run({ caller: workflow.name }, () => runStored(owner, task, slot));
+}
+
+async function runStored(owner: TaskOwner, task: Task, slot?: SuspectSlot): Promise<void> {
+  const { store, record, workflow } = owner;
   if (owner.isClosed) return;
   if (isUnwanted(record, task)) {
     task.progress.attempts--;

@@ -17,6 +17,7 @@ import type { EngineShard } from "../../../shared/shards/engine.ts";
 import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { WatchedJobs } from "../../../shared/shards/watched_jobs.ts";
+import type { TimeSlicer } from "../../../shared/node/time_slicer.ts";
 import type { Connection } from "../connection.ts";
 import type { RunStore } from "../host/store.ts";
 import type { Outcome, Progress, RunRecord, StepRecord } from "../records.ts";
@@ -90,6 +91,8 @@ export interface NodeParts {
   readonly queues: Iterable<Queues>;
   readonly watchedJobs: Iterable<WatchedJobs>;
   readonly suspects: Suspects;
+  /** Starts the attempts. One commit may release thousands of them. */
+  readonly slicer: TimeSlicer;
   /** Returns the bytes that the cache of waiting runs may take in each shard. */
   readonly runCacheBytes: () => number;
   /** The periods whose changes to some sessions a restore has undone. */

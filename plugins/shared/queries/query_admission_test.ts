@@ -1,0 +1,31 @@
+import assert from "node:assert/strict";
+import { ConcurrencyLimit } from "./concurrency_limit.ts";
+import { maxWaiting, QueryAdmission } from "./query_admission.ts";
+
+Deno.test("queueing lowers the limit for a while, and distance does not", () => {
+  const limit = new ConcurrencyLimit();
+  const full = limit.value;
+  limit.recordSuccess(100, 600, 1000);
+  assert.equal(limit.value, full);
+  limit.recordSuccess(100, 1600, 1000);
+  assert.equal(limit.value, 50);
+  for (let at = 0; at < full; at++) limit.recordSuccess(limit.value, 600, 1000);
+  assert.equal(limit.value, full);
+});
+
+Deno.test("a caller's waiting queries are bounded, and stalled ones free their slots", async () => {
+  const timer = { [Symbol.dispose]() {} };
+  const stallChecks = [];
+  const every = (_ms, check) => {
+    stallChecks.push(check);
+    return timer;
+  };
+  const admission = new QueryAdmission({ now: () => 0, after: () => timer, every });
+  const request = { kind: "counts", caller: "flood", timeoutMs: 1000 };
+  const stall = () => admission.run(request, () => new Promise(() => {}));
+  for (let left = new ConcurrencyLimit().value + maxWaiting; left > 0; left--) stall();
+  await assert.rejects(stall(), { code: "overloaded" });
+  const quiet = admission.run({ ...request, caller: "quiet" }, () => Promise.resolve(1));
+  for (const check of stallChecks.slice(0, 2)) check();
+  assert.equal(await quiet, 1);
+});
