@@ -15,6 +15,7 @@ import {
   type NewJob,
   type QueueSettings,
 } from "../../shared/shards/jobs.ts";
+import { RecentDurations } from "../../shared/calls/recent_durations.ts";
 import type { Connection } from "./connection.ts";
 import { queueFull } from "./wire.ts";
 
@@ -32,14 +33,22 @@ class Add {
   readonly bytes: number;
   /** See `RequiredFormat`. */
   readonly format: number;
+  readonly sinceMs: number;
   readonly untilMs: number;
   readonly deadline: Deadline;
 
-  constructor(jobs: readonly NewJob[], bytes: number, untilMs: number, deadline: Deadline) {
+  constructor(
+    jobs: readonly NewJob[],
+    bytes: number,
+    sinceMs: number,
+    timeoutMs: number,
+    deadline: Deadline,
+  ) {
     this.jobs = jobs;
     this.bytes = bytes;
     this.format = formatOfJobs(jobs).format;
-    this.untilMs = untilMs;
+    this.sinceMs = sinceMs;
+    this.untilMs = sinceMs + timeoutMs;
     this.deadline = deadline;
   }
 }
@@ -57,6 +66,7 @@ export class Adder {
   readonly #settings: QueueSettings;
   /** The adds that are not sent yet, oldest first. */
   readonly #waiting = new ChurnSet<Add>();
+  readonly #durations = new RecentDurations();
   #waitingBytes = 0;
   #request: Request | undefined;
   #isSending = false;
@@ -78,7 +88,7 @@ export class Adder {
     const deadline = deadlines.add(timeoutMs, () => {
       this.#giveUp(add, (isSent) => this.#timedOut(timeoutMs, isSent));
     });
-    const add = new Add(jobs, bytes, host.now() + timeoutMs, deadline);
+    const add = new Add(jobs, bytes, host.now(), timeoutMs, deadline);
     const listener = signal && onAbort(signal, () => {
       this.#giveUp(add, (isSent) => this.#aborted(signal, isSent));
     });
@@ -107,7 +117,8 @@ export class Adder {
     this.#isSending = true;
     await null; // Lets the caller's loop add more.
     while (this.#waiting.size > 0) {
-      await this.#send(this.#takeBatch());
+      const batch = this.#takeBatch();
+      if (batch.length > 0) await this.#send(batch);
       await this.#connection.host.barrier(); // Its callers may add their next jobs.
     }
     this.#isSending = false;
@@ -122,7 +133,12 @@ export class Adder {
   #takeBatch(): Add[] {
     const size = new BatchSize();
     const batch: Add[] = [];
+    const nowMs = this.#connection.host.now();
     for (const add of this.#waiting) {
+      if (this.#isTooLate(add, nowMs)) {
+        this.#giveUp(add, () => this.#overloaded());
+        continue;
+      }
       // A cluster that refuses one kind of add must not fail the others with it.
       const isSameKind = add.format === (batch[0] ?? add).format;
       if (!isSameKind || !size.tryAdd(add.jobs)) break;
@@ -130,6 +146,13 @@ export class Adder {
       batch.push(add);
     }
     return batch;
+  }
+
+  /** Under overload, each add would be sent just before its deadline, and fail although it is stored. */
+  #isTooLate({ sinceMs, untilMs }: Add, nowMs: number): boolean {
+    const waitedMs = nowMs - sinceMs;
+    const leftMs = untilMs - nowMs;
+    return waitedMs > leftMs && !this.#durations.admit("add", leftMs, nowMs, waitedMs);
   }
 
   /** Never rejects. */
@@ -140,12 +163,14 @@ export class Adder {
     }
     const request = { open: new Set(batch), abort: new AbortController() };
     const { signal } = request.abort;
-    const timeout = Math.max(1, Math.ceil(untilMs - this.#connection.host.now()));
+    const sinceMs = this.#connection.host.now();
+    const timeout = Math.max(1, Math.ceil(untilMs - sinceMs));
     const input = { settings: this.#settings, groups: batch.map((it) => it.jobs) };
     this.#request = request;
     try {
       const results = await this.#connection.ask(this.#queue, "add", input, { signal, timeout });
       this.#problem = undefined;
+      this.#durations.record("add", sinceMs, this.#connection.host.now());
       for (const [position, add] of batch.entries()) {
         const added = results[position];
         if (added === null) add.answer.reject(queueFull(this.#queue));
@@ -178,6 +203,12 @@ export class Adder {
       ? "The job may exist. Repeat the add with the same id."
       : "Nothing was added. Repeat the add, or raise its timeout.";
     return new CallError("deadline_exceeded", message, { mayHaveRun: isSent, remedy });
+  }
+
+  #overloaded(): CallError {
+    const message = `add() of the queue "${this.#queue}" waited too long behind earlier adds`;
+    const remedy = "Nothing was added. Add jobs more slowly, or raise the timeout.";
+    return new CallError("overloaded", message, { mayHaveRun: false, remedy });
   }
 
   #aborted(signal: AbortSignal, isSent: boolean): CallError {

@@ -1,5 +1,5 @@
 /**
- * Tells whether work that has waited for a busy key can still finish.
+ * Tells whether work that has waited for a busy key or queue can still finish.
  *
  * Under overload, a queue hands each call its turn just before the deadline. Its handler would have
  * its outside effects and then be given up, and so would every later one.
@@ -29,6 +29,7 @@ export function kindOfWork(method: string, key: string): string {
 /** The recent durations of some kinds of work, such as methods. Times are monotonic. */
 export class RecentDurations {
   readonly #samples = new LruCache<Samples>(maxKinds);
+  #refusedAtMs = -Infinity;
 
   record(kind: string, sinceMs: number, nowMs: number): void {
     const lastMs = nowMs - sinceMs;
@@ -40,10 +41,24 @@ export class RecentDurations {
     this.#samples.set(kind, { lastMs, usualMs, endedAtMs: nowMs });
   }
 
-  /** Returns the error for work that has too little time left, or undefined if it may start. */
-  refusal(kind: string, leftMs: number, nowMs: number): CallError | undefined {
+  /**
+   * Decides whether work has enough time left to start.
+   * @param waitedMs how long it has waited, if that is known.
+   */
+  admit(kind: string, leftMs: number, nowMs: number, waitedMs = 0): boolean {
     const usualMs = this.#recent(kind, nowMs)?.usualMs ?? 0;
-    if (usualMs === 0 || leftMs >= usualMs + Math.min(usualMs, maxMarginMs)) return undefined;
+    // Under lasting overload all work starts with just the margin, which any pause would exceed.
+    const isOverloaded = nowMs - this.#refusedAtMs < expiryMs;
+    const marginMs = Math.min(maxMarginMs, Math.max(usualMs, isOverloaded ? waitedMs / 3 : 0));
+    if (usualMs === 0 || leftMs >= usualMs + marginMs) return true;
+    this.#refusedAtMs = nowMs;
+    return false;
+  }
+
+  /** Like `admit`, but returns the error for a call to a busy key that may not start. */
+  refusal(kind: string, leftMs: number, nowMs: number, waitedMs = 0): CallError | undefined {
+    if (this.admit(kind, leftMs, nowMs, waitedMs)) return undefined;
+    const { usualMs } = this.#recent(kind, nowMs)!;
     const message =
       `the key was busy, and ${Math.round(leftMs)} ms were left for work that takes ` +
       `${Math.round(usualMs)} ms, so the handler did not run`;

@@ -336,6 +336,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
       target.method,
       this.startedAtMs + timeoutMs - nowMs,
       nowMs,
+      nowMs - this.startedAtMs,
     );
     if (refusal === undefined) return;
     const { code, message, remedy } = refusal;

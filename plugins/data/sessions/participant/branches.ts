@@ -1,4 +1,5 @@
 /** The coordinator's side of `tx.session`: one branch for each shard that a transaction calls. */
+import type { Priority } from "@mycnet/protocols/frame";
 import { textOf } from "@mycnet/protocols/text";
 import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
 import type { CallOptions, Services } from "../../../../core/contracts/services.ts";
@@ -50,6 +51,8 @@ import {
 const maxRestarts = 3;
 /** How long the abort may take that follows an unconfirmed decision, in ms. */
 const abortMs = 1000;
+/** An overloaded host refuses new transactions first. Refusing later calls would waste earlier ones. */
+const lockHolderPriority: Priority = "high";
 const keyed: ProgramClientOptions = { keyed: true };
 
 /** The dependencies of `tx.session`. */
@@ -132,7 +135,10 @@ async function callBranch(
     branches.set(name, branch);
     context.enlist(name, branch);
   }
-  return await branch.call(call, ambient);
+  const holdsLocks = branches.values().some((it) => it.hasSucceeded);
+  const isRaised = holdsLocks && (options?.priority ?? ambient.priority) === "normal";
+  const sent = isRaised ? { ...call, options: { ...options, priority: lockHolderPriority } } : call;
+  return await branch.call(sent, ambient);
 }
 
 /** Counts a call's key towards the limit, and returns the ambient call to make it in. */
@@ -321,7 +327,8 @@ class ShardBranch implements RemoteBranch, DecidingBranch {
 
   #control(control: Control, timeout: number): Promise<boolean> {
     const { client, key } = this.#first;
-    const own = { timeout, metadata: this.#metadata };
+    const priority = this.hasSucceeded ? lockHolderPriority : "normal";
+    const own = { timeout, priority, metadata: this.#metadata };
     const session = { key, transaction: this.#header() };
     return withoutCallContext(() =>
       client[controlMethod](control, own, session) as Promise<boolean>

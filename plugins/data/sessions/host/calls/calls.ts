@@ -235,6 +235,8 @@ export class Calls {
   ): Promise<unknown> {
     const term = this.#term;
     const { key } = context.sessionCall;
+    const { host } = this.#type;
+    const arrivedMs = host.now();
     if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
     try {
       const reading = term.prefetch(key);
@@ -250,13 +252,12 @@ export class Calls {
         throw new CallError("deadline_exceeded", message);
       }
       if (context.isAborted) throw context.signal.reason;
-      if (turn !== undefined) this.#checkTimeLeft(method, context);
+      if (turn !== undefined) this.#checkTimeLeft(method, context, arrivedMs);
     } catch (error) {
       term.locks.release(key);
       throw error;
     }
     if (turn === undefined) return await this.#runAndRelease(method, input, context);
-    const { host } = this.#type;
     const sinceMs = host.now();
     const result = await this.#runAndRelease(method, input, context);
     this.#durations.record(kindOfWork(method.name, key), sinceMs, host.now());
@@ -264,11 +265,12 @@ export class Calls {
   }
 
   /** @throws `overloaded` if a call that has waited for its key could not finish any more. */
-  #checkTimeLeft(method: SessionMethod, context: SessionCallContext): void {
+  #checkTimeLeft(method: SessionMethod, context: SessionCallContext, arrivedMs: number): void {
     const { client, sequence, key } = context.sessionCall;
     const kind = kindOfWork(method.name, key);
     const isRetry = this.#term.resultOf(client, sequence) !== undefined;
-    const refusal = this.#durations.refusal(kind, context.deadline(), this.#type.host.now());
+    const nowMs = this.#type.host.now();
+    const refusal = this.#durations.refusal(kind, context.deadline(), nowMs, nowMs - arrivedMs);
     if (refusal !== undefined && !isRetry) throw refusal;
   }
 
