@@ -155,3 +155,41 @@ scenario("a live list of large states is whole, and its end stays live", once, a
   for (let rank = 6; rank < 42; rank++) await items.set(keyOf(rank), { owner: "ada", rank, text });
   await assert.rejects(nextKeys(), { code: "too_large" });
 });
+
+scenario("after a move, only the pages that have changed are read again", once, async (sim) => {
+  const items = await Items.start(sim, "abc", item({ byOwner }));
+  await items.fill(30, (rank) => ({ owner: rank % 10, rank }));
+  const seen = Array.from({ length: 12 }, (_, owner) => {
+    const order = owner % 2 === 0 ? "asc" : "desc";
+    return follow(items.index("byOwner", { owner }).watch({ limit: 2, order }));
+  });
+  await sim.run(1000);
+  using reads = countReads();
+  using stack = new DisposableStack();
+  const resume = stack.adopt(indexReads.resume, (it) => indexReads.resume = it);
+  const changed = Promise.withResolvers();
+  indexReads.resume = (target, input) => changed.promise.then(() => resume(target, input));
+  const joined = await items.add("d", "sclerotia");
+  items.hosts.push(joined);
+  const movedKey = () =>
+    keysOf(60).slice(30).find((it) => items.ownerOf(items.shardOf(it)) === joined);
+  await sim.until(() => movedKey() !== undefined);
+  // The new primary knows no watcher yet.
+  await items.set(movedKey(), { owner: 0, rank: 5 });
+  changed.resolve();
+  await sim.run(1000);
+  assert.deepEqual(seen[0].pages.at(-1), [keyOf(0), movedKey()]);
+  assert.ok(reads.count <= 2 * items.hosts.length, `${reads.count} reads`);
+  await items.set(movedKey(), { owner: 11 });
+  await sim.run(100);
+  assert.deepEqual(seen[11].pages, [[], [movedKey()]]);
+
+  // Release 5 refuses the request.
+  indexReads.resume = () => Promise.reject(new Error("unknown operation"));
+  const key = movedKey();
+  await joined.stop();
+  await items.set(key, { owner: 10 });
+  await sim.run(2000);
+  assert.deepEqual(seen[10].pages, [[], [key]]);
+  for (const it of seen) await it.stop();
+});

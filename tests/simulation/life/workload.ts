@@ -9,6 +9,8 @@ export interface Workload {
   start?(node: Node): void;
   /** Makes one request through a node. It is never retried, and `id` is unique. */
   request?(node: Node, id: string): Promise<void>;
+  /** Makes one request of a flood. It may be refused, so it changes nothing that `check` expects. */
+  excessRequest?(node: Node, options: { readonly timeout: string }): Promise<unknown>;
   /** Returns what is wrong. After each event the load pauses, and this must soon return nothing. */
   check(node: Node): Promise<string[]> | string[];
 }

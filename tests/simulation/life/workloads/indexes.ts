@@ -3,7 +3,7 @@ import { z } from "zod";
 import { codeOf, defineSession, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
-import { Watch } from "../watch.ts";
+import { sleep, Watch } from "../watch.ts";
 
 const guestOf = (release: number) =>
   defineSession("guest", {
@@ -11,7 +11,10 @@ const guestOf = (release: number) =>
     stateVersion: 1,
     shards: 2,
     state: z.object({ seat: z.int().optional(), row: z.int(), moves: z.array(z.string()) }),
-    methods: { move: { input: z.object({ id: z.string(), seat: z.int() }), output: z.void() } },
+    methods: {
+      move: { input: z.object({ id: z.string(), seat: z.int() }), output: z.void() },
+      linger: { input: z.void(), output: z.void() },
+    },
     indexes: {
       bySeat: { on: ["seat"], unique: true },
       byRow: { on: ["row"] },
@@ -32,6 +35,7 @@ export function indexes(life: Life): Workload {
     host(node, release) {
       node.host(guestOf(release), {
         create: () => ({ row: 0, moves: [] }),
+        linger: () => sleep(200),
         move({ id, seat }, { state }) {
           state.seat = seat;
           state.row = 1 + seat % 2;
@@ -49,6 +53,13 @@ export function indexes(life: Life): Workload {
       }
       await firstRow(node).count();
     },
+    excessRequest: (node, options) =>
+      random.pick<() => Promise<unknown>>([
+        () => firstRow(node).count(options),
+        () => firstRow(node).page(options),
+        () => Array.fromAsync(node.sessions(guest).list(options)),
+        () => node.session(guest, "busy").linger(undefined, options),
+      ])(),
     async check(node) {
       const all = await Array.fromAsync(node.sessions(guest).list());
       const problems = ledger.compare(all.flatMap((it) => it.state.moves));
