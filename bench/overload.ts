@@ -1,89 +1,76 @@
 /**
- * Twice as many calls as a server has time for, and what becomes of them.
+ * Three times as many requests as a cluster has time for, of each kind, and what becomes of them.
  *
- *     deno run -A bench/overload.ts [--seconds 3] [--transports tls] [--placement apart] [--json]
+ *     deno run -A bench/overload.ts [--kinds calls,counts] [--seconds 3] [--json]
  *
- * A server computes for 1 ms for each call. How many it can do a second is measured first, with 128
- * under way. Then a client in another process makes twice as many for ten times `--seconds`, each with
- * a second to be answered in, one in twenty of them critical; and right after that half as many as
- * there is time for. The server is itself again once it answers all of those within 100 ms.
+ * Three hosts and a client are processes. The capacity is measured first, with a fixed number of
+ * requests under way. Then the client makes three times as many for three times `--seconds`, each
+ * with a timeout of a second. The first third of that time, in which queues fill, is not counted.
+ * Meanwhile a second client makes ten updates a second. It takes about three minutes by default.
  */
-import type { BenchCluster } from "./lib/cluster.ts";
-import { placed } from "./lib/cores.ts";
-import type { BenchOptions } from "./lib/options.ts";
-import { rowsOver, socketsAmong, type SocketTransport, startPair } from "./lib/pair.ts";
+import { startOurs } from "./coordination.ts";
+import type { BenchOptions, RequestKind } from "./lib/options.ts";
+import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { quantile } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
-import type { Fate, Trickled, TrickleOptions } from "./programs/overload.ts";
+import type { Offer, Outcomes } from "./programs/overload.ts";
 
 const program = new URL("./programs/overload.ts", import.meta.url);
-const timeoutMs = 1000;
-const criticalEvery = 20;
-/** What an answer takes at most from a server that has time, in ms. */
-const promptMs = 100;
+const loadFactor = 3;
 
-/** Measures a server with too much to do. */
+/** Measures a cluster with too much to do. */
 export async function benchOverload(options: BenchOptions): Promise<Report> {
-  const rows = await rowsOver(
-    socketsAmong(options.transports),
-    (transport, cluster) => measure(transport, cluster, options),
-  );
+  await using stack = new AsyncDisposableStack();
+  const { client, startWorker } = await startOurs(stack, program);
+  const bystander = await startWorker();
+  await client.ask("fill");
+  const rows: Report["rows"][number][] = [];
+  for (const kind of options.kinds) {
+    rows.push(await measure(kind, client, bystander, 1000 * options.seconds));
+  }
   return {
     bench: "overload",
-    what: `twice as many calls of 1 ms as a server has time for, for ${10 * options.seconds} s ` +
-      `(targets: 0.9 of what it can do answered within ${timeoutMs} ms, all that is critical, and ` +
-      `itself again within 2 s), ${placed(options.placement)}`,
+    what: `${loadFactor} times as many requests as three hosts have time for, with a 1 s timeout ` +
+      "(target: 0.8 of the capacity answered)",
     columns: [
-      { key: "transport", title: "over" },
-      { key: "capacity", title: "calls/s it can do" },
+      { key: "kind", title: "requests" },
+      { key: "capacity", title: "capacity/s" },
       { key: "made", title: "made/s" },
-      { key: "kept", title: "of what it can do answered" },
-      { key: "critical", title: "% of critical answered" },
-      { key: "p50", title: "p50 ms" },
+      { key: "kept", title: "of the capacity answered" },
+      { key: "refused", title: "% refused" },
+      { key: "failed", title: "% failed otherwise" },
       { key: "p99", title: "p99 ms" },
-      { key: "criticalP99", title: "critical p99 ms" },
-      { key: "again", title: "itself again after ms" },
+      { key: "bystander", title: "% of another node's updates answered" },
     ],
     rows,
   };
 }
 
 async function measure(
-  transport: SocketTransport,
-  cluster: BenchCluster,
-  { seconds, placement }: BenchOptions,
-): Promise<Report["rows"]> {
-  await using pair = await startPair({ transport, cluster, placement, program });
-  await pair.caller.ask("capacity", 3 * seconds * 1000); // Cold, it would seem to do less.
-  const capacity = await pair.caller.ask<number>("capacity", seconds * 1000);
-  const trickle = (times: number, ms: number) => {
-    const options: TrickleOptions = { perSecond: capacity * times, criticalEvery, timeoutMs, ms };
-    return pair.caller.ask<Trickled>("trickle", options);
-  };
-  const ms = 10 * seconds * 1000;
-  const { critical, normal } = await trickle(2, ms);
-  const after = await trickle(0.5, Math.max(100, seconds * 1000));
-  const made = critical.made + normal.made;
-  const answered = critical.answered + normal.answered;
-  const took = ({ took }: Fate, share: number) => quantile(took.map(([, ms]) => ms), share);
-  return [{
-    transport,
+  kind: RequestKind,
+  client: Program,
+  bystander: Program,
+  ms: number,
+): Promise<Report["rows"][number]> {
+  await client.ask("capacity", { kind, ms }); // Cold, it would seem to do less.
+  const capacity = await client.ask<number>("capacity", { kind, ms });
+  const offer: Offer = { kind, perSecond: loadFactor * capacity, skippedMs: ms, countedMs: 2 * ms };
+  const [flood, quiet] = await Promise.all([
+    client.ask<Outcomes>("offer", offer),
+    bystander.ask<Outcomes>("offer", { ...offer, kind: "updates", perSecond: 10 }),
+  ]);
+  const perSecond = (count: number): number => 1000 * count / offer.countedMs;
+  const ended = (it: Outcomes): number => Math.max(1, it.answered + it.refused + it.failed);
+  return {
+    kind,
     capacity: Math.round(capacity),
-    made: Math.round(made * 1000 / ms),
-    kept: Number((answered * 1000 / ms / capacity).toFixed(2)),
-    critical: Number((100 * critical.answered / critical.made).toFixed(1)),
-    p50: took(normal, 0.5),
-    p99: took(normal, 0.99),
-    criticalP99: took(critical, 0.99),
-    again: Math.max(0, ...[after.critical, after.normal].map(lastTrouble)),
-  }];
-}
-
-/** When the last call was made that was not answered promptly, in ms. */
-function lastTrouble({ took, failedAt }: Fate): number {
-  const late = took.filter(([, tookMs]) => tookMs > promptMs).map(([madeMs]) => madeMs);
-  return Math.max(0, ...late, ...failedAt);
+    made: Math.round(perSecond(flood.made)),
+    kept: Number((perSecond(flood.answered) / capacity).toFixed(2)),
+    refused: Math.round(100 * flood.refused / ended(flood)),
+    failed: Math.round(100 * flood.failed / ended(flood)),
+    p99: Math.round(flood.p99Ms),
+    bystander: Math.round(100 * quiet.answered / ended(quiet)),
+  };
 }
 
 if (import.meta.main) await runBenches([benchOverload]);

@@ -13,6 +13,22 @@ export const peerNames = ["moleculer", "nats", "grpc", "erlang"] as const;
 /** One of {@linkcode peerNames}. */
 export type PeerName = (typeof peerNames)[number];
 
+/** The kinds of request that overload is measured with. */
+export const requestKinds = [
+  "calls",
+  "updates",
+  "reads",
+  "busyKey",
+  "queries",
+  "counts",
+  "listings",
+  "transactions",
+  "jobs",
+  "workflows",
+] as const;
+/** One of {@linkcode requestKinds}. */
+export type RequestKind = (typeof requestKinds)[number];
+
 /** Options of all benches; each reads those that mean something to it. */
 export interface BenchOptions {
   /** How long each side of a ratio is measured, all rounds together, in seconds. Default 3. */
@@ -27,6 +43,8 @@ export interface BenchOptions {
   readonly placement: Placement;
   /** Whom to measure ours beside. Default: all. */
   readonly peers: readonly PeerName[];
+  /** The requests that overload a cluster; one table row each. Default: all. */
+  readonly kinds: readonly RequestKind[];
   /** Install peers that are missing, from the package registry of this machine. Default true. */
   readonly install: boolean;
   /** How long the soak lasts, or a disk is kept busy, in minutes. Default 60. */
@@ -71,6 +89,7 @@ export const defaultOptions: BenchOptions = {
   transports,
   placement: "apart",
   peers: peerNames,
+  kinds: requestKinds,
   install: true,
   minutes: 60,
   links: 100,
@@ -97,6 +116,7 @@ const flags = {
   transports: { type: "string" },
   placement: { type: "string" },
   peers: { type: "string" },
+  kinds: { type: "string" },
   "no-install": { type: "boolean" },
   minutes: { type: "string" },
   links: { type: "string" },
@@ -161,6 +181,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       transports: choices("transports", values.transports, transports),
     }),
     ...(values.peers !== undefined && { peers: choices("peers", values.peers, peerNames) }),
+    ...(values.kinds !== undefined && { kinds: choices("kinds", values.kinds, requestKinds) }),
     ...(values.placement !== undefined && {
       placement: choices("placement", values.placement, placements)[0],
     }),

@@ -1,102 +1,155 @@
-/** A node as a process: one serves what takes 1 ms of computing, the other asks for it at a steady rate. */
-import type { CallOptions, Node } from "../../mod.ts";
-import { defineService } from "../../mod.ts";
+/** A node as a process: a host of every kind of request, or a client that makes too many. */
 import { z } from "zod";
+import { forEachConcurrently } from "../../core/kit/concurrency.ts";
+import {
+  codeOf,
+  defineQueue,
+  defineService,
+  defineSession,
+  defineWorkflow,
+  type Node,
+} from "../../mod.ts";
 import { delay } from "../lib/delay.ts";
-import { type BenchNode, startNode } from "../lib/nodes.ts";
-import { programArgument, serveCommands } from "../lib/program.ts";
+import { steady } from "../lib/open_loop_load.ts";
+import type { RequestKind } from "../lib/options.ts";
+import { serveCommands } from "../lib/program.ts";
+import { quantile } from "../lib/rounds.ts";
+import { settled, startNode } from "./sessions.ts";
 
-const server = "server";
-const handlerMs = 1;
+/** Handlers take this long, so that the hosts are the bottleneck and not the client, in ms. */
+const handlerMs = 3;
+const sessions = 10_000;
+const timeoutMs = 1000;
+const patientMs = 60_000;
+/** How many requests are under way while the capacity is measured, if not 64. */
+const inFlight: Partial<Record<RequestKind, number>> = { busyKey: 8, counts: 8, listings: 8 };
 
-const compute = defineService("compute", {
+const plain = { input: z.void(), output: z.void() };
+const compute = defineService("compute", { version: 1, methods: { run: plain } });
+const ticket = defineSession("ticket", {
   version: 1,
-  methods: { run: { input: z.undefined(), output: z.undefined(), idempotent: true } },
+  shards: 12,
+  state: z.object({ tenant: z.string(), edits: z.int() }),
+  methods: { open: plain, edit: plain, pay: plain, read: { ...plain, readOnly: true } },
+  indexes: { byTenant: { on: ["tenant"] } },
 });
+/** It has no workers. */
+const prints = defineQueue("prints", { version: 1, input: z.null() });
+const checkout = defineWorkflow("checkout", { version: 1, input: z.null(), output: z.void() });
 
-/** What `trickle` is asked. */
-export interface TrickleOptions {
+/** Requests at a steady rate. */
+export interface Offer {
+  readonly kind: RequestKind;
   readonly perSecond: number;
-  /** One in so many calls is critical. */
-  readonly criticalEvery: number;
-  readonly timeoutMs: number;
-  readonly ms: number;
+  readonly skippedMs: number;
+  readonly countedMs: number;
 }
 
-/** What became of the calls of one priority. */
-export interface Fate {
+/** What has happened during the counted time. A late answer counts as failed. */
+export interface Outcomes {
   readonly made: number;
   readonly answered: number;
-  /** When those that were answered had been made, since the beginning, and how long they took; in ms. */
-  readonly took: readonly (readonly [madeMs: number, tookMs: number])[];
-  /** When those that failed had been made. */
-  readonly failedAt: readonly number[];
+  readonly refused: number;
+  readonly failed: number;
+  readonly p99Ms: number;
 }
 
-/** What `trickle` answers. */
-export interface Trickled {
-  readonly critical: Fate;
-  readonly normal: Fate;
-}
+type Request = (options: { readonly timeout: number }) => Promise<unknown>;
 
-/** Calls under way, each made anew when it was answered: how many a second there can be. */
-async function capacity(node: Node, ms: number): Promise<number> {
-  const { run } = node.client(compute, { timeout: "30s" });
-  const endsAt = performance.now() + ms;
-  let calls = 0;
-  await Promise.all(Array.from({ length: 128 }, async () => {
-    for (; performance.now() < endsAt; calls++) await run();
-  }));
-  return calls * 1000 / (ms + performance.now() - endsAt);
-}
-
-async function trickle(node: Node, options: TrickleOptions): Promise<Trickled> {
-  const { perSecond, criticalEvery, timeoutMs, ms } = options;
-  const { run } = node.client(compute, { timeout: timeoutMs });
-  const fate = () => ({
-    made: 0,
-    answered: 0,
-    took: [] as [number, number][],
-    failedAt: [] as number[],
+function host(node: Node): void {
+  // It blocks the process as if it computed, but leaves the cores to the other processes.
+  const never = new Int32Array(new SharedArrayBuffer(4));
+  const work = (): void => void Atomics.wait(never, 0, 0, handlerMs);
+  node.serve(compute, { run: work });
+  node.host(ticket, {
+    create: () => ({ tenant: "", edits: 0 }),
+    open: (_, { state }) => void (state.tenant = "large"),
+    edit(_, { state }) {
+      work();
+      state.edits++;
+    },
+    async pay(_, { state }) {
+      await delay(handlerMs);
+      state.edits++;
+    },
+    read: work,
   });
-  const fates = { critical: fate(), normal: fate() };
-  const began = performance.now();
-  const calls: Promise<void>[] = [];
-  const make = async (priority: keyof typeof fates) => {
-    const its = fates[priority];
-    const at = performance.now();
-    const madeMs = Math.round(at - began);
-    its.made++;
-    const options: CallOptions = priority === "normal" ? {} : { priority };
-    try {
-      await run(undefined, options);
-      its.answered++;
-      its.took.push([madeMs, Math.round(performance.now() - at)]);
-    } catch {
-      its.failedAt.push(madeMs);
-    }
+  node.host(checkout, (_, run) => run.step("work", work));
+}
+
+function requestsOf(node: Node): Record<RequestKind, Request> {
+  const anyKey = (): string => `t${Math.floor(Math.random() * sessions)}`;
+  const { run } = node.client(compute);
+  const large = node.sessions(ticket).index("byTenant", { tenant: "large" });
+  const queue = node.queue(prints);
+  return {
+    calls: (options) => run(undefined, options),
+    updates: (options) => node.session(ticket, anyKey()).edit(undefined, options),
+    reads: (options) => node.session(ticket, anyKey()).read(undefined, options),
+    busyKey: (options) => node.session(ticket, "busy").pay(undefined, options),
+    queries: (options) => large.page(options),
+    counts: (options) => large.count(options),
+    listings: (options) =>
+      Array.fromAsync(node.sessions(ticket).list({ ...options, prefix: "t1" })),
+    transactions: (options) =>
+      node.transaction(async (tx) => {
+        await tx.session(ticket, anyKey()).edit();
+        await tx.session(ticket, anyKey()).edit();
+      }, options),
+    jobs: (options) => queue.addMany(Array(20).fill({ input: null }), options),
+    workflows: () => node.workflow(checkout, crypto.randomUUID()).start(null),
   };
-  for (let made = 0, passed = 0; passed < ms; passed = performance.now() - began) {
-    for (; made < passed * perSecond / 1000; made++) {
-      calls.push(make(made % criticalEvery === 0 ? "critical" : "normal"));
-    }
-    await delay(1);
-  }
-  await Promise.all(calls);
-  return fates;
+}
+
+/** Returns the requests per second if each is made when an earlier one is answered. */
+async function capacity(request: Request, concurrency: number, ms: number): Promise<number> {
+  const sinceMs = performance.now();
+  let answered = 0;
+  await Promise.all(Array.from({ length: concurrency }, async () => {
+    for (; performance.now() - sinceMs < ms; answered++) await request({ timeout: patientMs });
+  }));
+  return 1000 * answered / (performance.now() - sinceMs);
+}
+
+async function offer(
+  request: Request,
+  { kind, perSecond, skippedMs, countedMs }: Offer,
+): Promise<Outcomes> {
+  const fromMs = performance.now() + skippedMs;
+  const isCounted = (atMs: number): boolean => atMs >= fromMs && atMs < fromMs + countedMs;
+  // The start of a run takes no timeout.
+  const limitMs = kind === "workflows" ? Infinity : timeoutMs;
+  const counts = { made: 0, refused: 0, failed: 0 };
+  const durations: number[] = [];
+  await steady(async () => {
+    const sinceMs = performance.now();
+    if (isCounted(sinceMs)) counts.made++;
+    const outcome = await request({ timeout: timeoutMs }).then(() => "answered", codeOf);
+    const nowMs = performance.now();
+    if (!isCounted(nowMs)) return;
+    if (outcome === "answered" && nowMs - sinceMs <= limitMs) durations.push(nowMs - sinceMs);
+    else counts[outcome === "overloaded" ? "refused" : "failed"]++;
+  }, { perSecond, ms: skippedMs + countedMs });
+  const p99Ms = durations.length === 0 ? 0 : quantile(durations, 0.99);
+  return { ...counts, answered: durations.length, p99Ms };
 }
 
 if (import.meta.main) {
-  const argument = programArgument<BenchNode>();
-  await using node = await startNode(argument);
-  if (argument.id === server) {
-    // Nothing else of this process runs meanwhile, as if it computed; but it leaves the processor to
-    // others, so that what else the machine does counts less.
-    const never = new Int32Array(new SharedArrayBuffer(4));
-    node.serve(compute, { run: () => void Atomics.wait(never, 0, 0, handlerMs) });
-  } else await node.client(compute, { timeout: "30s" }).run();
-  await serveCommands(node.addresses[0] ?? "", {
-    capacity: (ms) => capacity(node, ms as number),
-    trickle: (options) => trickle(node, options as TrickleOptions),
+  await using node = await startNode({
+    policy: { allow: [{ nodes: ["client"], read: ["sessions"] }] },
+  });
+  if (node.self.type === "sclerotia") host(node);
+  const requests = requestsOf(node);
+  await serveCommands("", {
+    settled: () => settled(node, 2),
+    fill: () =>
+      forEachConcurrently(Array(sessions).keys(), 256, (at) => {
+        return node.session(ticket, `t${at}`).open(undefined, { timeout: patientMs });
+      }),
+    capacity(input) {
+      const { kind, ms } = input as { kind: RequestKind; ms: number };
+      return capacity(requests[kind], inFlight[kind] ?? 64, ms);
+    },
+    offer: (input) => offer(requests[(input as Offer).kind], input as Offer),
   });
 }
