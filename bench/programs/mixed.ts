@@ -17,6 +17,7 @@ const { records, isTuned } = programArgument<{ records: number; isTuned: boolean
 const state = z.object({ owner: z.int(), at: z.int(), fields: z.array(z.string()) });
 const record = defineSession("record", {
   version: 1,
+  ...isTuned && { partitioned: true },
   state,
   methods: {
     put: { input: state, output: z.void() },
@@ -49,7 +50,8 @@ function clientCommands(node: Node): Commands {
     set: (id, field, text) => session(id).set({ field, text }),
     read: (id) => session(id).read(),
     async page(owner) {
-      const query = node.sessions(record).index("byOwner", { owner });
+      const all = node.sessions(record);
+      const query = (isTuned ? all.partition(`${owner}`) : all).index("byOwner", { owner });
       return (await query.page({ order: "desc", limit: pageSize })).items;
     },
   };

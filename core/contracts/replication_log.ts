@@ -26,6 +26,11 @@ export interface LogDefinition {
   readonly name: string;
   /** The number of shards. It is fixed when the log is created. Default 32. */
   readonly shards?: number | undefined;
+  /**
+   * Places each key by its part before the first slash, so that `acme/1` and `acme/2` share a shard.
+   * It cannot change once the shards exist. Default false.
+   */
+  readonly partitioned?: boolean | undefined;
   /** Where a copy must have an entry before it is committed. Default `"disk"`. */
   readonly durability?: "disk" | "memory" | undefined;
   /**
@@ -175,6 +180,8 @@ export interface LogRoutes {
   readonly hosts?: readonly { readonly node: string }[];
   /** Returns the shard of a key, or undefined while this node does not know the log. */
   shardOf(key: string): number | undefined;
+  /** See `LogDefinition.partitioned`. It is known together with `shards`. */
+  readonly partitioned?: boolean | undefined;
   /** Returns the id of the node that is recorded as a shard's primary. It may have failed. */
   owner(shard: number): string | undefined;
   /** Returns the recorded term of a shard's primary. */
@@ -217,6 +224,8 @@ export interface LogStatus {
   readonly name: string;
   /** Where its entries are stored. */
   readonly durability: "disk" | "memory";
+  /** See `LogDefinition.partitioned`. */
+  readonly partitioned?: boolean | undefined;
   /** The ids of the nodes that host it. */
   readonly hosts: readonly string[];
   /** Its shards, in order. */

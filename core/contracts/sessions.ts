@@ -313,8 +313,24 @@ export interface IndexedSessions<State = unknown, Indexes extends SessionIndexes
   ): IndexQuery<State>;
 }
 
+/** The sessions whose keys start with one name and a slash. Their queries ask only one shard. */
+export type SessionPartition<State = unknown, Indexes extends SessionIndexes = SessionIndexes> =
+  Pick<IndexedSessions<State, Indexes>, "list" | "count" | "index">;
+
+/** All sessions of one type, with its indexes and partitions. */
+export interface PartitionedSessions<
+  State = unknown,
+  Indexes extends SessionIndexes = SessionIndexes,
+> extends IndexedSessions<State, Indexes> {
+  /**
+   * Returns the sessions whose keys start with `name` and a slash.
+   * @throws `invalid_argument` unless the type has `partitioned: true`, or if `name` has a slash.
+   */
+  partition(name: string): SessionPartition<State, Indexes>;
+}
+
 /** The result of `node.sessions` for a definition. */
-export type SessionsOf<D extends SessionDefinition> = IndexedSessions<
+export type SessionsOf<D extends SessionDefinition> = PartitionedSessions<
   SchemaOutput<D["session"]["state"]>,
   NonNullable<D["session"]["indexes"]>
 >;
@@ -333,10 +349,15 @@ export interface Sessions {
   ): AsyncDisposable & ReadinessProbe;
   /** Returns the client of one session. @throws `invalid_argument` for an invalid key. */
   session<D extends SessionDefinition>(definition: D, key: string): SessionClient<D>;
-  /** Returns all sessions of a type. */
-  collection?(definition: SessionDefinition): SessionCollection;
+  /** Returns all sessions of a type, or lists and counts those of one partition. */
+  collection?(definition: SessionDefinition, partition?: string): SessionCollection;
   /** See {@linkcode IndexedSessions.index}. */
-  query?(definition: SessionDefinition, index: string, conditions: object): IndexQuery;
+  query?(
+    definition: SessionDefinition,
+    index: string,
+    conditions: object,
+    partition?: string,
+  ): IndexQuery;
 }
 
 /** The capability token of {@linkcode Sessions}. */

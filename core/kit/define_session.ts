@@ -30,6 +30,7 @@ const partRules: OptionRules<AnyParts> = {
     expected: `an integer from 1 to ${logLimits.shards}`,
     accepts: (it) => Number.isInteger(it) && Number(it) >= 1 && Number(it) <= logLimits.shards,
   },
+  partitioned: option.boolean,
   durability: oneOf(["disk", "memory"]),
   ifLost: oneOf(["fail", "empty"]),
 };

@@ -35,6 +35,8 @@ export interface ShardRecord {
   readonly shards: number;
   /** Where the log's entries are stored. */
   readonly durability: "disk" | "memory";
+  /** True if the log places keys by their first segment. */
+  readonly partitioned?: boolean | undefined;
   /** The latest epoch that began with a planned handover. */
   readonly handover?: number | undefined;
   /** The host that comes first for this shard, because the shard's work needs its newer code. */

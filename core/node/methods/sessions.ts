@@ -11,8 +11,8 @@ import {
   type SessionsOf,
 } from "../../contracts/sessions.ts";
 import { MycnetError } from "../../kernel/errors.ts";
-import { validateStrictly } from "../../kit/options.ts";
-import { checkSessionType, type KeyedClient } from "../../kit/session_call.ts";
+import { invalidOption, validateStrictly } from "../../kit/options.ts";
+import { checkSessionType, type KeyedClient, keyProblem } from "../../kit/session_call.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";
 import { type MethodContext, requirePlugin } from "./context.ts";
@@ -50,16 +50,30 @@ export function sessionCollection<D extends SessionDefinition>(
   checkSessionType("node.sessions", definition);
   context.program.relyOn(sessions, "session queries");
   // Looked up for each use, because a reload replaces the plugin.
-  const current = (): SessionCollection => {
-    const collection = context.node.get(sessions).collection?.(definition);
-    return collection ?? needsBuiltIn();
-  };
+  const current = (partition?: string): SessionCollection =>
+    context.node.get(sessions).collection?.(definition, partition) ?? needsBuiltIn();
+  const sessionsIn = (partition?: string): ReturnType<SessionsOf<D>["partition"]> => ({
+    list: (options = {}) => current(partition).list(options) as never,
+    count: async (options) => await current(partition).count(options),
+    index: (name, conditions) =>
+      indexQuery(context, definition, name, conditions, partition) as never,
+  });
   return {
-    list: (options = {}) => current().list(options) as never,
-    count: async (options) => await current().count(options),
+    ...sessionsIn(),
     bytes: async (options) => await current().bytes(options),
-    index: (name, conditions) => indexQuery(context, definition, name, conditions) as never,
+    partition(name) {
+      checkPartition(definition, name);
+      return sessionsIn(name);
+    },
   };
+}
+
+function checkPartition(definition: SessionDefinition, name: unknown): void {
+  if (!definition.session.partitioned) {
+    throw invalidOption("partition", `${definition.name} is not defined with partitioned: true`);
+  }
+  if (typeof name === "string" && !name.includes("/") && keyProblem(name) === undefined) return;
+  throw invalidOption("partition", 'the name must be the part of a key before its first "/"');
 }
 
 function indexQuery(
@@ -67,10 +81,11 @@ function indexQuery(
   definition: SessionDefinition,
   name: string,
   conditions: object,
+  partition: string | undefined,
 ): IndexQuery {
   const fixed = { ...conditions };
   const create = (plugin: Sessions): IndexQuery =>
-    plugin.query?.(definition, name, fixed) ?? needsBuiltIn();
+    plugin.query?.(definition, name, fixed, partition) ?? needsBuiltIn();
   let plugin = node.get(sessions);
   let query = create(plugin);
   const current = (): IndexQuery => {

@@ -8,7 +8,9 @@ import type { HostedLog, ShardPrimary } from "../../../core/contracts/replicatio
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { notFinalized } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
+import { partitionsFormat } from "../../shared/shards/placement.ts";
 import { sharedFormat } from "./config.ts";
 import type { LogContext, LogHostDependencies } from "./hosting/context.ts";
 import { Departure } from "./hosting/departure.ts";
@@ -110,7 +112,14 @@ export class LogHost implements HostedLog, LogContext {
     if (format > currentRelease) {
       return `the cluster is finalized at release ${format}; upgrade this node`;
     }
-    return this.#copies.problem ?? this.#copies.mismatch ?? this.replicator.problem;
+    return this.#copies.problem ?? this.#copies.mismatch ?? this.#missingFormat ??
+      this.replicator.problem;
+  }
+
+  get #missingFormat(): string | undefined {
+    const { isLoaded, format } = this.records;
+    if (!this.definition.partitioned || !isLoaded || format >= partitionsFormat) return undefined;
+    return notFinalized(partitionsFormat, "partitioning").message;
   }
 
   /** True if the log was created with another definition. */

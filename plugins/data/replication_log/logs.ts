@@ -24,7 +24,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { serviceName } from "../../../core/kit/define_service.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
-import { oneOf, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
+import { oneOf, option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
 import { copyOf } from "../../../core/kit/slab.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
@@ -56,9 +56,10 @@ const definitionRules: OptionRules<LogDefinition> = {
     accepts: (it) => Number.isInteger(it) && Number(it) >= 1 && Number(it) <= logLimits.shards,
   },
   durability: oneOf(["disk", "memory"]),
+  partitioned: option.boolean,
   ifLost: oneOf(["fail", "empty"]),
   version: { expected: "a number", accepts: Number.isFinite },
-  keepsEpochs: { expected: "true or false", accepts: (it) => typeof it === "boolean" },
+  keepsEpochs: option.boolean,
 };
 
 /** The dependencies of {@linkcode Logs}. */
@@ -197,6 +198,7 @@ export class Logs implements AsyncDisposable {
       shards,
       durability,
       ifLost,
+      partitioned: definition.partitioned ?? false,
       keepsEpochs: definition.keepsEpochs ?? false,
       // It rises when a node adds a version of its engine's code.
       get version() {

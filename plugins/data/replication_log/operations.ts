@@ -75,6 +75,7 @@ export async function listLogs(dependencies: OperationDependencies): Promise<Log
   return (await readLogs(dependencies)).map((records) => ({
     name: records.name,
     durability: records.get(0)?.durability ?? "disk",
+    ...records.partitioned && { partitioned: true },
     hosts: records.hosts.map((it) => it.node).sort(),
     shards: Array.from(
       { length: records.shards! },

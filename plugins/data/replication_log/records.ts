@@ -8,7 +8,7 @@
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
-import { type ShardHost, shardOfKey, type ShardRecord } from "@mycnet/protocols/replication";
+import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import type {
   Coordination,
@@ -24,6 +24,7 @@ import { backOff } from "../../../core/kit/time.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { dropKey } from "../../shared/shards/log_generation.ts";
+import { shardIn } from "../../shared/shards/placement.ts";
 import { maxBatchRecords } from "./record_batch.ts";
 import type { RecordWriter } from "./record_writer.ts";
 import { describeShard } from "./status.ts";
@@ -41,12 +42,15 @@ const recordSchema = z.object({
   peak: id,
   shards: id.max(logLimits.shards),
   durability: z.enum(["disk", "memory"]),
+  partitioned: z.boolean().optional(),
   handover: id.optional(),
   preferred: z.string().optional(),
   restored: z.boolean().optional(),
   unverified: z.boolean().optional(),
   abandoned: z.boolean().optional(),
 });
+/** A caller of release 5 would send keys to the wrong shards. It cannot read a nested record, and waits. */
+const partitionedSchema = z.lazy(() => z.object({ partitioned: recordSchema }));
 const hostSchema = z.object({ datacenter: z.string().optional(), rack: z.string().optional() });
 
 /** The state of a log's drops. See drop.ts. */
@@ -86,19 +90,23 @@ const encodings = new WeakMap<ShardRecord, Uint8Array>();
 
 /** Decodes a shard's record. Returns undefined for anything else. */
 export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
-  const record = parse(recordSchema, bytes);
+  const record = parse(recordSchema, bytes) ?? parse(partitionedSchema, bytes)?.partitioned;
   if (record !== undefined) encodings.set(record, bytes.slice());
   return record;
 }
 
 /** Encodes a shard's record. */
 export function encodeRecord(record: ShardRecord): Uint8Array {
-  return encodings.getOrInsertComputed(record, () => encode(defined(record)));
+  return encodings.getOrInsertComputed(
+    record,
+    () => encode(record.partitioned ? { partitioned: defined(record) } : defined(record)),
+  );
 }
 
 /** This node's view of one log's records. */
 export class LogRecords implements LogRoutes {
   readonly name: string;
+  partitioned = false;
   readonly #host: Host;
   readonly #engine: Coordination;
   readonly #writer: RecordWriter;
@@ -183,7 +191,7 @@ export class LogRecords implements LogRoutes {
   }
 
   shardOf(key: string): number | undefined {
-    return this.#count === undefined ? undefined : shardOfKey(key, this.#count);
+    return this.#count === undefined ? undefined : shardIn(key, this.#count, this.partitioned);
   }
 
   owner(shard: number): string | undefined {
@@ -374,6 +382,7 @@ export class LogRecords implements LogRoutes {
   #set(shard: number, record: ShardRecord | undefined, revision: number): void {
     this.#shards.set(shard, { record, revision });
     this.#count = record?.shards ?? this.#count;
+    if (record !== undefined) this.partitioned = record.partitioned === true;
     this.#writer.noteChange();
   }
 

@@ -166,6 +166,7 @@ export class ShardRecovery {
       peak: 1,
       shards: definition.shards,
       durability: definition.durability,
+      ...definition.partitioned && { partitioned: true },
     }, signal);
     if (isWritten && stored !== undefined) {
       host.log.warn("Restarted a shard whose in-sync copies were lost.", {

@@ -6,7 +6,12 @@ import type {
   SessionQueryOptions,
 } from "../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
-import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
+import {
+  invalidOption,
+  option,
+  type OptionRules,
+  validateStrictly,
+} from "../../../core/kit/options.ts";
 import type { TypeShards } from "../../shared/backup/shard_requests.ts";
 import {
   ownQuery,
@@ -37,6 +42,7 @@ export function collectionOf(
   open: OpenClient,
   admission: QueryAdmission,
   definition: SessionDefinition,
+  partition?: string,
 ): SessionCollection {
   const { name } = definition;
   const requestFor = (
@@ -49,12 +55,14 @@ export function collectionOf(
     open(name, { signal: query.signal, timeoutMs, query });
   const run = <T>(query: QueryRequest, ask: (shards: TypeShards) => Promise<T>): Promise<T> =>
     admission.run(query, async ({ leftMs }) => await ask(await shardsFor(query, leftMs)));
-  const total = (method: string, of: "sessions" | "bytes") => async (options = {}) => {
-    validateStrictly(method, options, queryRules);
-    return await run(requestFor("totals", options), (shards) => totalOf(shards, of));
-  };
+  const total =
+    (method: string, ask: (shards: TypeShards) => Promise<number>) => async (options = {}) => {
+      validateStrictly(method, options, queryRules);
+      return await run(requestFor("totals", options), ask);
+    };
   async function* list(options: SessionListOptions = {}) {
     validateStrictly("list", options, listRules);
+    const prefix = prefixWithin(partition, options.prefix);
     let request = requestFor("listings", options);
     const shards = await shardsFor(request);
     const admit: AdmitRound = async (round) => {
@@ -62,14 +70,28 @@ export function collectionOf(
       request = requestFor("listings", options, true);
     };
     const { stateVersion = 1 } = definition.session;
-    for await (const batch of listSessions(shards, { ...queryOf(options), stateVersion }, admit)) {
+    for await (
+      const batch of listSessions(shards, { ...queryOf(options), prefix, stateVersion }, admit)
+    ) {
       const sessions = await inVersion(shards, stateVersion, batch);
       for (const session of sessions) yield entryOf(definition, session);
     }
   }
   return {
     list: list as SessionCollection["list"],
-    count: total("count", "sessions"),
-    bytes: total("bytes", "bytes"),
+    count: total(
+      "count",
+      (shards) =>
+        partition === undefined
+          ? totalOf(shards, "sessions")
+          : shards.ask(shards.shardsOf(partition)[0], "countPartition", { partition }),
+    ),
+    bytes: total("bytes", (shards) => totalOf(shards, "bytes")),
   };
+}
+
+function prefixWithin(partition: string | undefined, prefix = ""): string {
+  const start = partition === undefined ? "" : `${partition}/`;
+  if (prefix === "" || prefix.startsWith(start)) return prefix || start;
+  throw invalidOption("list", `the option "prefix" must start with ${JSON.stringify(start)}`);
 }

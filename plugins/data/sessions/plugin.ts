@@ -88,8 +88,8 @@ const plugin: Plugin<Sessions> = definePlugin({
         );
       },
       session: sessionClients(services),
-      collection: (definition) => collectionOf(open, admission, definition),
-      query: (definition, name, conditions) => indexes.query(definition, name, conditions),
+      collection: (definition, partition) => collectionOf(open, admission, definition, partition),
+      query: (...args) => indexes.query(...args),
     };
   },
 });

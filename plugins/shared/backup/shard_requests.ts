@@ -104,6 +104,7 @@ export interface ShardRequests {
   hasEngine(input: null): boolean;
   /** Counts sessions, or adds up the size of all rows. */
   total(input: { of: "sessions" | "bytes" }): number;
+  countPartition(input: { partition: string }): number;
   list(input: PageQuery): Page;
   get(input: { key: string }): SessionImage | null;
   /** Replaces or deletes a session, once for each `id`. Returns true if it existed. */
@@ -162,6 +163,9 @@ export interface TypeShards {
   readonly all: readonly number[];
   /** Returns the shard of a session's key, or of the group of an engine's row. */
   shardOf(key: string): number;
+  readonly isPartitioned: boolean;
+  /** Returns a partition's shard, or all shards. @throws `conflict` if the type has no partitions. */
+  shardsOf(partition: string | undefined): readonly number[];
   ownerOf(shard: number): string | undefined;
   /**
    * Asks a shard's primary, and retries across failovers and moves.

@@ -2,7 +2,8 @@
  * Decides which shard a key belongs to. This is part of the stored format.
  *
  * A key's _group_ is its part before the first slash. The rows of an engine are always placed by
- * their group. Calls are placed as their type declares.
+ * their group. Calls are placed as their type declares. A partitioned log places all keys by their
+ * group, and its callers learn that from its records.
  */
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
@@ -40,4 +41,17 @@ export function keyInShard(prefix: string, shard: number, shardCount: number): s
     const key = prefix + salt;
     if (shardOfKey(key, shardCount) === shard) return key;
   }
+}
+
+/** The cluster's format from which a log may be partitioned. */
+export const partitionsFormat = 6;
+
+/** Returns the shard of a key, in a log with so many shards. */
+export function shardIn(key: string, shardCount: number, isPartitioned: boolean): number {
+  return shardOfKey(isPartitioned ? groupOf(key) : key, shardCount);
+}
+
+/** Returns the partition of a key or a prefix in a partitioned type. Without a slash it has none. */
+export function partitionOf(key: string): string | undefined {
+  return key.includes("/") ? groupOf(key) : undefined;
 }

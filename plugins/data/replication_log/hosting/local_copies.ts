@@ -123,9 +123,13 @@ export class LocalCopies {
 }
 
 function mismatchOf(
-  { shards, durability }: CompleteDefinition,
+  { shards, durability, partitioned }: CompleteDefinition,
   stored: ShardRecord | undefined,
 ): string | undefined {
+  if (stored !== undefined && (stored.partitioned ?? false) !== partitioned) {
+    return `it is defined here with partitioned: ${partitioned}, but was created with ` +
+      `${!partitioned}; restore that value, or back the type up, drop it and restore it`;
+  }
   if (!stored || (stored.shards === shards && stored.durability === durability)) return undefined;
   return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
     `created with ${stored.shards} and "${stored.durability}"; restore those values, or use ` +

@@ -5,7 +5,11 @@ import { textOf } from "@mycnet/protocols/text";
 import type { Identity } from "../../../../core/contracts/identity.ts";
 import type { Messenger, RequestOptions } from "../../../../core/contracts/messenger.ts";
 import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import {
+  logLimits,
+  type LogRoutes,
+  type ReplicationLog,
+} from "../../../../core/contracts/replication_log.ts";
 import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
@@ -23,6 +27,7 @@ import type {
   ShardsOptions,
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
+import { shardIn } from "../../../shared/shards/placement.ts";
 import type {
   ConvertedState,
   ConvertInput,
@@ -47,6 +52,8 @@ const inspectMs = 5000;
 const retries = { initial: 20, cap: 500, least: 0.5 };
 /** The number of shards that are asked at a time. */
 export const concurrentShards = 32;
+
+const shardNumbers = Array.from({ length: logLimits.shards }, (_, at) => at);
 
 /** For each type: the host that has last converted states. */
 const lastConverters = new WeakMap<LogRoutes, string>();
@@ -77,17 +84,23 @@ export function shardOpener(dependencies: ClientDependencies): OpenClient {
   const existing = new Set<string>();
   return async (type, options = {}) => {
     const isFollowed = existing.has(type) || log.hosts?.(type);
-    const count = (isFollowed ? log.routes(type).shards : undefined) ??
-      await countShards(log, type);
+    const { shards: count, partitioned }: Partial<LogRoutes> = isFollowed ? log.routes(type) : {};
+    const layout = count === undefined ? await findLayout(log, type) : { count, partitioned };
     existing.add(type);
-    return new ShardClient(dependencies, type, count, options);
+    return new ShardClient(dependencies, type, layout, options);
   };
 }
 
-async function countShards(log: ReplicationLog, type: string): Promise<number> {
+/** How a type's keys are placed. */
+interface Layout {
+  readonly count: number;
+  readonly partitioned: boolean | undefined;
+}
+
+async function findLayout(log: ReplicationLog, type: string): Promise<Layout> {
   const logs = await log.status();
-  const count = logs.find((it) => it.name === type)?.shards.length;
-  if (count !== undefined) return count;
+  const found = logs.find((it) => it.name === type);
+  if (found !== undefined) return { count: found.shards.length, partitioned: found.partitioned };
   const hint = didYouMean(type, logs.map((it) => it.name));
   throw new MycnetError("not_found", `no node has hosted the session type "${type}"${hint}`, {
     remedy: "`mycnet sessions` lists the types. After node.host(), await whenReady().",
@@ -99,7 +112,8 @@ type Request = Pick<DataRequest, "request" | "operation" | "input">;
 
 class ShardClient implements TypeShards, IndexHosts {
   readonly type: string;
-  readonly all: readonly number[];
+  readonly isPartitioned: boolean;
+  readonly #count: number;
   readonly #dependencies: ClientDependencies;
   readonly #routes: LogRoutes;
   readonly #options: ShardsOptions;
@@ -107,18 +121,35 @@ class ShardClient implements TypeShards, IndexHosts {
   constructor(
     dependencies: ClientDependencies,
     type: string,
-    count: number,
+    { count, partitioned = false }: Layout,
     options: ShardsOptions,
   ) {
     this.#dependencies = dependencies;
     this.#routes = dependencies.log.routes(type);
     this.#options = options;
     this.type = type;
-    this.all = Array.from({ length: count }, (_, at) => at);
+    this.isPartitioned = partitioned;
+    this.#count = count;
+  }
+
+  get all(): readonly number[] {
+    return shardNumbers.slice(0, this.#count);
   }
 
   shardOf(key: string): number {
-    return shardOfKey(key, this.all.length);
+    return shardIn(key, this.#count, this.isPartitioned);
+  }
+
+  shardOfTerm(term: string): number {
+    return shardOfKey(term, this.#count);
+  }
+
+  shardsOf(partition: string | undefined): readonly number[] {
+    if (partition === undefined) return this.all;
+    if (this.isPartitioned) return [this.shardOf(partition)];
+    throw new MycnetError("conflict", `"${this.type}" was created without partitions`, {
+      remedy: "Back the type up, drop it, host it with partitioned: true, and restore it.",
+    });
   }
 
   ownerOf(shard: number): string | undefined {

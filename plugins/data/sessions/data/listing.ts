@@ -10,6 +10,7 @@ import type {
   PageQuery,
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
+import { partitionOf } from "../../../shared/shards/placement.ts";
 import { byOrder } from "../../shard_store/row_order.ts";
 import { keyOrder } from "../host/row_keys.ts";
 import { fillDefaults } from "../host/state/state_defaults.ts";
@@ -49,12 +50,15 @@ export async function* listSessions(
   admit: AdmitRound = (round) => round(shards),
 ): AsyncGenerator<ListedSession[]> {
   const { after } = query;
-  const maxBytes = Math.ceil(roundBytes / Math.max(8, shards.all.length));
-  const cursors = shards.all.map((shard): Cursor => (
+  const partition = shards.isPartitioned ? partitionOf(query.prefix) : undefined;
+  const asked = shards.shardsOf(partition);
+  const firstLimit = partition === undefined ? firstPageSessions : maxPageSessions / 4;
+  const maxBytes = Math.ceil(roundBytes / Math.max(8, asked.length));
+  const cursors = asked.map((shard): Cursor => (
     { shard, after, pages: 0, refillAt: 0, unread: [] }
   ));
   const fetch = async (from: TypeShards, cursor: Cursor): Promise<void> => {
-    const limit = Math.min(maxPageSessions, firstPageSessions * 4 ** cursor.pages);
+    const limit = Math.min(maxPageSessions, firstLimit * 4 ** cursor.pages);
     const input = { ...query, after: cursor.after!, limit, maxBytes, isFirst: !cursor.pages++ };
     const { sessions, next } = await from.ask(cursor.shard, "list", input);
     for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });

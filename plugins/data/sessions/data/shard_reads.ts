@@ -17,8 +17,13 @@ const outcomesMs = 5000;
 /** About how long the database takes for one part of a total, in ms. */
 const totalPartMs = 1;
 
+/** The sessions that a count reads in one step. */
+const countedRows = 256;
+
 /** The requests that only read. */
-export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list" | "get"> = {
+export const shardReads: ShardHandlers<
+  "isEmpty" | "hasEngine" | "total" | "countPartition" | "list" | "get"
+> = {
   hasEngine: ({ term, engine }) => term.answer(engine !== undefined),
 
   async isEmpty({ term, engine }) {
@@ -39,6 +44,26 @@ export const shardReads: ShardHandlers<"isEmpty" | "hasEngine" | "total" | "list
         await step(() => checkServing(primary), totalPartMs);
       }
       return total;
+    }),
+
+  // It scans, because `total` first stores a checkpoint of the whole shard.
+  countPartition: (primary, { partition }, runQuery) =>
+    runQuery(`counts of a partition of ${primary.type.name}`, async (step) => {
+      const { copy } = primary.term;
+      await untilCurrent(primary);
+      const before = rowPrefix(`${partition}0`); // The character after the slash.
+      let total = 0;
+      for (let after = rowPrefix(`${partition}/`);;) {
+        await copy.prefetchRange(after, countedRows);
+        const keys = await step(() => {
+          checkServing(primary);
+          return copy.scan([after, before], countedRows).take(countedRows).map((it) => it.key)
+            .toArray();
+        });
+        total += keys.length;
+        if (keys.length < countedRows) return total;
+        after = keys.at(-1)!;
+      }
     }),
 
   list: (primary, query, runQuery) =>

@@ -105,7 +105,7 @@ export class HostedType implements AsyncDisposable {
   ) {
     const { allow, rate, authorize, maxConcurrentTimers = Infinity } = options;
     const { name, host, definition } = type;
-    const { shards, durability, ifLost } = definition.session;
+    const { shards, partitioned, durability, ifLost } = definition.session;
     this.#type = type;
     this.#placement = placementOf(definition);
     this.#clock = new CachedClock(host);
@@ -138,6 +138,7 @@ export class HostedType implements AsyncDisposable {
       const log = {
         name,
         shards,
+        partitioned,
         durability,
         ifLost,
         keepsEpochs: true,

@@ -210,6 +210,7 @@ export class Catalog {
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
         .slice(0, idLength),
       secret: this.#secret(),
+      ...this.#type.definition.session.partitioned && { isPartitioned: true },
       position: isEmpty ? undefined : recordRows[0],
       sessionsRead: 0,
       filled: isEmpty ? levelOf(spec) : undefined,

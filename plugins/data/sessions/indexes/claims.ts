@@ -7,9 +7,11 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import type { ShardIndex } from "./catalog.ts";
+import { declaredEqual, isSameLevel, needsProjection } from "./projections.ts";
 import type { ClaimInput, Stamp } from "./requests.ts";
 import { termRow, writeOf } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
+import type { StateLevel } from "./spec.ts";
 
 type Claim = readonly [shard: number, stamp: Stamp];
 
@@ -22,6 +24,16 @@ export async function claimantsOf(
   const row = termRow(index, "claim", term);
   await own.copy.prefetch(row);
   return claimsIn(own.read(row)).map(([shard]) => shard);
+}
+
+/**
+ * True if every term that a caller's code can see was claimed before its session got it. That does not
+ * hold for the terms of converted states, and older code must learn that newer states exist.
+ */
+export function claimsCover(index: ShardIndex, level: StateLevel): boolean {
+  if (!isSameLevel(level, index.spec)) return false;
+  return !needsProjection(level) ||
+    (index.projections !== undefined && declaredEqual(index, level) === "stored");
 }
 
 /** Appends the claims or releases of some terms. Returns the earlier claimants of each. */

@@ -83,14 +83,19 @@ export class IndexClient {
   }
 
   /** See `IndexedSessions.index`. */
-  query(definition: SessionDefinition, name: string, conditions: object): IndexQuery {
+  query(
+    definition: SessionDefinition,
+    name: string,
+    conditions: object,
+    partition?: string,
+  ): IndexQuery {
     const specs = specsOf(definition);
     const spec = specs.find((it) => it.name === name);
     if (spec === undefined) {
       const hint = didYouMean(String(name), specs.map((it) => it.name));
       throw invalidOption("index", `${definition.name} declares no index "${String(name)}"${hint}`);
     }
-    const entries = entriesFor(definition.name, spec, conditions);
+    const entries = { ...entriesFor(definition.name, spec, conditions), partition };
     const label = labelOf(definition.name, spec);
     const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
       const input = pageInputOf(entries, options);
@@ -118,7 +123,7 @@ export class IndexClient {
           definition,
           `counts of ${label}`,
           options,
-          (hosts) => hosts.askHosts(hosts.all, "count", () => entries),
+          (hosts) => hosts.askHosts(hosts.shardsOf(partition), "count", () => entries),
         );
         return answers.reduce((sum, it) => sum + it.result, 0);
       },

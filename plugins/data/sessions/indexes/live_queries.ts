@@ -234,11 +234,15 @@ export class LiveQueries {
     const { id, version } = query;
     const read = ++query.reads;
     const feeds = new Map<readonly number[], Feed>();
-    const answers = await hosts.askHosts(hosts.all, "page", (shards, node) => {
-      const feed = this.#feedOf(node, shards);
-      feeds.set(shards, feed);
-      return { ...query.input, watch: addWatch(feed, id, read) };
-    });
+    const answers = await hosts.askHosts(
+      hosts.shardsOf(query.input.partition),
+      "page",
+      (shards, node) => {
+        const feed = this.#feedOf(node, shards);
+        feeds.set(shards, feed);
+        return { ...query.input, watch: addWatch(feed, id, read) };
+      },
+    );
     for (const { shards, result } of answers) this.#confirm(feeds.get(shards)!, result.instance!);
     const first = mergePages(answers.map((it) => it.result), query.input);
     const stored = await fillPage(hosts, query.input, first);
@@ -279,16 +283,20 @@ export class LiveQueries {
     this.#isResuming = false;
   }
 
-  async #resumeBatch(moved: readonly number[], batch: readonly LiveQuery[]): Promise<void> {
+  async #resumeBatch(moved: readonly number[], queries: readonly LiveQuery[]): Promise<void> {
     const hosts = await this.#dependencies.open({});
+    const isOn = (shards: readonly number[], { input: { partition } }: LiveQuery): boolean =>
+      partition === undefined || shards.includes(hosts.shardOf(partition));
+    const batch = queries.filter((it) => isOn(moved, it));
     const isCurrent = (it: LiveQuery): boolean => it.page?.version === it.version;
     // A read that is under way may have asked the previous primary.
     this.#markChanged(batch.filter((it) => !isCurrent(it)).map((it) => it.id));
     const current = batch.filter(isCurrent);
     if (current.length === 0) return;
     const feeds = new Map<readonly number[], Feed>();
-    const answers = await hosts.askHosts(moved, "resume", (shards, node) => {
-      const open = current.filter((it) => it.readers > 0);
+    const needed = moved.filter((shard) => current.some((it) => isOn([shard], it)));
+    const answers = await hosts.askHosts(needed, "resume", (shards, node) => {
+      const open = current.filter((it) => it.readers > 0 && isOn(shards, it));
       if (open.length === 0) throw new MycnetError("cancelled", "the live queries have ended");
       const feed = this.#feedOf(node, shards);
       feeds.set(shards, feed);

@@ -24,17 +24,20 @@ export async function queryPage(
   input: PageInput,
   isUnique: boolean,
 ): Promise<MergedPage> {
-  const { signature, term } = input;
-  if (!isUnique || !isExclusive(term)) return await readShards(hosts, hosts.all, input);
-  const home = [hosts.shardOf(term), term] as const;
+  const { signature, term, partition, stateVersion, defaulted, unchangedSince } = input;
+  if (!isUnique || !isExclusive(term) || partition !== undefined) {
+    return await readShards(hosts, hosts.shardsOf(partition), input);
+  }
+  const home = [hosts.shardOfTerm(term), term] as const;
   const [claimants] = await askAboutTerms(
     hosts,
     "claimants",
     [home],
-    (terms) => ({ signature, terms }),
+    (terms) => ({ signature, terms, level: { stateVersion, defaulted, unchangedSince } }),
   );
+  if (claimants === "none") return { sessions: [], next: undefined };
   const page = await readShards(hosts, claimants ?? [], { ...input, isProbe: true });
-  // Claims are hints, so only all shards together can tell that no session has a value.
+  // The value may have moved meanwhile, or a conversion may have given it to a session unclaimed.
   return page.sessions.length > 0 ? page : await readShards(hosts, hosts.all, input);
 }
 
@@ -55,7 +58,11 @@ export async function fillPage(
     }
     const range = restOfRange(input.range, next, input.isBackward);
     const limit = input.limit - sessions.length;
-    const more = await readShards(hosts, hosts.all, { ...input, range, limit });
+    const more = await readShards(hosts, hosts.shardsOf(input.partition), {
+      ...input,
+      range,
+      limit,
+    });
     // A session may have moved in the order since the last read.
     const keys = new Set(more.sessions.map(([key]) => key));
     sessions = [...sessions.filter(([key]) => !keys.has(key)), ...more.sessions];

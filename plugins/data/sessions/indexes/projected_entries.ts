@@ -10,7 +10,15 @@ import type { Row } from "@mycnet/protocols/sessions";
 import type { Term } from "../host/term.ts";
 import type { Places } from "./entries.ts";
 import type { Projection } from "./projections.ts";
-import { conversionsRow, positionOf, present, type RowSpace, termRow, writeOf } from "./rows.ts";
+import {
+  conversionsRow,
+  positionOf,
+  present,
+  type RowSpace,
+  storedTerms,
+  termRow,
+  writeOf,
+} from "./rows.ts";
 
 /** A session's entries in one projection, where they are not those of its stored state. */
 export interface Conversion extends Places {
@@ -51,7 +59,11 @@ export function rowsOfEntries(
   { stored, conversions }: SessionEntries,
 ): Map<string, Uint8Array> {
   const keysOf = (places: Places) =>
-    new Set(places.terms.map((it) => termRow(space, "entry", it) + positionOf(places, key)));
+    new Set(
+      storedTerms(space, key, places).map((it) =>
+        termRow(space, "entry", it) + positionOf(places, key)
+      ),
+    );
   const storedKeys = keysOf(stored);
   const exceptions = new Map<string, number[]>();
   for (const conversion of conversions) {

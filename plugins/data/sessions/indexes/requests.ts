@@ -2,7 +2,11 @@
  * The requests about indexes. Each goes to one host, for all the named shards that it leads, and
  * can be repeated.
  */
-import type { ListedSession, ShardsOptions } from "../../../shared/backup/shard_requests.ts";
+import type {
+  ListedSession,
+  ShardsOptions,
+  TypeShards,
+} from "../../../shared/backup/shard_requests.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { PositionRange } from "./rows.ts";
@@ -18,6 +22,8 @@ export interface EntriesInput extends StateLevel {
   readonly name: string;
   readonly term: string;
   readonly range: PositionRange;
+  /** Set if only the sessions of one partition are wanted. */
+  readonly partition?: string | undefined;
 }
 
 /** A request for a page. */
@@ -170,8 +176,13 @@ export interface IndexReads {
   changes(input: ChangesInput): number[] | Notices | null;
   /** Since release 6. Registers watches of one feed, and returns the ids of those to read again. */
   resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
-  /** Returns the shards that may have each unique term, or null if that is not known yet. */
-  claimants(input: { signature: string; terms: readonly ShardTerm[] }): (number[] | null)[];
+  /**
+   * Returns the shards that may have each unique term, or null if that is not known yet.
+   * @param input with a `level`, the result is `"none"` if it is certain that no session has a term.
+   */
+  claimants(
+    input: { signature: string; terms: readonly ShardTerm[]; level?: StateLevel },
+  ): (number[] | null | "none")[];
   /** Names one shard. */
   check(input: { signature: string; after: string }): CheckStep;
   describe(input: null): ShardIndexStatus[];
@@ -209,12 +220,12 @@ export type IndexInput<R extends keyof IndexRequests> = Parameters<IndexRequests
 export type IndexResult<R extends keyof IndexRequests> = ReturnType<IndexRequests[R]>;
 
 /** Sends requests to the hosts of one type. */
-export interface IndexHosts {
+export interface IndexHosts extends Pick<TypeShards, "shardOf" | "shardsOf"> {
   readonly type: string;
   /** The numbers of all shards. */
   readonly all: readonly number[];
   /** Returns the shard of a session's key, or the one that stores the claims of a term. */
-  shardOf(term: string): number;
+  shardOfTerm(term: string): number;
   /**
    * Asks the primaries of some shards, each host once, and returns the answers of the hosts. Every
    * shard is part of exactly one answer, also during a move.

@@ -16,12 +16,16 @@
  * | `x<id>t<hash>`             | this shard's claim of a unique term has to be updated          |
  * | `x<id>d<hash>`             | a unique term that several sessions have                       |
  *
+ * In a partitioned type, each entry has a twin whose term includes the partition. So a query of a
+ * small partition skips no entries of a large one.
+ *
  * A state key encrypts rows' values but not their keys. So `<hash>` is a keyed hash of the term,
  * whose secret is in the catalog's value.
  */
 import { hash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
+import { partitionOf } from "../../../shared/shards/placement.ts";
 import { groupedRowsMark, groupLength, type RowRange } from "../../shard_store/row_order.ts";
 import { decodeText, encodeText } from "./encoding.ts";
 import type { Entries, Places } from "./entries.ts";
@@ -64,6 +68,7 @@ export type TermRowKind = "entry" | "claim" | "todo" | "duplicate";
 export interface RowSpace {
   readonly id: string;
   readonly secret: string;
+  readonly isPartitioned?: boolean | undefined;
   /** Undefined at format 5, where sessions are marked in order to be stored migrated. */
   readonly projections?: readonly Projection[] | undefined;
 }
@@ -176,6 +181,19 @@ export function entryRows(
   return [group + after, group + before];
 }
 
+/** Returns the term under which a partition, or the whole type, has the entries of a term. */
+export function termWithin(partition: string | undefined, term: string): string {
+  return partition === undefined ? term : `/${partition}/${term}`;
+}
+
+/** Returns the terms under which a session has entries. */
+export function storedTerms(space: RowSpace, key: string, { terms }: Places): readonly string[] {
+  const partition = space.isPartitioned ? partitionOf(key) : undefined;
+  return partition === undefined
+    ? terms
+    : [...terms, ...terms.map((it) => termWithin(partition, it))];
+}
+
 /** Returns the position of a session's entries. */
 export function positionOf({ order }: Places, key: string): string {
   return `${order} ${encodeText(key)}`;
@@ -200,12 +218,14 @@ export function addEntryWrites(
   rows: Row[],
 ): void {
   const hasMoved = before.order !== after.order;
-  for (const term of before.terms) {
-    if (!hasMoved && after.terms.includes(term)) continue;
+  const oldTerms = storedTerms(space, key, before);
+  const newTerms = storedTerms(space, key, after);
+  for (const term of oldTerms) {
+    if (!hasMoved && newTerms.includes(term)) continue;
     rows.push(writeOf(termRow(space, "entry", term) + positionOf(before, key), undefined));
   }
-  for (const term of after.terms) {
-    if (!hasMoved && before.terms.includes(term)) continue;
+  for (const term of newTerms) {
+    if (!hasMoved && oldTerms.includes(term)) continue;
     rows.push(writeOf(termRow(space, "entry", term) + positionOf(after, key), present));
   }
 }

@@ -9,7 +9,7 @@ import { checkServing } from "../data/shard_handlers.ts";
 import { recordRows } from "../../shard_store/row_order.ts";
 import type { Eventual } from "../host/session_type.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import { changeClaims, claimantsOf } from "./claims.ts";
+import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
 import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";
 import {
@@ -83,11 +83,17 @@ export const indexReads: Handlers<keyof IndexReads> = {
     });
   },
 
-  claimants: ({ primaries }, { signature, terms }) =>
-    forEachShard(primaries, terms, (primary, terms) => {
+  claimants: ({ primaries }, { signature, terms, level }) =>
+    forEachShard(primaries, terms, async (primary, terms): Promise<IndexResult<"claimants">> => {
       const index = indexOn(primary, signature);
       if (!index.hasAllClaims) return terms.map(() => null);
-      return Promise.all(terms.map((it) => claimantsOf(primary.indexes.own, index, it)));
+      const found = await Promise.all(
+        terms.map((it) => claimantsOf(primary.indexes.own, index, it)),
+      );
+      const isMiss = found.every((it) => it.length === 0);
+      if (!isMiss || level === undefined || !claimsCover(index, level)) return found;
+      await primary.term.confirmRead();
+      return terms.map(() => "none" as const);
     }),
 
   async check({ shared, primaries: [primary] }, { signature, after }) {

@@ -98,13 +98,13 @@ async function checkClaims(
 ): Promise<(Fault & { term: string })[]> {
   const { signature } = index.spec;
   const claimant = { shard: own.primary.shard, isPassive: true };
-  const homes = sessions.map(({ term }) => [hosts.shardOf(term), term] as const);
+  const homes = sessions.map(({ term }) => [hosts.shardOfTerm(term), term] as const);
   const claimants = await askAboutTerms(
     hosts,
     "claimants",
     homes,
     (terms) => ({ signature, terms }),
-  );
+  ).then((all) => all.map((it) => it === "none" ? [] : it));
   const questions = claimants.flatMap((shards, at) =>
     (shards ?? []).filter((it) => it !== claimant.shard).map((it) =>
       [it, sessions[at].term] as const

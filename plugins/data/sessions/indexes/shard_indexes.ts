@@ -44,6 +44,7 @@ import {
   projectionMark,
   projectionMarks,
   rowsOfKind,
+  storedTerms,
   termRow,
   versionRow,
   writeOf,
@@ -417,8 +418,9 @@ export class ShardIndexes {
     return conversions;
   }
 
-  #findWatched({ spec }: ShardIndex, key: string, entries: Places, found: ChangedEntry[]): void {
-    for (const term of entries.terms) {
+  #findWatched(index: ShardIndex, key: string, entries: Places, found: ChangedEntry[]): void {
+    const { spec } = index;
+    for (const term of storedTerms(index, key, entries)) {
       if (!this.#watchers.has(spec.signature, term)) continue;
       found.push({ signature: spec.signature, term, position: positionOf(entries, key) });
     }

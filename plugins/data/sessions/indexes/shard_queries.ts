@@ -15,7 +15,7 @@ import { isVisible } from "./projected_entries.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
 import { obstacleTo } from "./readiness.ts";
 import type { EntriesInput, HostPage, PageInput } from "./requests.ts";
-import { affectsReadiness, entryRows, positionOfEntry, sessionIn } from "./rows.ts";
+import { affectsReadiness, entryRows, positionOfEntry, sessionIn, termWithin } from "./rows.ts";
 import { asStored, indexesFormat, labelOf, levelIn, type StateLevel } from "./spec.ts";
 
 /** A host's page ends with the session that takes its states beyond this size, in bytes. */
@@ -73,7 +73,7 @@ function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe
   const index = indexFor(primary, input.signature, input);
   const obstacle = obstacleTo(primary, index, input);
   if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
-    const range = entryRows(index, input.term, input.range);
+    const range = entryRows(index, termWithin(input.partition, input.term), input.range);
     // An operator has no code, and finds what the host's own would.
     const isOperator = input.stateVersion === asStored.stateVersion;
     const level = isOperator ? levelIn(type.definition, index.spec) : input;

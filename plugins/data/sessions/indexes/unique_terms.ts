@@ -183,7 +183,7 @@ export class UniqueTerms {
       isRelease: false,
       needsAll,
     };
-    const homes = terms.map((it) => [hosts.shardOf(it), it] as const);
+    const homes = terms.map((it) => [hosts.shardOfTerm(it), it] as const);
     return askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
 
@@ -212,7 +212,7 @@ export class UniqueTerms {
   ): Promise<void> {
     const from = this.#indexes.term.primary.shard;
     const input = { signature, stateVersion, from, stamp, isRelease: true, needsAll: false };
-    const homes = terms.map((it) => [hosts.shardOf(it), it] as const);
+    const homes = terms.map((it) => [hosts.shardOfTerm(it), it] as const);
     await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
 

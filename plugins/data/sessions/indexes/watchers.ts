@@ -11,6 +11,7 @@ import type { Host, Timer } from "../../../../core/kernel/host.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { type Interval, IntervalTree } from "./intervals.ts";
 import { type ChangesInput, type Notices, type PageInput, pollMs } from "./requests.ts";
+import { termWithin } from "./rows.ts";
 
 const feedExpiryMs = 3 * pollMs;
 /** A node reports the watchers that have ended only with its next poll. */
@@ -189,7 +190,8 @@ export class Watchers implements Disposable {
     if (feed.watches.size >= maxFeedWatches) {
       throw new MycnetError("overloaded", `that node has ${maxFeedWatches} live queries already`);
     }
-    const { signature, term, range, isBackward } = input;
+    const { signature, range, isBackward } = input;
+    const term = termWithin(input.partition, input.term);
     const watch: Watch = {
       id: input.watch!.id,
       feed,

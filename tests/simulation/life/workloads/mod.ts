@@ -8,6 +8,7 @@ export * from "./locks.ts";
 export * from "./log.ts";
 export * from "./memory_sessions.ts";
 export * from "./messages.ts";
+export * from "./partitions.ts";
 export * from "./regions.ts";
 export * from "./runs.ts";
 export * from "./services.ts";

@@ -1,0 +1,109 @@
+// Partitioned types, and the queries that ask one shard.
+import assert from "node:assert/strict";
+import { backups } from "../../../core/contracts/backups.ts";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
+import { services } from "../../../core/contracts/services.ts";
+import {
+  encodeFormat,
+  formatRecord,
+  upgrade,
+} from "../../../plugins/shared/node/cluster_format.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import {
+  hostTickets,
+  messagesDuring,
+  messagesOf,
+  narrowQueries,
+  ticketOf,
+} from "../../harness/message_counts.ts";
+import { scenario } from "../harness.ts";
+import { once, patient } from "./fixture.ts";
+import { ProgramCluster } from "./program.ts";
+
+const ticket = ticketOf(true, 8);
+const plain = ticketOf(false, 8);
+const open = { isOpen: true };
+const keysOf = (items) => items.map((it) => it.key);
+const start = (sim, names, type = ticket) =>
+  ProgramCluster.start(sim, names, (node) => hostTickets(node, type));
+
+async function fill(node, keys: string[], type = ticket) {
+  for (const [at, key] of keys.entries()) await node.session(type, key).open(at, patient);
+}
+
+scenario("a partition has only its own keys, also among others in its shard", once, async (sim) => {
+  const type = ticketOf(true, 1);
+  const node = (await start(sim, "a", type)).node("a");
+  const own = ["a/", "a/1", "a/b/c", ...Array.from({ length: 300 }, (_, at) => `a/x${100 + at}`)];
+  const others = ["a", "a0", "a./1", "a0/1", 'a"/1', "ab/1", "/a"];
+  await fill(node, [...own, ...others], type);
+  const all = node.sessions(type);
+  const partition = all.partition("a");
+  assert.deepEqual(keysOf(await Array.fromAsync(partition.list())), own);
+  assert.deepEqual(keysOf(await Array.fromAsync(partition.list({ prefix: "a/b" }))), ["a/b/c"]);
+  assert.equal(await partition.count(), own.length);
+  assert.equal(await all.partition('a"').count(), 1);
+  const query = partition.index("byState", open);
+  const { next } = await query.page({ limit: 2 });
+  assert.deepEqual(keysOf((await query.page({ after: next, limit: 1000 })).items), own.slice(2));
+  await node.session(type, "a/1").open(999);
+  assert.equal((await query.first({ order: "desc" })).key, "a/1");
+  assert.equal(await query.count(), own.length);
+  assert.equal(await all.index("byState", open).count(), own.length + others.length);
+  assert.equal(await all.partition("ab").index("byNumber", { number: 999 }).first(), undefined);
+  assert.throws(() => all.partition("a/"), { code: "invalid_argument" });
+  await assert.rejects(partition.list({ prefix: "b" }).next(), /must start with "a\/"/);
+});
+
+scenario("queries of a partition take few messages, and follow a failover", once, async (sim) => {
+  const cluster = await start(sim, "abcde");
+  const owner = cluster.ownerOf("ticket", "acme/1");
+  const node = cluster.node(owner === "a" ? "b" : "a");
+  await fill(node, ["acme/1", "acme/2", "bolt/1", "core/1"]);
+  await assert.rejects(node.session(ticket, "dune/1").open(2), { code: "unique_violation" });
+  for (const [what, run] of Object.entries(narrowQueries(node, ticket, "acme"))) {
+    const count = await messagesOf(sim, run);
+    assert.ok(count <= 6, `${what}: ${count}`);
+  }
+  const pages = node.sessions(ticket).partition("acme").index("byState", open).watch();
+  assert.ok(await messagesDuring(() => pages.next()) <= 8);
+  await node.transaction(async (tx) => {
+    await tx.session(ticket, "acme/1").open(10);
+    await tx.session(ticket, "bolt/1").open(11);
+  });
+  assert.deepEqual(keysOf((await pages.next()).value), ["acme/2", "acme/1"]);
+  const next = pages.next();
+  cluster.nodes.get(owner).crash();
+  await node.get(services).call("ticket", "open", 12, { ...patient, key: "acme/3" });
+  assert.deepEqual(keysOf((await next).value), ["acme/2", "acme/1", "acme/3"]);
+  await pages.return();
+});
+
+scenario("a type is partitioned by a restore, and not by a deploy", once, async (sim) => {
+  const cluster = await start(sim, "a", plain);
+  const node = cluster.node("a");
+  await fill(node, ["acme/1", "acme/2", "acme/3", "bolt/1"], plain);
+  const query = node.sessions(ticket).partition("acme").index("byState", open);
+  assert.throws(() => node.sessions(plain).partition("acme"), /partitioned: true/);
+  await assert.rejects(query.count(), /created without partitions/);
+  const file = await Array.fromAsync(node.get(backups).take());
+  await cluster.hosted.get("a")[Symbol.asyncDispose]();
+  {
+    await using refused = hostTickets(node, ticket);
+    await assert.rejects(refused.whenReady({ timeout: "3s" }), /but was created with false/);
+  }
+  await node.get(replicationLog).drop("ticket");
+  await hostTickets(node, ticket).whenReady();
+  await node.get(backups).restore(() => file, { types: ["ticket"] });
+  assert.equal(await query.count(), 3);
+});
+
+scenario("a partitioned type waits for the upgrade to be finalized", once, async (sim) => {
+  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
+  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
+  const hosted = hostTickets(node, ticket);
+  await assert.rejects(hosted.whenReady({ timeout: "3s" }), /mycnet upgrade finalize/);
+  await node.get(upgrade).finalize();
+  await hosted.whenReady();
+});
