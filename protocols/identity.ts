@@ -42,6 +42,8 @@ export interface NodeDescription extends Principal {
   readonly datacenter?: string;
   /** The node's rack within the datacenter. */
   readonly rack?: string;
+  /** The name of the node's machine. Only a hello carries it, from release 6 on. */
+  readonly machine?: string;
   /** The node's configured resources. Balancers weight by its `cpus`. */
   readonly capacity?: NodeCapacity;
   /** The node's measured CPUs and memory. Only a hello carries them, from release 4 on. */
@@ -115,7 +117,7 @@ export type Checked<T> = CheckResult<T>;
 export const descriptionLimits = {
   /** Maximum length of the version. */
   versionLength: 64,
-  /** Maximum length of datacenter and rack. */
+  /** Maximum length of datacenter, rack and machine. */
   placeLength: 63,
   /** Maximum number of labels. */
   metadataKeys: 32,
@@ -129,7 +131,7 @@ export const descriptionLimits = {
 export function checkDescription(value: unknown, path = ""): CheckResult<NodeDescription> {
   const fail = (message: string): CheckResult<never> => ({ ok: false, message: path + message });
   if (!isRecord(value)) return fail("an object expected");
-  const { cluster, type, id, generation, version, datacenter, rack } = value;
+  const { cluster, type, id, generation, version, datacenter, rack, machine } = value;
   if (!isNodeId(cluster)) return fail(idProblem("cluster", cluster));
   if (!isNodeType(type)) return fail("type: sclerotia, rhizomorph or hyphae expected");
   if (!isNodeId(id)) return fail(idProblem("id", id));
@@ -137,7 +139,7 @@ export function checkDescription(value: unknown, path = ""): CheckResult<NodeDes
   if (!isText(version, descriptionLimits.versionLength) || version === "") {
     return fail(`version: 1 to ${descriptionLimits.versionLength} characters expected`);
   }
-  for (const [field, place] of [["datacenter", datacenter], ["rack", rack]] as const) {
+  for (const [field, place] of Object.entries({ datacenter, rack, machine })) {
     if (place !== undefined && !isText(place, descriptionLimits.placeLength)) {
       return fail(`${field}: at most ${descriptionLimits.placeLength} characters expected`);
     }
@@ -158,6 +160,7 @@ export function checkDescription(value: unknown, path = ""): CheckResult<NodeDes
       version,
       ...(datacenter === undefined ? {} : { datacenter: datacenter as string }),
       ...(rack === undefined ? {} : { rack: rack as string }),
+      ...(machine === undefined ? {} : { machine: machine as string }),
       ...(capacity.value === undefined ? {} : { capacity: capacity.value }),
       ...(resources.value === undefined ? {} : { resources: resources.value }),
       ...(metadata.value === undefined ? {} : { metadata: metadata.value }),

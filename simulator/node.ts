@@ -196,6 +196,7 @@ export class SimNode<T extends Stoppable = Stoppable> {
     network.machine(this.machine).up = true;
     this.#note("starts");
     const host = this.#host = new SimHost({
+      machine: this.machine,
       scheduler,
       loop,
       clock: this.clock,

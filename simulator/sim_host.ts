@@ -39,6 +39,8 @@ export interface SimHostParts {
   readonly clock: MachineClock;
   /** This incarnation's random stream. */
   readonly random: Random;
+  /** The name of the machine. */
+  readonly machine?: string;
   /** The trace of the run. */
   readonly trace: Trace;
   /** Called for every log line, in addition to tracing it. */
@@ -94,6 +96,11 @@ export class SimHost implements Host {
 
   processorTime(): number {
     return 0;
+  }
+
+  /** Returns the name of the simulated machine. */
+  machineName(): string | undefined {
+    return this.#dependencies.machine;
   }
 
   /** Rises while the node is paused again and again. */

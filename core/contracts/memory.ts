@@ -248,7 +248,7 @@ export interface RegionOptions {
   readonly commitEvery?: number | string | undefined;
   /** How long to wait while another node has it open; `Infinity` for a standby. Default 0. */
   readonly wait?: number | string | undefined;
-  /** The preferred backup node for a new region. Default: a node in another rack. */
+  /** The preferred backup node for a new region. Default: one on another machine and rack. */
   readonly backup?: string | undefined;
   /** Blocks commits while no backup is available. Default: commits proceed unreplicated. */
   readonly requireBackup?: boolean | undefined;

@@ -31,6 +31,8 @@ export interface Settings {
   readonly datacenter: string | undefined;
   /** The node's rack, for locality-aware load balancing. */
   readonly rack: string | undefined;
+  /** The configured or detected name of the node's machine. */
+  readonly machine?: string | undefined;
   /** The resources that the node advertises. */
   readonly capacity: NodeCapacity | undefined;
   /** The memory that the process may use, in bytes. Undefined if it is neither set nor measured. */

@@ -230,6 +230,8 @@ export interface LogStatus {
   readonly hosts: readonly string[];
   /** Its shards, in order. */
   readonly shards: readonly ShardStatus[];
+  /** What would spread it better over its hosts, such as more shards. Absent if nothing would. */
+  readonly advice?: readonly string[];
 }
 
 /** Hosts replication logs and locates their shards. */

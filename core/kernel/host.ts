@@ -77,6 +77,8 @@ export interface Host {
   resources?(
     folder?: string,
   ): { cpus?: number; memoryBytes?: number; diskBytes?: number } | undefined;
+  /** Returns a name that all processes on this machine share, if one can be found. */
+  machineName?(): string | undefined;
   /** The memory of this process. A simulation has none. */
   readonly memory?: ProcessMemory | undefined;
   /**

@@ -474,6 +474,7 @@ function hostFor(id: string, host: Host): Host {
     wallTime: () => host.wallTime(),
     processorTime: () => host.processorTime(),
     resources: (folder) => host.resources?.(folder),
+    machineName: () => host.machineName?.(),
     memory: host.memory,
     slowdown: () => slowdownOf(host),
     random: () => host.random(),

@@ -34,7 +34,7 @@ import { Joiner, Program } from "./program.ts";
 import { checkBalancers, checkRemoteChange } from "./config/remote_changes.ts";
 import { type Override, Recorder } from "./recorder.ts";
 import { processMemory } from "./process_memory.ts";
-import { measureResources } from "./resources.ts";
+import { machineName, measureResources } from "./resources.ts";
 import { Startup } from "./startup.ts";
 
 /**
@@ -98,7 +98,7 @@ function processorTime(): number {
 
 /** Creates the host of a real node, which measures its process and machine. */
 function processHost(log: LogSink | undefined): Host {
-  const measurements = { resources: measureResources, memory: processMemory };
+  const measurements = { resources: measureResources, machineName, memory: processMemory };
   return Object.assign(createHost({ log, processorTime }), measurements);
 }
 

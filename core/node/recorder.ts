@@ -82,6 +82,7 @@ export class Recorder {
       wallTime: host.wallTime.bind(host),
       processorTime: host.processorTime.bind(host),
       resources: (folder) => host.resources?.(folder),
+      machineName: () => host.machineName?.(),
       memory: host.memory,
       slowdown: () => slowdownOf(host),
       random: host.random.bind(host),

@@ -1,13 +1,15 @@
 /**
- * Measures the CPUs, memory and disk that this process can use.
+ * Measures the CPUs, memory and disk that this process can use, and names its machine.
  *
  * Deno opens /proc and /sys only with `--allow-all`. Without it, the limits are those that Deno
  * itself reports: whole CPUs, and the memory limit of the process's own cgroup.
  */
-import type { NodeCapacity } from "@mycnet/protocols/identity";
+import { descriptionLimits, type NodeCapacity } from "@mycnet/protocols/identity";
+import { hashText } from "@mycnet/protocols/balancing";
 import { dirname, join } from "node:path";
 import process from "node:process";
-import { readTextSync } from "../kit/text_input.ts";
+import { machineVariable } from "../kit/machine_variable.ts";
+import { readEnvIfGranted, readTextSync } from "../kit/text_input.ts";
 
 /**
  * Returns what can be measured without a permission prompt.
@@ -25,6 +27,22 @@ export function measureResources(folder?: string): NodeCapacity {
   const all = { cpus: lowest(navigator.hardwareConcurrency, limits.cpus), memoryBytes, diskBytes };
   // Peers refuse a hello with an amount that is not finite.
   return Object.fromEntries(Object.entries(all).filter(([, it]) => Number.isFinite(it)));
+}
+
+/**
+ * Names this machine without a permission prompt. Linux's boot id comes before the host name, because
+ * containers share it, and machines from one image do not.
+ */
+export function machineName(): string | undefined {
+  const path = "/proc/sys/kernel/random/boot_id";
+  const name = readEnvIfGranted(machineVariable) ||
+    ifGranted({ name: "read", path }, () => readTextSync(path).trim()) ||
+    ifGranted({ name: "sys", kind: "hostname" }, () => Deno.hostname());
+  if (!name) return undefined;
+  if (name.length <= descriptionLimits.placeLength) return name;
+  // The name of a Kubernetes Node has up to 253 characters.
+  const suffix = `-${hashText(name).toString(36)}`;
+  return name.slice(0, descriptionLimits.placeLength - suffix.length) + suffix;
 }
 
 /**

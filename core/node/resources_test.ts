@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { cgroupLimits } from "./resources.ts";
+import { cgroupLimits, machineName } from "./resources.ts";
 
 /** Returns the CPUs and memory for the contents of /proc/self/cgroup and /sys/fs/cgroup. */
 function limits(cgroup: string | undefined, files: Record<string, string>): number[] {
@@ -56,4 +56,18 @@ Deno.test("a cgroup's path is relative to the root of its mount, wherever that i
   const cgroup = "4:memory:/docker/1/app\n3:cpu,cpuacct:/docker/1/app\n0::/docker/123\n";
   assert.deepEqual(limits(cgroup, files), [0.5, 4096]);
   assert.deepEqual(limits("0::/docker/12\n", files), [Infinity, 512]);
+});
+
+Deno.test("the machine is detected, and long names from the environment stay distinct", () => {
+  assert.ok(machineName());
+  try {
+    const names = ["a", "b"].map((last) => {
+      Deno.env.set("MYCNET_MACHINE", "n".repeat(200) + last);
+      return machineName()!;
+    });
+    assert.notEqual(names[0], names[1]);
+    assert.equal(names[0].length, 63);
+  } finally {
+    Deno.env.delete("MYCNET_MACHINE");
+  }
 });

@@ -10,6 +10,7 @@ import { type Discovery, discovery } from "../../core/contracts/discovery.ts";
 import { privatePaths, settings } from "../../core/contracts/node.ts";
 import { healthSources } from "../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+import { machineVariable } from "../../core/kit/machine_variable.ts";
 import { KubeClient } from "../shared/kubernetes/client.ts";
 import { apiPermissions } from "../shared/kubernetes/config.ts";
 import { Informer } from "./kubernetes/informer.ts";
@@ -28,7 +29,7 @@ const plugin: Plugin<Discovery> = definePlugin({
   permissions: ({ api }) => ({
     ...apiPermissions(api),
     net: true, // The nodes' addresses are only known at run time.
-    env: ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT", zoneVariable],
+    env: ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT", zoneVariable, machineVariable],
     sys: ["hostname"],
   }),
   async setup(scope) {

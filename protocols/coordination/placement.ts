@@ -6,12 +6,13 @@
  * has the log, and a lost voter keeps its vote until it can be replaced, so a change never weakens
  * the group. One change is made at a time.
  *
- * Voters are spread over datacenters first and racks second. A healthy group swaps a voter for a
- * learner when that evens the spread, so the order in which nodes started does not matter.
+ * Voters are spread over datacenters, then racks, then machines. A healthy group swaps a voter for
+ * a learner when that evens the spread, so the order in which nodes started does not matter.
  *
  * Three full nodes in one datacenter and one in each of two others give the first a majority of
  * five votes. Three voters survive the loss of any datacenter, but of fewer nodes, so the group
- * shrinks to three only if the operator has configured that.
+ * shrinks to three only if the operator has configured that. If the three share a machine, it does so
+ * by default, since one failure would end the quorum of five.
  */
 
 /** A Raft member, as the leader sees it. */
@@ -32,12 +33,14 @@ export interface PlacedMember {
   readonly place: string;
   /** Its datacenter, if it has one. */
   readonly datacenter?: string | undefined;
+  /** Its machine, if that is known. */
+  readonly machine?: string | undefined;
   /** True for the leader, which is not swapped. */
   readonly leads?: boolean | undefined;
 }
 
 /** Where a node is. */
-export type VoterPlace = Pick<PlacedMember, "place" | "datacenter">;
+export type VoterPlace = Pick<PlacedMember, "place" | "datacenter" | "machine">;
 
 /** The voters in one datacenter, and whether the group can do without them. */
 export interface DatacenterQuorum {
@@ -75,12 +78,14 @@ export function nextMembers(
   members: readonly PlacedMember[],
   policy: PlacementPolicy,
 ): readonly PlacedMember[] | undefined {
-  const { voters: wanted, replaceAfterMs, isConfigured } = policy;
+  const { replaceAfterMs, isConfigured } = policy;
   const isLost = (it: PlacedMember) => it.isGone || it.silentMs >= replaceAfterMs;
   const voters = members.filter((it) => it.votes);
   const learners = members.filter((it) => !it.votes && !isLost(it));
   const chosen = voters.filter((it) => !isLost(it));
   const living = chosen.length;
+  const isCapped = !isConfigured && onlyThreeSurviveMachine([...voters, ...learners]);
+  const wanted = isCapped ? Math.min(3, policy.voters) : policy.voters;
   while (chosen.length < wanted) {
     const next = leastCrowded(
       learners.filter((it) => it.isCaughtUp && !chosen.includes(it)),
@@ -102,7 +107,15 @@ export function nextMembers(
   const isSame = next.length === members.length &&
     next.every(({ id, votes }) => members.some((it) => it.id === id && it.votes === votes));
   if (!isSame) return next;
-  return rebalanced(members) ?? (isConfigured ? withFewerVoters(members, wanted) : undefined);
+  const swapped = rebalanced(members);
+  if (swapped !== undefined || !(isConfigured || isCapped)) return swapped;
+  return withFewerVoters(members, wanted, isCapped ? "machine" : "datacenter");
+}
+
+/** True if three voters can survive the loss of any machine, and five cannot. */
+function onlyThreeSurviveMachine(members: readonly VoterPlace[]): boolean {
+  return members.length >= 5 && canSpread(members, 3, "machine") &&
+    !canSpread(members, 5, "machine");
 }
 
 /**
@@ -138,22 +151,29 @@ export function quorumByDatacenter(
   }));
 }
 
-/** True if `count` voters can be chosen so that the loss of any datacenter leaves a quorum. */
-function canSpread(members: readonly VoterPlace[], count: number): boolean {
-  const groups = Map.groupBy(members, (it) => it.datacenter);
+/** True if `count` voters can be chosen so that the loss of any such domain leaves a quorum. */
+function canSpread(
+  members: readonly VoterPlace[],
+  count: number,
+  domain: keyof VoterPlace,
+): boolean {
+  const groups = Map.groupBy(members, (it) => it[domain]);
   if (groups.has(undefined)) return false;
   const most = (count - 1) >> 1;
   return groups.values().reduce((sum, it) => sum + Math.min(it.length, most), 0) >= count;
 }
 
-/** Takes votes from a healthy group, if only a smaller one survives the loss of any datacenter. */
+/** Takes votes from a healthy group, if only a smaller one survives the loss of any such domain. */
 function withFewerVoters(
   members: readonly PlacedMember[],
   count: number,
+  domain: keyof VoterPlace,
 ): PlacedMember[] | undefined {
   const voters = members.filter((it) => it.votes);
   if (count >= voters.length || !voters.every((it) => it.isCaughtUp)) return undefined;
-  if (canSpread(voters, voters.length) || !canSpread(voters, count)) return undefined;
+  if (canSpread(voters, voters.length, domain) || !canSpread(voters, count, domain)) {
+    return undefined;
+  }
   const kept = voters.filter((it) => it.leads);
   while (kept.length < count) {
     kept.push(leastCrowded(voters.filter((it) => !kept.includes(it)), kept)!);
@@ -168,7 +188,8 @@ function countIn(members: readonly VoterPlace[], key: keyof VoterPlace, of: Vote
 function byCrowd(among: readonly VoterPlace[]): (a: VoterPlace, b: VoterPlace) => number {
   return (a, b) =>
     countIn(among, "datacenter", a) - countIn(among, "datacenter", b) ||
-    countIn(among, "place", a) - countIn(among, "place", b);
+    countIn(among, "place", a) - countIn(among, "place", b) ||
+    countIn(among, "machine", a) - countIn(among, "machine", b);
 }
 
 function leastCrowded(
@@ -188,10 +209,16 @@ function crowdedVoter(
   const isWide = new Set(members.flatMap((it) => it.datacenter ?? [])).size >= 3;
   const evens = (key: keyof VoterPlace, voter: VoterPlace) =>
     countIn(voters, key, voter) - countIn(voters, key, candidate) >= 2;
+  // A swap that crowds a rack would be undone by the next.
+  const keepsRacks = (voter: VoterPlace) =>
+    voter.place === candidate.place ||
+    countIn(voters, "place", voter) > countIn(voters, "place", candidate);
+  const evensMachines = (voter: VoterPlace) =>
+    candidate.machine !== undefined && evens("machine", voter) && keepsRacks(voter);
   return voters.toSorted(byCrowd(voters)).findLast((it) =>
     !it.leads &&
     (it.datacenter === candidate.datacenter
-      ? evens("place", it)
+      ? evens("place", it) || evensMachines(it)
       : isWide && candidate.datacenter !== undefined && evens("datacenter", it))
   );
 }

@@ -98,3 +98,20 @@ Deno.test("a voter that is down counts against the other datacenters, and unknow
   ]);
   assert.deepEqual(quorumByDatacenter(voters.slice(2)), []);
 });
+
+Deno.test("in any order of arrival, voters end up surviving the loss of any of three machines", () => {
+  const arrivals = fc.constantFrom("aaabc", "aaaaaaaabc", "aaaabbbbcccc", "aaaabcd")
+    .chain((it) => fc.shuffledSubarray([...it], { minLength: it.length }));
+  fc.assert(
+    fc.property(arrivals, fc.boolean(), (order, isOneRack) => {
+      const nodes = order.map((machine, id) => ({
+        ...member(id, "", isOneRack ? "" : `${id}`),
+        machine,
+      }));
+      const voters = settle(nodes, 5).filter((it) => it.votes);
+      const groups = Map.groupBy(voters, (it) => it.machine);
+      assert.ok(groups.values().every((it) => 2 * it.length < voters.length));
+    }),
+    { seed: 1, numRuns: 300 },
+  );
+});

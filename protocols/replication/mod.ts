@@ -8,6 +8,7 @@
  */
 export * from "./copy.ts";
 export * from "./entries.ts";
+export { type ShardHost, withFailureDomains } from "./failure_domains.ts";
 export * from "./hold_down.ts";
 export * from "./messages.ts";
 export * from "./placement.ts";

@@ -6,6 +6,12 @@
  * differ between nodes: that costs availability, never safety.
  */
 import { hashText, score } from "../balancing/rendezvous.ts";
+import {
+  conflicts,
+  datacenterConflicts,
+  type ShardHost,
+  sharesMachine,
+} from "./failure_domains.ts";
 
 /** An in-sync copy of a shard. */
 export interface ShardMember {
@@ -47,16 +53,6 @@ export interface ShardRecord {
   readonly unverified?: boolean | undefined;
   /** True if an operator has given up the members. */
   readonly abandoned?: boolean | undefined;
-}
-
-/** A node that hosts a log. */
-export interface ShardHost {
-  /** The node's id. */
-  readonly node: string;
-  /** The node's datacenter. */
-  readonly datacenter?: string | undefined;
-  /** The node's rack. */
-  readonly rack?: string | undefined;
 }
 
 /**
@@ -151,14 +147,7 @@ export function rankHostsEvenly(
   return rankings.map((it) => [...it]);
 }
 
-/** The ways in which two copies can be too close, from the widest to the narrowest. */
-const conflicts: readonly ((a: ShardHost, b: ShardHost) => boolean)[] = [
-  (a, b) => a.datacenter === b.datacenter,
-  (a, b) => a.datacenter === b.datacenter && a.rack === b.rack,
-  (a, b) => a === b,
-];
-
-/** Returns the hosts in other datacenters than the chosen ones, or else in other racks, or any others. */
+/** Returns the hosts that share the fewest failure domains with the chosen ones. */
 function farthestHosts(hosts: readonly ShardHost[], chosen: readonly ShardHost[]): ShardHost[] {
   for (const conflict of conflicts) {
     const apart = hosts.filter((host) => !chosen.some((it) => conflict(it, host)));
@@ -204,15 +193,24 @@ function isStaying(state: HostState): boolean {
 
 /**
  * Returns the hosts that should hold a shard, the preferred primary first. They are in different
- * datacenters and racks where possible. A host that is expected back keeps its place, unless that would
- * leave fewer than two running copies, or too few datacenters.
+ * datacenters, racks and machines where possible. A host that is expected back keeps its place, unless
+ * that would leave fewer than two running copies, too few datacenters, or needlessly only one machine.
  */
 export function wantedHosts(view: PlacementView): string[] {
   if (view.wanted !== undefined) return view.wanted;
   const patient = spread(view, (state) => state !== "gone" && state !== "leaving");
   const staying = patient.filter((node) => isStaying(view.stateOf(node)));
   const isEnough = staying.length >= Math.min(patient.length, Math.max(2, view.minCopies));
-  return isEnough && spansDatacenters(view, staying) ? patient : spread(view, isStaying);
+  if (!isEnough || !spansDatacenters(view, staying)) return spread(view, isStaying);
+  if (staying.length === patient.length || spansMachines(view, staying)) return patient;
+  const replaced = spread(view, isStaying);
+  return spansMachines(view, replaced) ? replaced : patient;
+}
+
+/** True if one of these hosts survives the loss of any machine. */
+function spansMachines(view: PlacementView, nodes: readonly string[]): boolean {
+  const hosts = view.ranked.filter((it) => nodes.includes(it.node));
+  return hosts.some((it) => !sharesMachine(hosts[0], it));
 }
 
 /** Returns a view that has its {@linkcode wantedHosts} ready, for as long as no state changes. */
@@ -223,12 +221,12 @@ export function withWantedHosts(view: PlacementView): PlacementView {
 
 function spread(view: PlacementView, qualifies: (state: HostState) => boolean): string[] {
   const chosen: ShardHost[] = [];
-  const needsNames = (view.minDatacenters ?? 1) > 1;
   for (const conflict of conflicts) {
+    const needsName = (view.minDatacenters ?? 1) > 1 && datacenterConflicts.includes(conflict);
     for (const host of view.ranked) {
       if (chosen.length >= view.copies) break;
       if (chosen.some((it) => conflict(it, host))) continue;
-      if (needsNames && conflict === conflicts[0] && host.datacenter === undefined) continue;
+      if (needsName && host.datacenter === undefined) continue;
       if (qualifies(view.stateOf(host.node))) chosen.push(host);
     }
   }
@@ -261,6 +259,11 @@ export function nextShardMembers(
     const nodes = nodesOf(members);
     if (spansDatacenters(view, nodes)) break;
     if (datacenterCount(view, [...nodes, it.node]) > datacenterCount(view, nodes)) members.push(it);
+  }
+  // While copies move, the last one on another machine stays until its replacement has caught up.
+  if (members.length < view.copies && !spansMachines(view, nodesOf(members))) {
+    const remote = staying.find((it) => spansMachines(view, [primary.node, it.node]));
+    if (remote !== undefined) members.push(remote);
   }
   for (const it of staying) {
     if (members.length < view.copies && !members.includes(it)) members.push(it);

@@ -13,7 +13,7 @@ import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
 import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
-import { applicationRows } from "./status_application.ts";
+import { adviceRows, applicationRows } from "./status_application.ts";
 import { formatTimeSpan } from "../../time_span.ts";
 import type { ResultOf } from "../../../plugins/admin_api.ts";
 
@@ -69,6 +69,13 @@ function pendingRows(keys: readonly string[] | undefined): [string, string][] {
   return [["config", `waits for a restart: ${printable(keys.join(", "))}`]];
 }
 
+/** Undefined if there is none, or if the node lacks the route or a quorum. */
+async function readShardAdvice(client: AdminClient): Promise<string[] | undefined> {
+  const answer = await client.call("GET /api/v1/shards", { limitMs: 2000 }).catch(() => undefined);
+  const advice = new Set(answer?.logs.flatMap((it) => it.advice ?? []));
+  return advice.size > 0 ? [...advice] : undefined;
+}
+
 export const status: Command = defineCommand({
   summary: "Show the status of a running node and its cluster.",
   usage: ["status [options]"],
@@ -77,7 +84,7 @@ export const status: Command = defineCommand({
   async run(context) {
     const { out } = context;
     const client = await AdminClient.open(context);
-    const [health, stats, upgrade, application] = await Promise.all([
+    const [health, stats, upgrade, application, advice] = await Promise.all([
       client.call("GET /api/v1/network/health"),
       client.call("GET /api/v1/network/stats"),
       // Nodes without coordination lack the route. Without a quorum it times out.
@@ -85,6 +92,7 @@ export const status: Command = defineCommand({
         .catch((error) => codeOf(error) === "not_found" ? undefined : null),
       // It answers within 2 s, and names what it could not read.
       client.call("GET /api/v1/cluster/application", { limitMs: 3000 }).catch(() => null),
+      readShardAdvice(client),
     ]);
     const report = await client.call("GET /api/v1/network/upkeep/:id", {
       params: { id: stats.node },
@@ -94,7 +102,7 @@ export const status: Command = defineCommand({
     const { owes: waitingFor, holdings, leaveProgress } = report ?? {};
     const code = health.status === "unhealthy" ? exitCodes.failed : exitCodes.ok;
     if (out.json) {
-      const maintenance = { waitingFor, holdings, leaveProgress };
+      const maintenance = { waitingFor, holdings, leaveProgress, advice };
       out.value({ admin: client.address, health, stats, upgrade, ...maintenance, application });
       return code;
     }
@@ -128,6 +136,7 @@ export const status: Command = defineCommand({
         "messages",
         `${links.messagesSent} sent, ${links.messagesReceived} received over these links`,
       ],
+      ...adviceRows(advice),
       ...applicationRows(out, application, context.runtime.host.wallTime()),
     ];
     for (const [name, value] of rows) {

@@ -1,4 +1,4 @@
-/** The rows of `mycnet status` about jobs, runs and backups, each with the command to run next. */
+/** The rows of `mycnet status` about shards, jobs, runs and backups, each with the command to run next. */
 import type {
   ApplicationSource,
   ApplicationStatus,
@@ -32,6 +32,11 @@ export function applicationRows(
     ...titled("runs", [...runLines(out, status), ...unknown("workflows")]),
     ...titled("backup", [...backupLines(status, now), ...unknown("backups")]),
   ];
+}
+
+/** The rows with the logs' advice on placement. */
+export function adviceRows(advice: readonly string[] = []): Row[] {
+  return titled("shards", capped(advice.map((it) => printable(it)), "mycnet sessions"));
 }
 
 function jobLines(out: Output, { failedJobs, oldestWaitingJob }: ApplicationStatus): string[] {

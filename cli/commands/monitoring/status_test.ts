@@ -7,6 +7,7 @@ async function statusWith(
   upgrade?: Response,
   owes?: string,
   application = Response.json({ unavailable: [] }),
+  logs: object[] = [],
 ): Promise<string> {
   const health = { status: "healthy", reasons: [], node: { ready: true }, members: {}, owes };
   const stats = {
@@ -20,6 +21,7 @@ async function statusWith(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
     ({ url }) => {
       if (url.endsWith("/application")) return application;
+      if (url.endsWith("/shards")) return Response.json({ logs });
       if (url.endsWith("/upgrade") && upgrade) return upgrade;
       return Response.json(url.endsWith("/stats") ? stats : health);
     },
@@ -73,4 +75,10 @@ Deno.test("status shows a few failures of each kind, and what it could not read"
   assert.match(text, /^ +unknown in mail: no\P{Cc}+ host$/mu);
   assert.match(await withApplication({ code: "internal", detail: "" }, 500), /^jobs +unknown/m);
   assert.doesNotMatch(await statusWith(undefined), /^(jobs|runs|backup)/m);
+});
+
+Deno.test("status shows each advice on shards once", async () => {
+  const logs = [{ advice: ["label it"] }, {}, { advice: ["label it", "add shards"] }];
+  const out = await statusWith(undefined, undefined, undefined, undefined, logs);
+  assert.match(out, /shards +label it\n +add shards\n/);
 });

@@ -196,6 +196,7 @@ async function overview(context: CommandContext<typeof options>, name?: string):
     showAll(out, logs);
     for (const it of logs) showUnready(out, it.name, indexes.get(it.name) ?? []);
   }
+  for (const advice of new Set(logs.flatMap((it) => it.advice ?? []))) out.note(printable(advice));
   for (const { node, reason } of silent) out.note(printable(`No data from ${node}: ${reason}`));
 }
 

@@ -1,4 +1,5 @@
 /** The pods of all workloads, and the configuration overlay that they run with. */
+import { machineVariable } from "../../../core/kit/machine_variable.ts";
 import { zoneVariable } from "../../../plugins/discovery/kubernetes/config.ts";
 import { memoryEnvironment } from "../../memory_flags.ts";
 import { stopSecondsOf } from "../drain.ts";
@@ -138,6 +139,7 @@ function container(it: Installation, component: Component): object {
         name: zoneVariable,
         valueFrom: { fieldRef: { fieldPath: `metadata.labels['${zoneLabel}']` } },
       },
+      { name: machineVariable, valueFrom: { fieldRef: { fieldPath: "spec.nodeName" } } },
       ...Object.entries(memoryEnvironment(memory.bytes)).map(([name, value]) => ({ name, value })),
     ],
     ports: [

@@ -31,6 +31,8 @@ export interface NodeConfig {
   readonly datacenter?: string;
   /** The node's rack within its datacenter. */
   readonly rack?: string;
+  /** The name of the node's machine, which is a failure domain. Default: detected. */
+  readonly machine?: string;
   /** The resources that the node advertises. */
   readonly capacity?: NodeCapacity;
   /**

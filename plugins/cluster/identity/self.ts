@@ -91,7 +91,7 @@ function describe(
   { host, settings }: LocalDescriptionDependencies,
   generation: number,
 ): NodeDescription {
-  const { cluster, type, id, datacenter, rack, capacity, metadata } = settings;
+  const { cluster, type, id, datacenter, rack, machine, capacity, metadata } = settings;
   const resources = host.resources?.();
   return {
     cluster,
@@ -101,6 +101,7 @@ function describe(
     version: runtimeVersion,
     ...(datacenter === undefined ? {} : { datacenter }),
     ...(rack === undefined ? {} : { rack }),
+    ...(machine === undefined ? {} : { machine }),
     ...(capacity === undefined ? {} : { capacity }),
     ...(resources === undefined ? {} : { resources }),
     ...(Object.keys(metadata).length === 0 ? {} : { metadata }),

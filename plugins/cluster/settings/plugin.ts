@@ -191,6 +191,10 @@ const nodeSettings = z.strictObject({
   rack: z.string().max(63).optional().describe(
     "The node's rack: a failure domain within the datacenter.",
   ),
+  machine: z.string().min(1).max(63).optional().describe(
+    "The node's machine: a failure domain within the rack. Default: MYCNET_MACHINE, otherwise " +
+      "Linux's boot id, otherwise the host name.",
+  ),
   capacity: z.strictObject({
     cpus: z.number().positive().optional(),
     memoryBytes: z.number().nonnegative().optional(),
@@ -345,6 +349,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
       "node.advertiseAddress",
       "node.datacenter",
       "node.rack",
+      "node.machine",
       "node.capacity",
       "node.memoryLimit",
       "node.metadata",
@@ -379,9 +384,11 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
     const { stateDir } = fixed;
     // Not the folder itself: other files that users put there may be shared.
     for (const path of Object.values(clusterPaths(stateDir))) scope.contribute(privatePaths, path);
+    // A client holds no copy and no vote.
+    const detectedMachine = fixed.type === "hyphae" ? undefined : scope.host.machineName?.();
     const settings = {
       ...fixed,
-      ...changeableOf(node),
+      ...changeableOf(node, detectedMachine),
       memoryLimitBytes: memoryLimitOf(node.memoryLimit, scope.host),
       connectionTimeoutMs: node.connectionTimeout,
       profiles,
@@ -400,7 +407,7 @@ export const settingsPlugin: Plugin<Settings> = definePlugin({
       const isPortPending = wanted.node.bindAddress !== node.bindAddress;
       if (isPortPending && next.node.advertiseAddress !== settings.advertiseAddress) return false;
       settings.connectionTimeoutMs = next.node.connectionTimeout;
-      Object.assign(settings, changeableOf(next.node));
+      Object.assign(settings, changeableOf(next.node, detectedMachine));
       void setProfiles(next.profiles);
       const limitBytes = memoryLimitOf(next.node.memoryLimit, scope.host);
       if (limitBytes !== settings.memoryLimitBytes) {
@@ -423,6 +430,7 @@ const changeable = [
   "advertiseAddress",
   "datacenter",
   "rack",
+  "machine",
   "capacity",
   "metadata",
   "maxConnections",
@@ -431,6 +439,7 @@ const changeable = [
 
 function changeableOf(
   node: z.output<typeof nodeSettings>,
+  detectedMachine: string | undefined,
 ): Pick<Settings, typeof changeable[number]> {
   const { advertiseAddress, datacenter, rack, capacity, metadata, maxConnections, supervised } =
     node;
@@ -439,6 +448,7 @@ function changeableOf(
     advertiseAddress,
     datacenter,
     rack,
+    machine: node.machine ?? detectedMachine,
     capacity: capacity as Settings["capacity"],
     metadata,
     maxConnections,

@@ -43,6 +43,7 @@ Deno.test("without a word and without a state folder, every setting has its defa
     advertiseAddress: undefined,
     datacenter: undefined,
     rack: undefined,
+    machine: undefined,
     capacity: undefined,
     metadata: {},
     maxConnections: 1000,

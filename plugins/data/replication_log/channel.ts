@@ -47,6 +47,11 @@ export class Channel {
     return this.#peers.link(node)?.full === false;
   }
 
+  /** Returns the smoothed round-trip time to a node in ms, once it is measured. */
+  roundTripMs(node: string): number | undefined {
+    return this.#peers.link(node)?.info.roundTripMs;
+  }
+
   /** Dials a node, unless that is in progress. */
   dial(node: string): void {
     if (this.#dialling.has(node) || this.#signal.aborted) return;

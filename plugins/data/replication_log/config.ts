@@ -4,6 +4,8 @@ import { duration } from "../../../core/kernel/config.ts";
 
 /** The cluster format from which logs share a journal and batches, and are placed evenly. */
 export const sharedFormat = 5;
+/** The cluster format from which placement knows machines, missing labels and slow copies. */
+export const domainsFormat = 6;
 
 /** The parsed settings. Times are in ms. */
 export interface LogConfig {

@@ -68,6 +68,8 @@ export interface MonitorDependencies {
   readonly hosted: ReadonlyMap<string, ReportedLog>;
   /** Called when the state of a host may have changed: for one log, or for all. */
   readonly changed: (log?: string) => void;
+  /** Called when another host has found this node's copies of a log slow. */
+  readonly reportedSlow: (log: string) => void;
   /** See `JointStop.answer`. */
   readonly answer: () => Uint8Array;
 }
@@ -161,6 +163,11 @@ export class HostMonitor implements Disposable {
       const body = this.#status.encode(false);
       for (const node of this.#tracked.keys()) this.#send(node, body);
     });
+  }
+
+  /** Tells a host that its copies of a log hold up this node's commits. */
+  reportSlow(node: string, log: string): void {
+    this.#send(node, encode({ slow: log }));
   }
 
   /** Sends the pings and finds the silent hosts. */
@@ -259,8 +266,14 @@ export class HostMonitor implements Disposable {
     const message = decode(body) as Readonly<Record<string, unknown>>;
     if (message.repeat === true) this.#send(node, this.#status.encode(true));
     else if (typeof message.silent === "string") this.#takeAlert(node, message.silent);
+    else if (typeof message.slow === "string") this.#takeSlowReport(link, message.slow);
     else if (message.checksum === undefined) this.#read(link, message, crc32(body));
     else if (!this.#takeRepeat(node, message.checksum)) this.#askForStatus(node);
+  }
+
+  #takeSlowReport({ peer }: PeerLink, log: string): void {
+    const { policy, reportedSlow } = this.#dependencies;
+    if (!policy.refusal(peer, "serve", log)) reportedSlow(log);
   }
 
   /** Handles a ping that says the same as the last one. Returns false for any other checksum. */

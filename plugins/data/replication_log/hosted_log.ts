@@ -11,7 +11,8 @@ import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { notFinalized } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { partitionsFormat } from "../../shared/shards/placement.ts";
-import { sharedFormat } from "./config.ts";
+import { type CommitSample, CommitSampler } from "./commit_sampler.ts";
+import { domainsFormat, sharedFormat } from "./config.ts";
 import type { LogContext, LogHostDependencies } from "./hosting/context.ts";
 import { Departure } from "./hosting/departure.ts";
 import { HostStates } from "./hosting/host_states.ts";
@@ -19,6 +20,7 @@ import { LocalCopies } from "./hosting/local_copies.ts";
 import { Offer } from "./hosting/offer.ts";
 import { Planner } from "./hosting/planner.ts";
 import { Registration } from "./hosting/registration.ts";
+import { type CopyDelay, SlowCopies } from "./hosting/slow_copies.ts";
 import type { OwnState } from "./own_status.ts";
 import type { CompleteDefinition } from "./placement_context.ts";
 import { ShardPlacer } from "./placer.ts";
@@ -51,6 +53,7 @@ export class LogHost implements HostedLog, LogContext {
   readonly #registration: Registration;
   readonly #planner: Planner;
   readonly #departure: Departure;
+  readonly #slowCopies = new SlowCopies();
   readonly #stopped = new AbortController();
   readonly #following: Disposable;
   readonly #opening: Promise<void>;
@@ -87,6 +90,7 @@ export class LogHost implements HostedLog, LogContext {
       storage,
       channel,
       flusher,
+      sampler: new CommitSampler(host, (sample) => this.#judgeCopies(sample)),
       budgets: dependencies.budgets,
       canSend,
       canConfirm: (node) => canSend(node) && (this.releaseOf(node) ?? 0) >= confirmingRelease,
@@ -156,6 +160,12 @@ export class LogHost implements HostedLog, LogContext {
     if (this.problem !== undefined) return !this.records.isLoaded;
     if (!this.#planner.knowsHosts || !this.#registration.isListed) return true;
     return this.placers.some((it) => it.isShort && !this.#awaitsRepair(it));
+  }
+
+  /** True while this node sends a snapshot, or a shard of it waits for a copy to catch up. */
+  get isCopying(): boolean {
+    return this.state !== undefined &&
+      this.placers.some((it) => it.shard.snapshots.size > 0 || (it.isShort && this.state === "up"));
   }
 
   /** The number of shards that would stop answering without this node, even after a drain. */
@@ -269,6 +279,13 @@ export class LogHost implements HostedLog, LogContext {
     if (this.state === "up") this.#offer.holdDown.handleDropped(this.host.now());
   }
 
+  /** A primary has found this node's copies slow. Copying explains that, and ends by itself. */
+  handleSlowCopy(): void {
+    if (this.state !== "up" || this.dependencies.isCopying()) return;
+    this.#offer.handleSlowCopy();
+    this.#planner.wake();
+  }
+
   failed(error: unknown): false {
     if (this.signal.aborted) return false;
     const fields = { log: this.definition.name, ...errorFields(error) };
@@ -299,6 +316,23 @@ export class LogHost implements HostedLog, LogContext {
     const { monitor } = this.dependencies;
     const members = shard.record?.members ?? [];
     return members.some((it) => monitor.answersWithout(it.node, this.definition.name));
+  }
+
+  #judgeCopies(sample: CommitSample): void {
+    // Release 5 names no machine, and takes no report.
+    if (this.records.format < domainsFormat) return;
+    const { self, channel, monitor } = this.dependencies;
+    const copies: CopyDelay[] = [];
+    for (const { node, delayMs } of sample) {
+      const host = this.records.hosts.find((it) => it.node === node);
+      const roundTripMs = node === self.node ? 0 : channel.roundTripMs(node);
+      if (host === undefined || roundTripMs === undefined) return;
+      copies.push({ host, delayMs, roundTripMs });
+    }
+    for (const node of this.#slowCopies.judge(copies)) {
+      if (node === self.node) this.handleSlowCopy();
+      else monitor.reportSlow(node, this.definition.name);
+    }
   }
 
   #closeDropped(): Promise<void> {

@@ -139,6 +139,7 @@ export class Logs implements AsyncDisposable {
       hosted: this.hosted,
       changed,
       answer,
+      reportedSlow: (log) => this.hosted.get(log)?.handleSlowCopy(),
     });
     this.#monitor = this.#owned.use(monitor);
     this.#sweeper = this.#owned.use(
@@ -275,6 +276,9 @@ export class Logs implements AsyncDisposable {
           get datacenter() {
             return identity.self.datacenter;
           },
+          get machine() {
+            return identity.self.machine;
+          },
           get rack() {
             return identity.self.rack;
           },
@@ -287,6 +291,7 @@ export class Logs implements AsyncDisposable {
         monitor: this.#monitor,
         handoverWorkMs: () => this.#handoverWorkMs,
         isLeavingCluster: () => this.#dependencies.control?.leaving === true,
+        isCopying: () => this.hosted.values().some((it) => it.isCopying),
         hostedLogs: () => this.hosted.size,
         hostedShards: () => this.#hostedShards,
         chooseGeneration,

@@ -16,6 +16,7 @@ import { formatRecord } from "../../shared/node/cluster_format.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import type { LogHost } from "./hosted_log.ts";
+import { placementAdvice } from "./placement_advice.ts";
 import { RecordWriter } from "./record_writer.ts";
 import { LogRecords } from "./records.ts";
 import { copiesOf, shardProblem } from "./status.ts";
@@ -72,16 +73,20 @@ export async function readRecords(
 
 /** Lists all logs. Lag and most problems are known only for the shards that this node holds. */
 export async function listLogs(dependencies: OperationDependencies): Promise<LogStatus[]> {
-  return (await readLogs(dependencies)).map((records) => ({
+  const logs = await readLogs(dependencies);
+  return logs.map((records) => logStatus(records, dependencies.hosted.get(records.name)));
+}
+
+function logStatus(records: LogRecords, log: LogHost | undefined): LogStatus {
+  const advice = placementAdvice(records);
+  return {
     name: records.name,
     durability: records.get(0)?.durability ?? "disk",
     ...records.partitioned && { partitioned: true },
     hosts: records.hosts.map((it) => it.node).sort(),
-    shards: Array.from(
-      { length: records.shards! },
-      (_, shard) => shardStatus(records, shard, dependencies.hosted.get(records.name)),
-    ),
-  }));
+    shards: Array.from({ length: records.shards! }, (_, shard) => shardStatus(records, shard, log)),
+    ...advice.length > 0 && { advice },
+  };
 }
 
 function shardStatus(records: LogRecords, shard: number, log: LogHost | undefined): ShardStatus {

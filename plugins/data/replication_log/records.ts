@@ -51,7 +51,11 @@ const recordSchema = z.object({
 });
 /** A caller of release 5 would send keys to the wrong shards. It cannot read a nested record, and waits. */
 const partitionedSchema = z.lazy(() => z.object({ partitioned: recordSchema }));
-const hostSchema = z.object({ datacenter: z.string().optional(), rack: z.string().optional() });
+const hostSchema = z.object({
+  datacenter: z.string().optional(),
+  rack: z.string().optional(),
+  machine: z.string().optional(),
+});
 
 /** The state of a log's drops. See drop.ts. */
 export interface DropRecord {

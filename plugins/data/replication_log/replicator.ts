@@ -19,6 +19,7 @@ import { Condition } from "../../../core/kit/timeout.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import { checkpointAll } from "./checkpoint.ts";
+import type { CommitSampler } from "./commit_sampler.ts";
 import type { EntryBudgets } from "./entry_budget.ts";
 import type { Flushable, Flusher } from "./flusher.ts";
 import { type DiskContents, LogDisk } from "./journal/log_disk.ts";
@@ -54,6 +55,7 @@ export interface ReplicatorDependencies
   readonly storage: LogStorage | undefined;
   readonly channel: Channel;
   readonly flusher: Flusher;
+  readonly sampler: CommitSampler;
   readonly budgets: EntryBudgets;
   /** See `ShardOwner.takesSharedFormat`. */
   readonly takesSharedFormat: (node: string) => boolean;
@@ -261,6 +263,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** Repeats lost messages, and looks after the disk. */
   tick(): void {
     if (!this.#isAsleep) this.#tickShards();
+    this.#dependencies.sampler.tick();
     this.#disk?.tick();
     this.#checkDisk();
     this.#compact();
@@ -278,10 +281,11 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       return this.#fail("the state of a shard could not encode an entry", error);
     }
     if (this.#disk !== undefined) this.#write(this.#disk, shards);
-    const { channel, canSend } = this.#dependencies;
+    const { channel, canSend, sampler } = this.#dependencies;
     for (const shard of shards) {
       if (this.#disk === undefined) shard.copy.skipWrites();
       shard.term?.seal();
+      sampler.handleSending(shard);
       shard.leader?.takeAppends(canSend, this.#queue);
       const ack = shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
@@ -413,6 +417,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   #advance(shard: Shard): void {
     if (this.#isStopped) return;
+    this.#dependencies.sampler.handleProgress(shard);
     try {
       shard.advance();
     } catch (error) {

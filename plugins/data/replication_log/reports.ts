@@ -9,6 +9,7 @@ import type {
 import type { LogConfig } from "./config.ts";
 import type { LogHost } from "./hosted_log.ts";
 import type { Logs } from "./logs.ts";
+import { unfinalizedPlacement } from "./placement_advice.ts";
 import type { ShardPlacer } from "./placer.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import type { Transfer } from "./transfer.ts";
@@ -28,8 +29,10 @@ const creationMs = 20_000;
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
-  const singleCopy = copies > 1 && !logs.isOnlyNode ? singleCopyProblem(logs) : [];
-  reasons.push(...singleCopy);
+  const singleCopy = logs.isOnlyNode ? [] : singleCopyProblem(logs);
+  const placement = new Set(logs.hosted.values().flatMap((it) => unfinalizedPlacement(it.records)));
+  const warnings = copies > 1 ? [...singleCopy, ...placement] : [];
+  reasons.push(...warnings);
   for (const name of logs.unhosted) {
     reasons.push(
       `"${name}" has shards out of service, because this node no longer hosts it; ` +
@@ -41,8 +44,8 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
   const blocksDeploy = [...logs.hosted].some(([, log]) => log.hasOtherDefinition);
   if (blocksDeploy) return { status: "degraded", reason, blocksDeploy };
-  if (reasons.length > singleCopy.length) return { status: "degraded", reason };
-  // A new type gets its second copy from the next node of the deploy.
+  if (reasons.length > warnings.length) return { status: "degraded", reason };
+  // A new type gets its second copy from the next node of the deploy, and finalizing follows one.
   return { status: "degraded", reason, allowsDeploy: true };
 }
 

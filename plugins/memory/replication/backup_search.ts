@@ -49,6 +49,19 @@ export class BackupSearch {
     return `minDatacenters is 2, so the backup must be in a datacenter other than ${self.datacenter}`;
   }
 
+  /** True if a node is known to run on this node's machine. Only a link tells that. */
+  sharesMachine(node: string | undefined): boolean {
+    const { self, peers } = this.#dependencies;
+    if (node === undefined || self.machine === undefined) return false;
+    return peers.get(node)?.machine === self.machine;
+  }
+
+  /** True if a node is known to run on another machine. */
+  isOnOtherMachine(node: string | undefined): boolean {
+    if (node === undefined || this.sharesMachine(node)) return false;
+    return this.#dependencies.peers.get(node)?.machine !== undefined;
+  }
+
   /** The known full and worker nodes other than this one. */
   others(): PeerInfo[] {
     const { peers } = this.#dependencies;
@@ -60,9 +73,11 @@ export class BackupSearch {
    */
   candidates(): string[] {
     const { host, self } = this.#dependencies;
+    const hasOtherMachine = this.others().some((it) => this.isOnOtherMachine(it.id));
     const flaws = (peer: PeerInfo) => [
       peer.id === this.suspect || peer.state === "suspect",
       peer.id !== this.favourite,
+      hasOtherMachine && this.sharesMachine(peer.id),
       !this.isStandby(peer.id), // A standby would replace any other backup, with a second copy.
       peer.rack === self.rack && self.rack !== undefined,
       peer.datacenter !== self.datacenter,

@@ -40,6 +40,8 @@ import type { MemoryRecord } from "./records.ts";
 
 /** The backoff between searches for a backup. */
 const searches = { initial: 250, cap: 5000, least: 0.5 };
+/** The backoff between attempts to move a backup off the primary's machine. */
+const separations = { initial: 5000, cap: 30_000, least: 0.5 };
 /** The loss of a backup is planned if it asked for a replacement within this time, in ms. */
 const noticeMs = 10_000;
 /**
@@ -100,6 +102,8 @@ export class Leadership implements Primary {
   readonly #failedCopies = new Map<string, { count: number; filled: number }>();
   #record: MemoryRecord;
   #backup: Feed | undefined;
+  /** The node that a program, an operator or a handover has asked for. It may share this machine. */
+  #chosenBackup: string | undefined;
   #number: number;
   /** Resolves when the latest checkpoint, and so every earlier one, is released. */
   #released: Promise<unknown> = Promise.resolve();
@@ -123,6 +127,7 @@ export class Leadership implements Primary {
     this.search = new BackupSearch(dependencies, setup.record, this.signal);
     this.search.favourite = setup.favourite;
     this.search.suspect = setup.suspect;
+    this.#chosenBackup = setup.favourite;
     this.#meter = new CheckpointMeter(dependencies.host);
   }
 
@@ -198,7 +203,9 @@ export class Leadership implements Primary {
     }
     this.signal.throwIfAborted();
     await replica.lead(this);
-    this.#maintainBackup().catch(() => {}); // It ends with the signal.
+    // Both end with the signal.
+    this.#maintainBackup().catch(() => {});
+    this.#separateBackup().catch(() => {});
     if (this.#record.version < this.#dependencies.records.recovery) void this.verify();
   }
 
@@ -249,6 +256,17 @@ export class Leadership implements Primary {
   }
 
   async moveBackup(node: string): Promise<void> {
+    this.#chosenBackup = node;
+    await this.#recruit(node, () => this.backup !== node);
+  }
+
+  /** False if a standby, as the backup, would bring both replicas onto this machine. */
+  suitsAsBackup(standby: string): boolean {
+    return !this.search.sharesMachine(standby) || !this.search.isOnOtherMachine(this.backup);
+  }
+
+  /** Makes a standby the backup, until a better one is found. */
+  async recruitStandby(node: string): Promise<void> {
     await this.#recruit(node, () => this.backup !== node);
   }
 
@@ -432,6 +450,24 @@ export class Leadership implements Primary {
       this.#problem = reason;
       this.#state.changed();
       await backOff(this.#dependencies.host, searches, failures++, this.signal);
+    }
+  }
+
+  /** Moves a backup off this machine, once a node on another one takes it. */
+  async #separateBackup(): Promise<never> {
+    const { search } = this;
+    const isTooClose = () =>
+      search.sharesMachine(this.backup) && this.backup !== this.#chosenBackup && !this.#isLeaving;
+    for (let failures = 0;;) {
+      await this.#state.until(isTooClose, this.signal);
+      await backOff(this.#dependencies.host, separations, failures, this.signal);
+      this.signal.throwIfAborted();
+      const nodes = search.candidates().filter((it) => !search.sharesMachine(it));
+      await search.offer(nodes, async (node) => {
+        if (search.isOnOtherMachine(node)) return await this.#recruit(node, isTooClose);
+        throw new MycnetError("unavailable", "it may be on the primary's machine");
+      });
+      failures = isTooClose() ? failures + 1 : 0;
     }
   }
 

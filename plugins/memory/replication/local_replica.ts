@@ -221,10 +221,11 @@ export class LocalReplica {
       await raceTimeout(host, answerMs, this.#moving, () => {});
       return "coming";
     }
+    if (!leadership.suitsAsBackup(node)) return "busy";
     const isDue = host.now() - this.#standbyMs > waitsMs && !leadership.isRecruiting;
     if (waits && (isDue || leadership.backup === node)) this.#standbyMs = host.now();
     if (waits && isDue) {
-      leadership.moveBackup(node)
+      leadership.recruitStandby(node)
         .catch((error) =>
           this.#log.debug("Failed to make a standby node the backup.", errorFields(error))
         )

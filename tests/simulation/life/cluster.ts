@@ -147,7 +147,7 @@ export class Cluster {
     if (process.state === "ended") return;
     process.state = "ended";
     process.ended.resolve(undefined);
-    this.#life.ledgers.noteLostMemory(host.name);
+    this.#life.ledgers.noteLostMemory(host.machine);
   }
 
   async #add(name: string, type: "sclerotia" | "rhizomorph", machine = name): Promise<Member> {
@@ -157,7 +157,7 @@ export class Cluster {
     const member = await sim.node(name, async (host, context) => {
       this.#life.note(`${name} starts release ${this.release} at ${this.#addresses.get(name)}`);
       const config: MycnetConfig = {
-        node: { type, rack: machine, bindAddress: `0.0.0.0:${7000 + offset}` },
+        node: { type, bindAddress: `0.0.0.0:${7000 + offset}` },
         plugins: {
           file: {},
           raft: { bootstrap: context.claims("founder") },

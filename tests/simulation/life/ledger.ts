@@ -40,7 +40,7 @@ export class Ledger {
 export class Ledgers {
   readonly #life: LifeState;
   readonly #ledgers: Ledger[] = [];
-  /** The nodes that have lost their memory since the cluster was last healthy. */
+  /** The machines on which a node has lost its memory since the cluster was last healthy. */
   readonly #emptied = new Set<string>();
 
   constructor(life: LifeState) {
@@ -60,8 +60,8 @@ export class Ledgers {
     }
   }
 
-  noteLostMemory(node: string): void {
-    this.#emptied.add(node);
+  noteLostMemory(machine: string): void {
+    this.#emptied.add(machine);
     if (this.#life.isDisturbed && this.#emptied.size > 1) this.allowLoss("memory", () => true);
   }
 

@@ -3,7 +3,7 @@
 /** The settings that no reload changes. */
 export const excluded: readonly RegExp[] = [
   // They differ between nodes, or make a node another one.
-  /^node\.(id|type|cluster|rack)$|Address$|\.(addresses|seeds|join|bootstrap|found)$/,
+  /^node\.(id|type|cluster|rack|machine)$|Address$|\.(addresses|seeds|join|bootstrap|found)$/,
   // They need real files, keys or servers.
   /(Path|Dir|Key)$|\.(folder|dir|root|token|backups|insecure|verifyClient|encryption|tracking)$/,
   // The WAN profile refuses them.

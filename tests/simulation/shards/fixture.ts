@@ -14,6 +14,8 @@ export interface WorldOptions {
   definition?: Partial<LogDefinition>;
   config?: object;
   racks?: Record<string, string>;
+  /** Returns further labels of a node. */
+  placeOf?: (name: string) => { datacenter?: string; machine?: string };
   /** Pads each entry to this size. */
   entryBytes?: number;
   /** Pads each snapshot with this many chunks of 1 MiB. */
@@ -55,7 +57,11 @@ export class LogWorld {
     const isFull = voters === "" || voters.includes(name);
     const seeds = [...Object.keys(this.nodes), name].map((it) => `${it}:7000`);
     const start = simulatedNode({
-      node: { type: isFull ? "sclerotia" : "rhizomorph", rack: racks[name] },
+      node: {
+        type: isFull ? "sclerotia" : "rhizomorph",
+        rack: racks[name],
+        ...this.options.placeOf?.(name),
+      },
       plugins: { "static": { seeds }, "raft": true, "file": {}, "replication-log": config },
     });
     return this.nodes[name] = await this.sim.node(name, async (host, context) => {
@@ -182,4 +188,16 @@ export class LogWorld {
     const body = await (await request({})).bytes();
     return async () => assert.ok((await request({ method: "POST", body })).ok);
   }
+}
+
+/** Appends to every shard several times a second, until disposed. */
+export function keepAppending(world: LogWorld, periodMs = 200): Disposable {
+  let isRunning = true;
+  (async () => {
+    while (isRunning) {
+      for (let shard = 0; shard < world.shards; shard++) world.append(shard).catch(() => {});
+      await world.sim.run(periodMs);
+    }
+  })();
+  return { [Symbol.dispose]: () => isRunning = false };
 }

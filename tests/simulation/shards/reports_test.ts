@@ -1,7 +1,7 @@
 // Faults that were reported for similar systems, replayed against the replication log.
 import assert from "node:assert/strict";
 import { scenario } from "../harness.ts";
-import { LogWorld } from "./fixture.ts";
+import { keepAppending, LogWorld } from "./fixture.ts";
 
 const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
 const workers = { voters: "v" };
@@ -24,18 +24,6 @@ async function copyFolder(world: LogWorld, name: string) {
     for (const [file, bytes] of files) await store.write(file, bytes);
     world.stored.set(name, stored);
   };
-}
-
-/** Appends to every shard several times a second, until disposed. */
-function keepAppending(world: LogWorld, periodMs = 200): Disposable {
-  let isRunning = true;
-  (async () => {
-    while (isRunning) {
-      for (let shard = 0; shard < world.shards; shard++) world.append(shard).catch(() => {});
-      await world.sim.run(periodMs);
-    }
-  })();
-  return { [Symbol.dispose]: () => isRunning = false };
 }
 
 // https://cwiki.apache.org/confluence/display/KAFKA/KIP-966%3A+Eligible+Leader+Replicas

@@ -98,8 +98,8 @@ export class Placement {
 
   #placeOf(node: string): VoterPlace {
     const { peers, identity: { self } } = this.#setup;
-    const { datacenter, rack = node } = (node === self.id ? self : peers.get(node)) ?? {};
-    return { datacenter, place: `${datacenter ?? ""}/${rack}` };
+    const { datacenter, rack = node, machine } = (node === self.id ? self : peers.get(node)) ?? {};
+    return { datacenter, machine, place: `${datacenter ?? ""}/${rack}` };
   }
 
   /** Adds a node as a learner. Returns false if it is too old, or the group is full or changing. */

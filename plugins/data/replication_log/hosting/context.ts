@@ -32,6 +32,8 @@ export interface LogHostDependencies {
   readonly handoverWorkMs: () => number | undefined;
   /** True once this node stops in order to leave the cluster. */
   readonly isLeavingCluster: () => boolean;
+  /** True while this node sends or receives a new copy of any log. */
+  readonly isCopying: () => boolean;
   /** Returns the number of logs that this node hosts. */
   readonly hostedLogs: () => number;
   /** Returns the number of their shards. */

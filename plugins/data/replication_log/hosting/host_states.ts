@@ -4,9 +4,10 @@ import {
   rankHosts,
   rankHostsEvenly,
   type ShardHost,
+  withFailureDomains,
 } from "@mycnet/protocols/replication";
 import { isOutdated } from "../../../shared/node/cluster_format.ts";
-import { sharedFormat } from "../config.ts";
+import { domainsFormat, sharedFormat } from "../config.ts";
 import type { OwnState } from "../own_status.ts";
 import type { LogContext } from "./context.ts";
 
@@ -82,8 +83,9 @@ export class HostStates {
     if (this.#ranking?.hosts !== hosts || this.#ranking.format !== format) {
       const { name, shards } = this.#log.definition;
       // All hosts must rank alike, or they would move shards back and forth.
+      const placed = format >= domainsFormat ? withFailureDomains(hosts) : hosts;
       const byShard = format >= sharedFormat
-        ? rankHostsEvenly(hosts, name, shards)
+        ? rankHostsEvenly(placed, name, shards)
         : this.#log.placers.map((_, shard) => rankHosts(hosts, name, shard));
       this.#ranking = { hosts, format, byShard };
     }

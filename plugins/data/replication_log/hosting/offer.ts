@@ -3,6 +3,7 @@ import { HoldDown } from "@mycnet/protocols/replication";
 import type { OwnState } from "../own_status.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
+import { sharesMachine } from "./slow_copies.ts";
 
 /** The state that this node offers while the log works here. */
 export class Offer {
@@ -21,6 +22,20 @@ export class Offer {
   get current(): OwnState {
     if (this.intent === "up" && this.#log.handoverWorkMs !== undefined) return "leaving";
     return this.intent === "up" && this.holdDown.reason !== undefined ? "stopping" : this.intent;
+  }
+
+  /**
+   * Starts a hold-down, if two other machines can take the shards. Only one machine stays out at a
+   * time: if a busy key is what slows its host, it would drive out one after another.
+   */
+  handleSlowCopy(): void {
+    const { host, records, dependencies: { self } } = this.#log;
+    const nowMs = host.now();
+    const elsewhere = records.hosts.filter((it) => !sharesMachine(self, it));
+    const byState = Map.groupBy(elsewhere, (it) => this.#hosts.stateOf(it.node, nowMs));
+    const up = byState.get("up") ?? [];
+    if (byState.has("stopping") || up.every((it) => sharesMachine(up[0], it))) return;
+    this.holdDown.handleSlowCopy(nowMs);
   }
 
   /** Starts or ends a hold-down, by whether the other hosts can do without this one. */

@@ -23,4 +23,5 @@ export * from "./rollback.ts";
 export * from "./scale.ts";
 export * from "./schema_change.ts";
 export * from "./shared_machine_loss.ts";
+export * from "./slow_host.ts";
 export * from "./wiped_disk.ts";

@@ -1,0 +1,91 @@
+// Hosts that are slower than the others, share a machine or lack a label.
+import assert from "node:assert/strict";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import { scenario } from "../harness.ts";
+import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
+
+const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
+
+const members = async (world: LogWorld) =>
+  (await world.status()).shards.map(({ copies }) => copies.map((it) => it.node));
+const health = (world: LogWorld, name: string) =>
+  world.nodes[name].value.health().reports["replication-log"];
+
+function delayLinks({ sim }: LogWorld, ms: number): void {
+  for (const other of "xy") {
+    sim.network.setConditions(other, "z", { delay: { kind: "constant", ms } });
+    sim.network.setConditions("z", other, { delay: { kind: "constant", ms } });
+  }
+}
+
+function delayDisks(world: LogWorld, names: string): void {
+  for (const name of names) world.nodes[name].disk.delayMs = 300;
+}
+
+const remote: WorldOptions = { placeOf: (it) => ({ datacenter: it === "z" ? "west" : "east" }) };
+const slowdowns: [name: string, out: string, (world: LogWorld) => unknown, WorldOptions?][] = [
+  ["a slow disk", "z", (it) => delayDisks(it, "z")],
+  ["a slow disk, with two copies", "z", (it) => delayDisks(it, "z"), { config: { copies: 2 } }],
+  ["a slow disk in another datacenter", "z", (it) => delayDisks(it, "z"), remote],
+  ["a slow network card", "z", (it) => delayLinks(it, 100)],
+  ["a starved process", "z", async ({ sim }) => {
+    for (let count = 0; count < 100; count++) {
+      sim.pause("z", 490);
+      await sim.run(493);
+    }
+  }],
+  ["a distant datacenter", "", (it) => delayLinks(it, 100), remote],
+  ["a load on all disks", "", (it) => delayDisks(it, "xyz")],
+  ["a slow node on the only machine", "", (it) => delayDisks(it, "z"), {
+    placeOf: () => ({ machine: "laptop" }),
+  }],
+];
+
+for (const [name, out, slowDown, options] of slowdowns) {
+  scenario(`${name} takes ${out ? "its" : "no"} host out of the shards`, once, async (sim) => {
+    const world = await LogWorld.start(sim, "xyz", options);
+    {
+      using _load = keepAppending(world, 370);
+      await sim.run(2000);
+      await Promise.all([slowDown(world), sim.run(30_000)]);
+    }
+    const holders = (await members(world)).flat();
+    assert.equal(world.hosts.filter((it) => !holders.includes(it)).join(), out);
+    if (out) assert.match(health(world, out).reason, /much slower/);
+    await world.assertIntact();
+  });
+}
+
+async function setFormat(world: LogWorld, format: number): Promise<void> {
+  const then = [{ ...formatRecord, value: encodeFormat(format) }];
+  await world.nodes.a.value.get(coordination).commit({ then });
+  await world.sim.run(5000);
+}
+
+scenario("machines and missing labels move shards only once finalized", once, async (sim) => {
+  const machineOf = (name: string) => "abc".includes(name) ? "big" : name;
+  const world = await LogWorld.start(sim, "abcdef", {
+    definition: { shards: 12, durability: "memory" },
+    placeOf: (it) => ({ machine: machineOf(it), datacenter: it === "f" ? undefined : "east" }),
+  });
+  await setFormat(world, 5);
+  assert.ok((await members(world)).every((it) => it.includes("f")));
+  assert.match(health(world, "a").reason, /finalize.*datacenter is missing on "f".*one machine/);
+  assert.ok(health(world, "a").allowsDeploy);
+
+  await setFormat(world, 6);
+  assert.ok(!(await members(world)).every((it) => it.includes("f")));
+  assert.ok((await members(world)).every((it) => new Set(it.map(machineOf)).size === 3));
+  assert.equal(health(world, "a").status, "healthy");
+  assert.match((await world.status()).advice.join(), /missing on "f"/);
+});
+
+scenario("the status says when a log has too few shards for its hosts", once, async (sim) => {
+  const world = await LogWorld.start(sim, "abc", { definition: { shards: 2 } });
+  assert.equal((await world.status()).advice, undefined);
+  await world.add("d");
+  await sim.run(3000);
+  assert.match((await world.status()).advice.join(), /only 2 of its 4 hosts.*shards: 16/);
+  assert.equal(health(world, "a").status, "healthy");
+});
