@@ -5,6 +5,7 @@
  * |----------------|---------------------------------------------------------------|
  * | `loss`         | the {@linkcode RepairState}                                   |
  * | `loss:<row>`   | that row was unreadable. Salvage writes it, a repair reads it |
+ * | `loss:?<keys>` | the rows between two keys may be back in an older version     |
  * | `loss/<text>`  | a line of the report for the operator                         |
  */
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -18,6 +19,7 @@ export const unreadablePrefix = "loss:";
 /** Stands for the unreadable rows whose keys are unreadable too. No row has this key. */
 export const unnamedRows = "?";
 export const unreadableRows: RowRange = [unreadablePrefix, "loss;"];
+export const outdatedNotes: RowRange = ["loss:?[", "loss:?]"];
 export const reportRows: RowRange = [reportPrefix, "loss0"];
 
 /** The state of a shard's latest repair. */
@@ -56,6 +58,16 @@ export function unreadableNote(key: string): StoredRow {
   const isDamaged = [...key].some((it) => it < " ");
   const name = isDamaged ? unnamedRows : key;
   return { key: unreadablePrefix + name, due: 0, sealed: 0, value: encode(true) };
+}
+
+/** Returns the row that notes a range whose latest changes may have been unreadable. */
+export function outdatedNote(range: RowRange): StoredRow {
+  return unreadableNote(unnamedRows + JSON.stringify(range));
+}
+
+/** Returns the range of a row in {@linkcode outdatedNotes}. */
+export function rangeOfNote(key: string): RowRange {
+  return JSON.parse(key.slice(unreadablePrefix.length + unnamedRows.length));
 }
 
 /** Returns the write that deletes a row. */

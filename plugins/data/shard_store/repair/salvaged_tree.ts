@@ -2,7 +2,8 @@
  * Copies the intact rows of a damaged tree, by writing its blocks again from the oldest on.
  *
  * An unreadable row must not bring back an older version of its key. So older rows are given up too
- * where the unreadable part of a block is known to have replaced them, or likely to.
+ * where the unreadable part of a block is known to have replaced them, or likely to. Where that is
+ * unknown, they stay, and their range is noted for the operator.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 import { decodeUtf8 } from "@mycnet/protocols/utf8";
@@ -15,8 +16,8 @@ import { filterStartOf, mayContain } from "../lsm/block_index.ts";
 import type { BlockStore } from "../lsm/block_store.ts";
 import { Manifest } from "../lsm/manifest.ts";
 import { Sstable } from "../lsm/sstable.ts";
-import { groupRows } from "../row_order.ts";
-import { unnamedRows, unreadableNote } from "./loss_rows.ts";
+import { groupRows, type RowRange } from "../row_order.ts";
+import { outdatedNote, unnamedRows, unreadableNote } from "./loss_rows.ts";
 
 const writeBytes = 1024 * 1024;
 const nextBlock =
@@ -46,11 +47,13 @@ export async function salvageTree(
 ): Promise<void> {
   const { sources, isComplete } = sourcesOf(store, name);
   const lost = new Set<string>(isComplete ? [] : [unnamedRows]);
+  // An SSTable that has vanished with its summary may have had any key.
+  const outdated: RowRange[] = isComplete ? [] : [["", "~"]];
   for (const source of sources) {
     signal.throwIfAborted();
     const remains = remainsOf(store, source);
     if (!remains.isNamed) lost.add(unnamedRows);
-    const suspects = remains.isNamed ? [] : replacedKeys(source.sstable, target);
+    const suspects = remains.isNamed ? [] : replacedKeys(source.sstable, target, outdated);
     const writes = new Map<string, StoredWrite>();
     for (const key of [...suspects, ...remains.lost]) {
       lost.add(key);
@@ -62,8 +65,9 @@ export async function salvageTree(
     }
     if (writes.size > 0) await target.write([...writes.values()]);
   }
-  const notes = new Map(lost.values().map(unreadableNote).map((it) => [it.key, it]));
-  for (const group of groupRows(notes.values(), writeBytes)) {
+  const notes = [...lost.values().map(unreadableNote), ...outdated.map(outdatedNote)];
+  const distinct = new Map(notes.map((it) => [it.key, it]));
+  for (const group of groupRows(distinct.values(), writeBytes)) {
     await target.write(group);
   }
 }
@@ -119,13 +123,23 @@ function keyOf({ block, keyStart, keyEnd, hash }: RowCursor): string | undefined
   }
 }
 
-/** Returns the keys of `target` that an SSTable has too, by its Bloom filter. */
-function replacedKeys(sstable: Sstable | undefined, target: StoredRows): string[] {
+/**
+ * Returns the keys of `target` that an SSTable has too, by its Bloom filter.
+ * @param outdated gets the SSTable's range if the filter is unreadable.
+ */
+function replacedKeys(
+  sstable: Sstable | undefined,
+  target: StoredRows,
+  outdated: RowRange[],
+): string[] {
   if (sstable === undefined) return [];
   const { first, last } = sstable.summary;
   const index = unlessDamaged(() => sstable.index());
   // Giving up all keys in between would lose megabytes of intact rows for a few outdated ones.
-  if (index === undefined) return [first, last];
+  if (index === undefined) {
+    if (target.scan([first, last], 1).some(() => true)) outdated.push([first, last]);
+    return [first, last];
+  }
   const between = target.scan([first, last], Infinity).map((it) => it.key).filter((it) =>
     mayContain(index, filterStartOf(index), hashText(it))
   );

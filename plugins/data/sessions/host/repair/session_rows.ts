@@ -10,12 +10,20 @@ import {
 } from "@mycnet/protocols/sessions";
 import type { RepairSteps } from "../../../../shared/shards/engine.ts";
 import { destinationLabel, itemsOf, parseDestination } from "../../../../shared/shards/outbox.ts";
-import { deletionOf, unnamedRows } from "../../../shard_store/repair/loss_rows.ts";
-import { recordRows } from "../../../shard_store/row_order.ts";
+import {
+  deletionOf,
+  outdatedNotes,
+  rangeOfNote,
+  unnamedRows,
+} from "../../../shard_store/repair/loss_rows.ts";
+import { recordRows, type RowRange } from "../../../shard_store/row_order.ts";
 import { destinationOfRow } from "../outbox/outbox_rows.ts";
 import { eventRows } from "../row_keys.ts";
 import type { SessionType } from "../session_type.ts";
 import { type DamagedRows, namesIn } from "./damaged_rows.ts";
+
+/** A range with more sessions is reported by its bounds alone, to leave room for certain losses. */
+const maxNamedSessions = 100;
 
 /** Reports the rows that were unreadable. An engine reports its records by itself. */
 export function* reportLostRows(rows: DamagedRows, hasEngine: boolean): RepairSteps {
@@ -24,6 +32,27 @@ export function* reportLostRows(rows: DamagedRows, hasEngine: boolean): RepairSt
     if (text !== undefined) rows.report(text);
     yield;
   }
+}
+
+/** Reports the rows that may be back in an older version, or back after their deletion. */
+export function* reportOutdatedRows(rows: DamagedRows, hasEngine: boolean): RepairSteps {
+  const report = (subject: string): void =>
+    rows.report(`the state of ${subject} may be an older one, or may have been deleted`);
+  for (const range of rows.keys(outdatedNotes).map(rangeOfNote)) {
+    report(describeRange(range, hasEngine));
+    yield;
+    const keys = rows.keys(range).take(maxNamedSessions + 1).map(sessionOfRow)
+      .filter((it) => it !== undefined).toArray();
+    if (hasEngine || keys.length > maxNamedSessions) continue;
+    for (const key of keys) report(sessionLabel(key));
+  }
+}
+
+function describeRange(range: RowRange, hasEngine: boolean): string {
+  const [first, last] = range;
+  if (first === "") return "any row of this shard";
+  const hasSessions = !hasEngine && range.every((it) => it.startsWith(recordRows[0]));
+  return `each ${hasSessions ? "session" : "row"} between ${first} and ${last}`;
 }
 
 /** Returns undefined for events, which their record names, and for rows that nothing depends on. */

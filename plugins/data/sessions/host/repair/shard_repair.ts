@@ -28,7 +28,12 @@ import type { Term } from "../term.ts";
 import type { Scheduler } from "../timers/scheduler.ts";
 import { DamagedRows } from "./damaged_rows.ts";
 import { damagedShard } from "./engine_rows.ts";
-import { repairEvents, reportLostRows, trimPreparedEvents } from "./session_rows.ts";
+import {
+  repairEvents,
+  reportLostRows,
+  reportOutdatedRows,
+  trimPreparedEvents,
+} from "./session_rows.ts";
 
 /** The repair pauses after this many steps, or once it has read or written this many bytes. */
 const sliceSteps = 256;
@@ -144,6 +149,7 @@ export class ShardRepair {
       rows.write(repairStateRow({ lineage, wasEmpty, isDone: false }));
     }
     yield* reportLostRows(rows, engine !== undefined);
+    yield* reportOutdatedRows(rows, engine !== undefined);
     if (engine === undefined) {
       // Prepared transactions come first, because they may commit at any time.
       for (const id of participant.transactionIds().prepared) {
