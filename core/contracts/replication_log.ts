@@ -60,6 +60,11 @@ export interface ShardState {
    */
   apply(entry: Uint8Array, sequence: number): void;
   /**
+   * Returns a promise if an entry must wait, as for memory. The log asks again once that has
+   * settled, or earlier. It does not ask a state that leads.
+   */
+  delayApply?(entry: Uint8Array): Promise<unknown> | undefined;
+  /**
    * Durably stores the state together with its sequence number, in one atomic step. Entries up to
    * that number are then removed from the journal. It is not called for a memory-only log.
    */

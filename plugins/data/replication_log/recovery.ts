@@ -193,6 +193,7 @@ export class ShardRecovery {
     if (keepsCopy) {
       shard.copy.commitTo(log.last);
       shard.advance();
+      if (shard.isDelayed) await replicator.applyDelayed(shard);
     } else {
       replicator.snapshots.forget(shard);
       await shard.discard();
@@ -200,7 +201,7 @@ export class ShardRecovery {
     const gap = isLoss ? epoch * historyGap : 0;
     await shard.install(
       { id, lineage, sequence: shard.applied + gap, epoch: log.epochAt(shard.applied)! },
-      () => !replicator.snapshots.isLoading(shard),
+      () => !replicator.snapshots.isLoading(shard) && (!keepsCopy || shard.copy.id === id),
     );
     return { id, lineage };
   }

@@ -15,7 +15,7 @@ import type { Store } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { Condition } from "../../../core/kit/timeout.ts";
+import { Condition, orAborted } from "../../../core/kit/timeout.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import { checkpointAll } from "./checkpoint.ts";
@@ -88,6 +88,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   /** The ticks that each shard still gets. */
   readonly #ticksLeft: number[];
   #isAsleep = false;
+  /** Nothing is flushed meanwhile, since the journal takes no writes yet. */
+  #isAttaching = false;
   /** The shards for the next flush, each once. */
   #dirty: Shard[] = [];
   readonly #isDirty: boolean[];
@@ -156,11 +158,25 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   /** Connects each shard to its state, after {@linkcode open}. After a failure, call it again. */
   async attach(states: readonly ShardState[]): Promise<void> {
+    this.#isAttaching = true;
     for (const shard of this.shards) {
-      if (shard.state === undefined) this.#attach(shard, states[shard.number]);
+      if (shard.state !== undefined) continue;
+      this.#attach(shard, states[shard.number]);
+      if (shard.isDelayed) await this.applyDelayed(shard);
+      if (this.#disk?.damage !== undefined) shard.disown();
     }
     await this.#disk?.start();
+    this.#isAttaching = false;
     for (const shard of this.shards) this.flushLater(shard);
+  }
+
+  /** Resolves once a shard's state has applied the entries that it has delayed. @throws `closed`. */
+  async applyDelayed(shard: Shard): Promise<void> {
+    while (shard.isDelayed) {
+      await orAborted(shard.afterDelay(), this.#stopped.signal);
+      this.#advance(shard);
+      this.#stopped.signal.throwIfAborted();
+    }
   }
 
   /** Writes the journal in the cluster's format from now on. */
@@ -270,7 +286,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   collect(): void {
-    if (this.#isStopped) return;
+    if (this.#isStopped || this.#isAttaching) return;
     const shards = this.#dirty;
     this.#dirty = [];
     for (const shard of shards) this.#isDirty[shard.number] = false;
@@ -287,7 +303,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       shard.term?.seal();
       sampler.handleSending(shard);
       shard.leader?.takeAppends(canSend, this.#queue);
-      const ack = shard.copy.takeAck();
+      const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
     }
     if (this.#outbox.length === 0) return;
@@ -339,7 +355,6 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     // Entries that the only member has stored are committed, although it has not noted that yet.
     if (isDamaged && shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
     this.#advance(shard);
-    if (isDamaged) shard.disown();
   }
 
   #wake(shard: Shard): void {

@@ -48,6 +48,8 @@ export interface ShardOwner {
 const learnerBytes = 32 * 1024 * 1024;
 /** The most that a snapshot's size adds to that. */
 const maxSnapshotCredit = 224 * 1024 * 1024;
+/** A follower whose state has delayed more entries stops acknowledging, in bytes. */
+const maxDelayedBytes = 1024 * 1024;
 
 /** A shard's copy, state and term. */
 export class Shard {
@@ -84,6 +86,8 @@ export class Shard {
   #state: ShardState | undefined;
   #applied = 0;
   #checkpointed = 0;
+  /** What the next entry waits for, if the state has delayed it. */
+  #delay: Promise<unknown> | undefined;
   #term: Term | undefined;
   #isLeading = false;
   #isEmpty = false;
@@ -117,6 +121,17 @@ export class Shard {
   /** The last entry that the state has applied. */
   get applied(): number {
     return this.#applied;
+  }
+
+  /** True if the state has delayed a committed entry. */
+  get isDelayed(): boolean {
+    return this.#delay !== undefined;
+  }
+
+  /** True if the primary should send no more until the state has caught up. */
+  get isBacklogged(): boolean {
+    const { log, applicable } = this.copy;
+    return this.isDelayed && log.bytesBetween(this.#applied, applicable) > maxDelayedBytes;
   }
 
   /** True if this process has cleared the state, and has put nothing into it since. */
@@ -259,17 +274,15 @@ export class Shard {
   /** Applies what is committed, answers the waiters and releases entries. @throws what the state does. */
   advance(): void {
     const { copy, leader } = this;
-    const { log } = copy;
     leader?.advance();
     // A new shard applies nothing yet, so that its first backups have no checkpoint to store.
     const isNew = leader?.start === 1 && !this.mayLead;
     const last = isNew ? 0 : Math.min(copy.applicable, this.#term?.heldAt ?? Infinity);
-    while (this.#applied < last) {
-      const entry = log.entryAt(++this.#applied);
-      if (entry.length === 0) continue;
-      this.#isEmpty = false;
-      this.state.apply(entry, this.#applied);
-    }
+    const wasBacklogged = this.isBacklogged;
+    const delay = this.#applyUpTo(last);
+    if (delay !== undefined && delay !== this.#delay) delay.then(this.#resume, this.#resume);
+    this.#delay = delay;
+    if (wasBacklogged && !this.isBacklogged) this.#resume(); // It owes an acknowledgement.
     if (leader !== undefined) this.#term!.settle(this.#applied);
     this.#trim();
     const mayLead = this.mayLead && !this.#term?.isEnding;
@@ -278,6 +291,27 @@ export class Shard {
       this.state.lead?.(this.#term!);
       this.#owner.planLater(this);
       this.#reportTakeover(this.#term?.previous);
+    }
+  }
+
+  /** Resolves when it is worth calling {@linkcode advance} again for a delayed entry. */
+  async afterDelay(): Promise<void> {
+    await this.#delay?.catch(() => {});
+  }
+
+  readonly #resume = (): void => this.#owner.flushLater(this);
+
+  /** Returns the state's promise if it has delayed an entry. */
+  #applyUpTo(last: number): Promise<unknown> | undefined {
+    while (this.#applied < last) {
+      const entry = this.copy.log.entryAt(this.#applied + 1);
+      const mayWait = entry.length > 0 && !this.#isLeading;
+      const delay = mayWait ? this.state.delayApply?.(entry) : undefined;
+      if (delay !== undefined) return delay;
+      this.#applied++;
+      if (entry.length === 0) continue;
+      this.#isEmpty = false;
+      this.state.apply(entry, this.#applied);
     }
   }
 
@@ -356,6 +390,7 @@ export class Shard {
     this.resign("its copy is being replaced");
     if (this.copy.id !== 0) this.copy.replace(0, 0, 0, 0);
     this.#applied = 0;
+    this.#delay = undefined;
     return this.#turns.take(async () => {
       await this.#owner.written(this);
       await this.state.clear();

@@ -111,6 +111,7 @@ export class ShardCopy implements Disposable {
 
   [Symbol.dispose](): void {
     for (const buffer of this.#buffers) this.#budget.delete(buffer);
+    this.#budget.expanded.release(this);
   }
 
   /** The estimated size of the rows that wait to be written, in bytes. */
@@ -140,6 +141,17 @@ export class ShardCopy implements Disposable {
     }
     if (this.#snapshots.size === 0) return undefined;
     return this.#snapshots.values().map((it) => it.untilRoom(key)).find(Boolean);
+  }
+
+  /** Returns a promise if a backup should wait with an entry until rows are written. */
+  untilRoomFor(entry: Uint8Array): Promise<unknown> | undefined {
+    return hasDifferences(entry) ? this.#budget.expanded.untilRoom() : undefined;
+  }
+
+  /** See `ExpandingCopy.startFlush`. */
+  startFlush(): Promise<unknown> | undefined {
+    this.flushSoon();
+    return this.#isStuck ? undefined : this.#lastFlush;
   }
 
   /** Counts the records that are in memory, besides those in the blocks of a restore. */
@@ -257,7 +269,13 @@ export class ShardCopy implements Disposable {
     if (block !== undefined) return this.applyBlock(block, sequence);
     const before = this.#deferred.bytes;
     if (hasDifferences(entry) || !this.#deferred.add(entry)) {
-      return this.apply(this.decode(entry, sequence), sequence);
+      const change = this.decode(entry, sequence);
+      const dirtyBytes = this.#dirty.bytes;
+      this.apply(change, sequence);
+      if (hasDifferences(entry)) {
+        this.#budget.expanded.add(this, this.#dirty.bytes - dirtyBytes - entry.length);
+      }
+      return;
     }
     this.applied = sequence;
     this.#changed?.();
@@ -333,6 +351,7 @@ export class ShardCopy implements Disposable {
       }
       this.#deferred.take();
       this.#dirty = new Memtable();
+      this.#budget.expanded.release(this);
       this.applied = 0;
       this.#cached.clear();
       this.receipts = new ReceiptTable();
@@ -428,6 +447,7 @@ export class ShardCopy implements Disposable {
     this.#flushing = memtable;
     this.#dirty = new Memtable();
     this.#replayBytes = 0;
+    const expandedBytes = this.#budget.expanded.bytesOf(this);
     try {
       const checkpoint = { sequence, receipts: this.receipts.save() };
       if (!this.#stored.takesBlocks(this.#storedIsStale)) memtable.decodeBlocks();
@@ -435,6 +455,7 @@ export class ShardCopy implements Disposable {
       await this.#stored.write(memtable.rows(), checkpoint, this.#storedIsStale, blocks);
       if (blocks.length > 0) this.#cached.clear();
       else this.#cached.update(memtable.rows(), this.#isInUse);
+      this.#budget.expanded.release(this, expandedBytes);
       this.#isInUse = false;
       this.#storedIsStale = false;
       this.#storedSequence = sequence || (isEmpty ? 0 : -1);

@@ -92,6 +92,10 @@ export class HostedShard implements ShardState {
     }
   }
 
+  delayApply(entry: Uint8Array): Promise<unknown> | undefined {
+    return this.copy.untilRoomFor(entry);
+  }
+
   checkpoint(sequence: number): Promise<void> {
     return this.copy.checkpoint(sequence);
   }

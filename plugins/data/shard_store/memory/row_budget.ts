@@ -5,6 +5,7 @@
  * released first, since one large write costs less than several small ones. The cache has a limit of
  * its own.
  */
+import { ExpandedRows } from "./expanded_rows.ts";
 import { RowCache } from "./row_cache.ts";
 
 /** Rows in memory that can be given up. */
@@ -29,6 +30,7 @@ const maxSlack = 1 / 8;
 export class RowBudget {
   readonly bytes: number;
   readonly cache: RowCache;
+  readonly expanded: ExpandedRows;
   readonly #buffers = new Set<RowBuffer>();
   #grownBytes = 0;
   #isReleasing = false;
@@ -36,6 +38,8 @@ export class RowBudget {
   constructor(bytes: number = defaultBudgetBytes, cacheBytes: number = defaultCacheBytes) {
     this.bytes = bytes;
     this.cache = new RowCache(cacheBytes);
+    // One budget of rows may be on its way to the disk while the next one gathers.
+    this.expanded = new ExpandedRows(2 * bytes);
   }
 
   /** Returns the budget of a node with this memory limit. */
