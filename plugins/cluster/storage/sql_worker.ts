@@ -47,6 +47,12 @@ function run({ sql, width, values }) {
   const statement = prepared(sql);
   for (let at = 0; at < values.length; at += width) statement.run(...values.slice(at, at + width));
 }
+// Nothing makes this thread collect its garbage when the process is close to its memory limit.
+function free(batches) {
+  for (const { values } of batches) {
+    for (const it of values) if (it instanceof Uint8Array && it.length > 0) it.buffer.transfer(0);
+  }
+}
 async function rebuild(path, scratch) {
   const copy = new DatabaseSync(scratch);
   try {
@@ -95,6 +101,7 @@ async function answer({ close, query, values, isLookup, sql, scratch, batches, b
         database.exec("BEGIN IMMEDIATE");
         batches.forEach(run);
         database.exec("COMMIT");
+        free(batches);
       }
     }
     self.postMessage({});

@@ -21,8 +21,14 @@ export function flushed(
   // A row that was created and deleted between two flushes needs no tombstone.
   const needed = [...writes].filter((it) => it.value !== undefined || mayHave(tree, it.key));
   const written = encodeRows(inKeyOrder(needed));
-  return Array.from(byPartition(tree, oneRun([written, ...blocks])), (it) => flushedTo(...it))
+  const built = Array.from(
+    byPartition(tree, oneRun([written, ...blocks])),
+    (it) => flushedTo(...it),
+  )
     .flat();
+  // The rows are copied by now. The garbage collector would let many such buffers pile up.
+  if (written.buffer instanceof ArrayBuffer) written.buffer.transfer(0);
+  return built;
 }
 
 function mayHave(tree: LsmTree, key: string): boolean {

@@ -20,6 +20,8 @@ export const defaultBudgetBytes: number = 24 * 1024 * 1024;
 const defaultCacheBytes = 60 * 1024 * 1024;
 /** The part of a memory limit that the buffers get, and the cache too. */
 const limitShare = 1 / 32;
+/** Rows from differences get less, since reading, rebuilding and storing each makes several copies. */
+const expandedShare = 1 / 128;
 /** The buffers are measured whenever they have grown by this part of the budget. */
 const slack = 1 / 64;
 /** Measuring thousands of buffers is costly, so each allows so many bytes, up to `maxSlack`. */
@@ -35,17 +37,24 @@ export class RowBudget {
   #grownBytes = 0;
   #isReleasing = false;
 
-  constructor(bytes: number = defaultBudgetBytes, cacheBytes: number = defaultCacheBytes) {
+  constructor(
+    bytes: number = defaultBudgetBytes,
+    cacheBytes: number = defaultCacheBytes,
+    expandedBytes: number = bytes,
+  ) {
     this.bytes = bytes;
     this.cache = new RowCache(cacheBytes);
-    // One budget of rows may be on its way to the disk while the next one gathers.
-    this.expanded = new ExpandedRows(2 * bytes);
+    this.expanded = new ExpandedRows(expandedBytes);
   }
 
   /** Returns the budget of a node with this memory limit. */
   static within(memoryLimitBytes: number = Infinity): RowBudget {
     const bytes = Math.floor(memoryLimitBytes * limitShare);
-    return new RowBudget(Math.min(defaultBudgetBytes, bytes), Math.min(defaultCacheBytes, bytes));
+    return new RowBudget(
+      Math.min(defaultBudgetBytes, bytes),
+      Math.min(defaultCacheBytes, bytes),
+      Math.min(defaultBudgetBytes, memoryLimitBytes * expandedShare),
+    );
   }
 
   /** Counts a buffer until it is deleted. */
