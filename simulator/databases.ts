@@ -8,6 +8,7 @@
 import { DatabaseSync } from "node:sqlite";
 import { type Databases, databases } from "../core/contracts/store.ts";
 import type { Plugin } from "../core/kernel/plugin.ts";
+import { defaultReserveBytes } from "../plugins/shared/storage/disk_reserve.ts";
 
 /** SQLite's default limit on the pages of a database. */
 const maxPages = 0xfffffffe;
@@ -18,6 +19,22 @@ export class SimDatabases implements Databases {
   /** The databases by name. */
   protected readonly files: Map<string, DatabaseSync> = new Map<string, DatabaseSync>();
   #isFull = false;
+  #freeBytes: number | undefined;
+
+  /** Sets the free space that the disk reports. */
+  setFreeBytes(bytes: number | undefined): void {
+    this.#freeBytes = bytes;
+  }
+
+  /** Returns the free space, if the simulation has set it. */
+  freeBytes(): number | undefined {
+    return this.#freeBytes;
+  }
+
+  /** Returns the default reserve of a large disk. */
+  reserveBytes(): number {
+    return defaultReserveBytes(Infinity);
+  }
 
   /** While the disk is full, a statement that would grow a database fails with SQLITE_FULL. */
   setFull(isFull: boolean): void {

@@ -45,6 +45,7 @@ interface File {
 /** The state that the nodes of one machine share. */
 interface Device {
   full: boolean;
+  freeBytes?: number | undefined;
   failing: boolean;
   delayMs: number;
   readonly databases: SimDatabases[];
@@ -196,6 +197,7 @@ export class SimDisk {
     this.#files = new Files(this.#device);
     this.#device.databases.push(databasesOn(this));
     databasesOn(this).setFull(this.full);
+    databasesOn(this).setFreeBytes(this.freeBytes);
   }
 
   /** While true, writes reject with `unavailable` and may be partially applied. */
@@ -221,6 +223,15 @@ export class SimDisk {
   set full(full: boolean) {
     this.#device.full = full;
     for (const databases of this.#device.databases) databases.setFull(full);
+  }
+
+  /** The free space that nodes compare with a reserve of 512 MiB. Writes do not change it. Default: unknown. */
+  get freeBytes(): number | undefined {
+    return this.#device.freeBytes;
+  }
+  set freeBytes(bytes: number | undefined) {
+    this.#device.freeBytes = bytes;
+    for (const databases of this.#device.databases) databases.setFreeBytes(bytes);
   }
 
   /** Internal. Use `sim.wipe()`, which first ends the process that has the files open. */

@@ -160,6 +160,11 @@ export interface ShardPrimary {
    * @returns false if there is no such host.
    */
   requestNewerHost?(): boolean;
+  /**
+   * Returns why the state should not grow for now: too few copies have more free space than their
+   * disk's reserve. The log still takes entries, so that data can be deleted.
+   */
+  diskShortage?(): string | undefined;
 }
 
 /** A log that this node hosts. Disposing of it hands the node's shards over to other hosts. */

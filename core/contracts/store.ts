@@ -203,6 +203,8 @@ export interface Databases {
   openInBackground?(name: string): BackgroundDatabase;
   /** Returns the free space of the databases' disk in bytes, or undefined if that is unknown. */
   freeBytes?(): number | undefined;
+  /** Returns how much of the free space is kept from growing data, in bytes. Default 0. */
+  reserveBytes?(): number;
   /** True if the database file exists. */
   exists(name: string): boolean;
   /** Renames a closed database, and replaces any that has the new name. */

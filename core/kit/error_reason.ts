@@ -8,6 +8,7 @@ const reasons = [
   "not_connected",
   "process_lost",
   "memory_short",
+  "disk_short",
   "newer_state",
   "type_retired",
   "not_hosted",

@@ -20,6 +20,8 @@ import {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Logger } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { parseByteSize } from "../../../core/kit/byte_size.ts";
+import { defaultReserveBytes } from "../../shared/storage/disk_reserve.ts";
 import {
   checkFormat,
   type Format,
@@ -41,7 +43,17 @@ const config = z.strictObject({
     "The folder for databases, created if missing. Default: nodes/<id> in the state folder, " +
       "if it exists.",
   ),
+  reserve: z.union([z.string().max(32), z.int().min(0)])
+    .refine((it) => bytesOf(it) !== undefined, 'must be a size such as "2Gi", or a number of bytes')
+    .optional().describe(
+      'The free disk space below which sessions, queues and workflows stop growing, such as "2Gi". ' +
+        "0 turns that off. Default: a tenth of the disk, from 64Mi to 512Mi, and at most a third of it.",
+    ),
 });
+
+function bytesOf(size: string | number | undefined): number | undefined {
+  return typeof size === "string" ? parseByteSize(size) : size;
+}
 
 /** Provides local SQLite databases. It always runs. */
 const plugin: Plugin<Databases> = definePlugin({
@@ -49,18 +61,26 @@ const plugin: Plugin<Databases> = definePlugin({
   summary: "Local SQLite databases for state that must survive a crash.",
   provides: databases,
   needs: { settings },
-  config: config.meta({ "x-remote": ["folder"] }),
-  permissions: ({ folder }) => folder === undefined ? {} : { read: [folder], write: [folder] },
-  setup({ config, needs: { settings }, host, contribute }): Databases {
+  config: config.meta({ "x-remote": ["folder", "reserve"] }),
+  permissions: ({ folder }) => ({
+    sys: ["statfs"],
+    ...(folder === undefined ? {} : { read: [folder], write: [folder] }),
+  }),
+  setup({ config, needs: { settings }, host, contribute, onReconfigure }): Databases {
     const sealer = sealerFor("databases", host);
     const { folder } = config;
-    if (folder !== undefined) {
-      const path = resolve(settings.baseDir, folder);
-      contribute(privatePaths, path);
-      return new FolderDatabases(path, true, sealer, host.log);
-    }
-    const path = nodePaths(settings.stateDir, settings.id).dir;
-    return new FolderDatabases(path, false, sealer, host.log);
+    const path = folder === undefined
+      ? nodePaths(settings.stateDir, settings.id).dir
+      : resolve(settings.baseDir, folder);
+    if (folder !== undefined) contribute(privatePaths, path);
+    const provided = new FolderDatabases(path, folder !== undefined, sealer, host.log);
+    provided.configuredReserveBytes = bytesOf(config.reserve);
+    onReconfigure((next) => {
+      if (next.folder !== folder) return false;
+      provided.configuredReserveBytes = bytesOf(next.reserve);
+      return true;
+    });
+    return provided;
   },
 });
 
@@ -68,9 +88,12 @@ export default plugin;
 
 class FolderDatabases implements Databases {
   readonly sealer: Sealer | undefined;
+  configuredReserveBytes: number | undefined;
   readonly #folder: string;
   readonly #log: Logger;
   #isUsable: boolean;
+  /** The size of the disk when it was last measured. */
+  #diskBytes: number | undefined;
 
   constructor(folder: string, isUsable: boolean, sealer: Sealer | undefined, log: Logger) {
     this.#log = log;
@@ -96,14 +119,25 @@ class FolderDatabases implements Databases {
   }
 
   freeBytes(): number | undefined {
+    if (this.unavailable !== undefined) return;
     // Without the permission, Deno would prompt for it.
     if (Deno.permissions.querySync({ name: "sys", kind: "statfs" }).state !== "granted") return;
     try {
-      const size: { bavail: number; bsize: number; frsize?: number } = statfsSync(this.#folder);
-      return size.bavail * (size.frsize || size.bsize);
+      const size: { blocks: number; bavail: number; bsize: number; frsize?: number } = statfsSync(
+        this.#folder,
+      );
+      const blockBytes = size.frsize || size.bsize;
+      this.#diskBytes = size.blocks * blockBytes;
+      // Some virtual file systems report no size at all.
+      return size.blocks > 0 ? size.bavail * blockBytes : undefined;
     } catch {
       return undefined;
     }
+  }
+
+  reserveBytes(): number {
+    if (this.#diskBytes === undefined) this.freeBytes();
+    return this.configuredReserveBytes ?? defaultReserveBytes(this.#diskBytes ?? 0);
   }
 
   open(name: string): OpenedDatabase {
@@ -111,7 +145,7 @@ class FolderDatabases implements Databases {
   }
 
   openInBackground(name: string): BackgroundDatabase {
-    return new WorkerDatabase(this.#open(name, "NORMAL"));
+    return new WorkerDatabase(this.#open(name, "NORMAL"), this);
   }
 
   remove(name: string): void {

@@ -9,13 +9,15 @@ import type {
   SqlValue,
 } from "../../../core/contracts/store.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type Disk, isNearReserve } from "../../shared/storage/disk_reserve.ts";
 import type { Shrinkable } from "../../shared/storage/shrinkable.ts";
 import { privateMode } from "../../shared/storage/state_files.ts";
 import { pack, SqlWorker } from "./sql_worker.ts";
 
 /** Less free space than this is left alone, in bytes. */
 const minFreeBytes = 1024 * 1024;
-const truncateLog = "PRAGMA wal_checkpoint(TRUNCATE)";
+/** A longer write-ahead log is truncated, in bytes. SQLite starts a checkpoint at about 4 MB. */
+const maxLogBytes = { usual: 32 * 1024 * 1024, nearReserve: 4 * 1024 * 1024 } as const;
 /** The pages that one transaction releases. Writes run between two of them. */
 const stepPages = 256;
 /** A file with more live data is rebuilt only while idle, because writes wait for that. */
@@ -36,10 +38,14 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   readonly #reader: SqlWorker;
   /** Calls wait for lookups, and a long read from a cold disk can take seconds. */
   readonly #lookups: SqlWorker;
+  readonly #disk: Disk | undefined;
+  /** What the last truncation has left of the log, because another process was reading it. */
+  #pinnedLogBytes = 0;
   #waiting: Group | undefined;
   #closed = false;
 
-  constructor(opened: OpenedDatabase) {
+  constructor(opened: OpenedDatabase, disk?: Disk) {
+    this.#disk = disk;
     this.#opened = opened;
     this.database = opened.database;
     this.path = opened.path;
@@ -54,7 +60,7 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
       const group: SqlBatch[] = [];
       const done = this.#writer.inOrder(async () => {
         this.#waiting = undefined;
-        await this.#writer.send(pack(group));
+        await this.#writer.send(pack(group)).finally(() => this.#boundLog());
       });
       this.#waiting = { batches: group, done };
     }
@@ -85,12 +91,13 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   }
 
   get bytes(): number {
-    return sizeOf(this.path) + sizeOf(`${this.path}-wal`);
+    return sizeOf(this.path) + this.#logBytes;
   }
 
   async shrink(isIdle: boolean): Promise<void> {
     const run = (sql: string) =>
-      this.#closed || this.#writer.inOrder(() => this.#writer.send({ sql }));
+      this.#closed ||
+      this.#writer.inOrder(() => this.#writer.send({ sql }).finally(() => this.#boundLog()));
     const scratch = `${this.path}-rebuild`;
     if (sizeOf(scratch) > 0) await Deno.remove(scratch); // A crash has left it.
     if (this.#closed) return;
@@ -101,18 +108,21 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
       "auto_vacuum",
     ]
       .map((name) => this.#pragma(name));
-    const mayRebuild = free >= pages / 2 &&
-      (isIdle || (pages - free) * pageBytes < busyRebuildBytes);
+    const liveBytes = (pages - free) * pageBytes;
+    // A rebuild writes the scratch file and the log. It frees space, so it may use the reserve.
+    const mayRebuild = free >= pages / 2 && (isIdle || liveBytes < busyRebuildBytes) &&
+      2 * liveBytes < (this.#disk?.freeBytes?.() ?? Infinity);
+    const isEager = isIdle || isNearReserve(this.#disk);
     // A busy writer soon uses a few free pages again.
     const isDue = free * pageBytes >= minFreeBytes &&
-      (isIncremental ? isIdle || free >= pages / 4 : mayRebuild);
+      (isIncremental ? isEager || free >= pages / 4 : mayRebuild);
     if (isDue && isIncremental) {
       for (let left = free; left > 0; left -= stepPages) {
         await run(`PRAGMA incremental_vacuum(${stepPages})`);
       }
     } else if (isDue) await this.#writer.inOrder(() => this.#rebuild(scratch));
-    if (isDue || (isIdle && this.bytes - pages * pageBytes >= minFreeBytes)) {
-      await run(truncateLog);
+    if (isDue || (isEager && this.bytes - pages * pageBytes >= minFreeBytes)) {
+      await this.#writer.inOrder(() => this.#truncateLog());
     }
   }
 
@@ -130,6 +140,32 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     return worker.inOrder(work);
   }
 
+  get #logBytes(): number {
+    return sizeOf(`${this.path}-wal`);
+  }
+
+  /** SQLite reuses its log only at a moment without readers, which may never come by itself. */
+  async #boundLog(): Promise<void> {
+    const bytes = this.#logBytes - this.#pinnedLogBytes;
+    if (bytes <= maxLogBytes.nearReserve) return;
+    if (bytes <= maxLogBytes.usual && !isNearReserve(this.#disk)) return;
+    // The write is durable in the log, so it has not failed. The next one tries again.
+    await this.#truncateLog().catch(() => {});
+  }
+
+  /** Empties the log between two reads. Call it in the writer's turn. */
+  async #truncateLog(): Promise<void> {
+    if (this.#closed) return;
+    const checkpoint = (mode: string) =>
+      this.#writer.send({ sql: `PRAGMA wal_checkpoint(${mode})` });
+    await this.#reader.inOrder(async () => {
+      // Calls wait for lookups, so those go on while most pages are copied.
+      await checkpoint("PASSIVE");
+      await this.#lookups.inOrder(() => checkpoint("TRUNCATE"));
+    });
+    this.#pinnedLogBytes = this.#logBytes;
+  }
+
   #pragma(name: string): number {
     return Number(this.database.prepare(`PRAGMA ${name}`).get()![name]);
   }
@@ -140,7 +176,7 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
     try {
       await this.#writer.send({ scratch }).finally(() => Deno.remove(scratch));
     } catch (error) {
-      await this.#writer.send({ sql: truncateLog }); // The attempt may have filled the disk.
+      await this.#truncateLog(); // The attempt may have filled the disk.
       throw error;
     }
   }

@@ -95,3 +95,23 @@ Deno.test("a first write that cannot be sent to the thread fails no later one", 
   await file.write([{ ...insert, values: [1, "text"] }]);
   assert.equal((await file.read(select, [1, 1]))[0].data, "text");
 });
+
+Deno.test("the write-ahead log stays bounded while reads never pause", async () => {
+  await using folder = await tempFolder();
+  await using file = open(folder);
+  const slow = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1000000)
+    SELECT count(*), (SELECT count(*) FROM t) FROM n`;
+  await file.read(select, [1, 1]);
+  let isOver = false;
+  const reading = (async () => {
+    while (!isOver) await file.read(slow, []);
+  })();
+  let peakBytes = 0;
+  for (let round = 0; round < 40; round++) {
+    await file.write([{ ...insert, values: [round, filled(2e6, round)] }]);
+    peakBytes = Math.max(peakBytes, Deno.statSync(`${file.path}-wal`).size);
+  }
+  isOver = true;
+  await reading;
+  assert.ok(peakBytes <= 32 * 2 ** 20, `${peakBytes}`);
+});

@@ -24,6 +24,7 @@ export interface TypeContents {
   bytes: number;
   plainBytes: number;
   treeBytes: number;
+  sessions: number;
   /** The highest one of its sessions. */
   stateVersion: number;
   /** See `SessionsBlock.lastEvent`. */
@@ -147,6 +148,7 @@ class FileContents {
     const own = this.contents.getOrInsert(type, {
       plainBytes: 0,
       treeBytes: 0,
+      sessions: 0,
       bytes: 0,
       stateVersion: 0,
       lastEvent: 0,
@@ -157,6 +159,7 @@ class FileContents {
       if (onlyKey !== undefined && key !== onlyKey) continue;
       if (key === onlyKey) this.image = image;
       this.comparisons.get(type)?.add(image);
+      own.sessions++;
       own.stateVersion = Math.max(own.stateVersion, stateVersion);
       addRow(own, key, timers.reduce((sum, it) => sum + it[3].length, state.length));
       for (const event of events) addRow(own, key, event.length);

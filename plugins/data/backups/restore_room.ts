@@ -1,13 +1,17 @@
 /** Checks that a restore fits the disks of the hosts, and the Raft group's memory. */
 import { coordinationLimits, entrySize } from "@mycnet/protocols/coordination";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
+import { megabytes } from "../../shared/storage/disk_reserve.ts";
 import { treesFormat } from "../../shared/storage/formats.ts";
 import type { Checklist } from "./checklist.ts";
 import type { RestorePlan } from "./restore_plan.ts";
 import { countOpenShards, lostShards, type Target } from "./restore_targets.ts";
+import { treeRowBytes } from "./row_size.ts";
 
 /** The most that a type's journal and the write-ahead log hold of a load at a time, in bytes. */
 const transientBytes = 24_000_000;
+/** The typical key of an index's entry, in bytes. A backup has no entries: the hosts derive them. */
+const indexKeyBytes = 80;
 
 /** Checks the free space of each node that holds a copy. */
 export async function checkDisks(
@@ -19,19 +23,23 @@ export async function checkDisks(
   const hosts = targets.flatMap((target) => target.hosts.map((host) => ({ target, ...host })));
   for (const [node, own] of Map.groupBy(hosts, (it) => it.node)) {
     const subject = `disk space on "${node}"`;
-    const freeBytes = own.find((it) => it.facts)?.facts?.freeBytes;
+    const { freeBytes, reserveBytes = 0 } = own.find((it) => it.facts)?.facts ?? {};
     if (freeBytes === undefined) {
       checks.unknown(subject, own[0].problem ?? "it has no folder, or lacks --allow-sys=statfs");
       continue;
     }
     const loads = own.map(({ target }) => loadOf(plan, target, node, format));
-    let neededBytes = loads.reduce((sum, it) => sum + it.diskBytes + it.passingBytes, 0);
+    const passingBytes = loads.reduce((sum, it) => sum + it.passingBytes, 0);
+    // The load may pass through the reserve, but its rows must not stay there.
+    const marginBytes = Math.max(passingBytes, reserveBytes);
+    let addedBytes = loads.reduce((sum, it) => sum + it.diskBytes, 0);
     // The new rows take the place of the present ones. Adding those up reads them all.
-    for (const { target, diskBytes } of neededBytes > freeBytes ? loads : []) {
+    for (const { target, diskBytes } of addedBytes + marginBytes > freeBytes ? loads : []) {
       if (diskBytes === 0) continue;
       const replaced = await bytesOf(target) / plan.contents.get(target.shards.type)!.bytes;
-      neededBytes -= diskBytes * Math.min(1, replaced);
+      addedBytes -= diskBytes * Math.min(1, replaced);
     }
+    const neededBytes = addedBytes < 1 ? passingBytes : addedBytes + marginBytes;
     const found = `it needs about ${megabytes(neededBytes)}, and has ${megabytes(freeBytes)} free`;
     if (neededBytes <= freeBytes) checks.pass(subject, found);
     else {
@@ -74,7 +82,9 @@ function loadOf(
   const own = shards.filter((it) => it.copies.some((copy) => copy.node === node));
   const contents = plan.contents.get(target.shards.type);
   const allBytes = format >= treesFormat ? contents?.treeBytes : contents?.plainBytes;
-  const diskBytes = (allBytes ?? 0) * own.length / shards.length;
+  const indexes = Math.max(0, ...target.hosts.map((it) => it.facts?.indexes?.length ?? 0));
+  const indexBytes = indexes * (contents?.sessions ?? 0) * treeRowBytes(indexKeyBytes, 0);
+  const diskBytes = ((allBytes ?? 0) + indexBytes) * own.length / shards.length;
   return { target, diskBytes, passingBytes: Math.min(2 * diskBytes, transientBytes) };
 }
 
@@ -88,8 +98,4 @@ async function bytesOf(target: Target): Promise<number> {
     bytes += await shards.ask(shard, "total", { of: "bytes" });
   }
   return bytes;
-}
-
-function megabytes(bytes: number): string {
-  return `${Math.ceil(bytes / 1e6)} MB`;
 }

@@ -9,7 +9,7 @@ import type { CronContext, CronRun } from "../../../core/contracts/cron.ts";
 import type { HandlerLog } from "../../../core/contracts/services.ts";
 import { handlerLog } from "../../../core/kit/handler_log.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
-import { isMemoryRefusal, memoryRetryMs } from "../../shared/node/memory_shortage.ts";
+import { isShortage, shortageRetryMs } from "../../shared/node/memory_shortage.ts";
 
 /** One call of a handler. */
 export interface HandlerCall {
@@ -80,8 +80,8 @@ async function outlastShortages(call: HandlerCall, signal: AbortSignal): Promise
       await inCleanContext(() => handler({ at: new Date(at), signal, attempt, log }));
       return;
     } catch (error) {
-      if (!isIdempotent || !isMemoryRefusal(error)) throw error;
+      if (!isIdempotent || !isShortage(error)) throw error;
     }
-    await host.sleep(memoryRetryMs, signal);
+    await host.sleep(shortageRetryMs, signal);
   }
 }

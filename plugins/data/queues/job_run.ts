@@ -20,9 +20,9 @@ import { requestFields } from "../../../core/kit/request_id.ts";
 import type { HandlerLog } from "../../../core/contracts/services.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
 import {
-  isMemoryRefusal,
-  mayWaitForMemory,
-  memoryRetryMs,
+  isShortage,
+  mayWaitOutShortage,
+  shortageRetryMs,
 } from "../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/shards/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
@@ -167,8 +167,8 @@ export class JobRun {
       const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
       if (this.#aborted !== undefined && !isFatal) return this.#aborted;
       const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
-      if (mayRepeat && isMemoryRefusal(error) && mayWaitForMemory(host, `${name}/${id}`)) {
-        return { kind, reason, later: { delayMs: memoryRetryMs } };
+      if (mayRepeat && isShortage(error) && mayWaitOutShortage(host, `${name}/${id}`)) {
+        return { kind, reason, later: { delayMs: shortageRetryMs } };
       }
       this.#logFailure(errorFields(error));
       // A handler whose result is refused has run to its end.

@@ -15,6 +15,7 @@ import type { Policy } from "../../../core/contracts/identity.ts";
 import { dialUnanswered, peerDown, type PeerLink, peerUp } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { baseFormat } from "../../shared/node/cluster_format.ts";
+import { type Disk, spareBytes } from "../../shared/storage/disk_reserve.ts";
 import type { Channel } from "./channel.ts";
 import { type LogConfig, sharedFormat } from "./config.ts";
 import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
@@ -30,6 +31,7 @@ const alertingRelease = 6;
 const statusSchema = z.lazy(() =>
   z.object({
     ping: z.boolean(),
+    isDiskShort: z.boolean().default(false),
     release: z.int().default(baseFormat),
     logs: z.array(z.tuple([z.string(), z.enum(["up", "stopping", "leaving"]).catch("up")])),
     versions: z.array(z.tuple([z.string(), z.number()])).default([]),
@@ -49,6 +51,7 @@ interface Tracked {
   logs: ReadonlyMap<string, OwnState> | undefined;
   release?: number;
   versions?: ReadonlyMap<string, number>;
+  isDiskShort?: boolean;
   isDown: boolean;
   /** True if silence was the first sign that it is down. */
   isSilent: boolean;
@@ -65,6 +68,7 @@ export interface MonitorDependencies {
   readonly policy: Policy;
   readonly channel: Channel;
   readonly config: LogConfig;
+  readonly disk: Disk | undefined;
   readonly hosted: ReadonlyMap<string, ReportedLog>;
   /** Called when the state of a host may have changed: for one log, or for all. */
   readonly changed: (log?: string) => void;
@@ -147,6 +151,16 @@ export class HostMonitor implements Disposable {
     this.#schedule.watch(node);
   }
 
+  /** True if a host's last status said that its free space is below the reserve. */
+  isDiskShort(node: string): boolean {
+    return this.#tracked.get(node)?.isDiskShort === true;
+  }
+
+  /** The same for this node, as of the last tick. */
+  get isOwnDiskShort(): boolean {
+    return this.#status.isDiskShort;
+  }
+
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
     const it = this.#tracked.get(node);
@@ -155,6 +169,7 @@ export class HostMonitor implements Disposable {
 
   /** Tells the other hosts that this node's logs have changed, once for all that change together. */
   announce(): void {
+    this.#status.isDiskShort = this.#isBelowReserve();
     this.#status.changed();
     if (this.#isAnnouncing) return;
     this.#isAnnouncing = true;
@@ -177,6 +192,7 @@ export class HostMonitor implements Disposable {
     // A pause of this process does not count as silence of the other hosts.
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
     this.#tickMs = nowMs;
+    if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
     const asked: [string, Tracked][] = [];
     for (const [node, it] of this.#tracked) {
       it.heardMs = Math.min(nowMs, it.heardMs + stalledMs);
@@ -235,6 +251,10 @@ export class HostMonitor implements Disposable {
     this.#send(node, encode({ repeat: true }));
   }
 
+  #isBelowReserve(): boolean {
+    return spareBytes(this.#dependencies.disk) < 0;
+  }
+
   #track(node: string, nowMs: number): Tracked {
     return this.#tracked.getOrInsertComputed(node, () => ({
       askedMs: -Infinity,
@@ -291,18 +311,20 @@ export class HostMonitor implements Disposable {
   /** Handles a status that may say something new. */
   #read({ peer }: PeerLink, status: unknown, checksum: number): void {
     const { host, policy, changed } = this.#dependencies;
-    const { ping, release, logs, versions } = statusSchema.parse(status);
+    const { ping, release, logs, versions, isDiskShort } = statusSchema.parse(status);
     const nowMs = host.now();
     if (!this.#tracked.has(peer.id) && this.#status.isEmpty) {
       if (ping) this.#send(peer.id, this.#status.encode(false));
       return;
     }
     const it = this.#track(peer.id, nowMs);
-    const before = it.isDown || it.release !== release ? undefined : it.logs;
+    const hasChanged = it.isDown || it.release !== release || it.isDiskShort !== isDiskShort;
+    const before = hasChanged ? undefined : it.logs;
     const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "serve", name)));
     it.heardMs = nowMs;
     it.isDown = false;
     it.release = release;
+    it.isDiskShort = isDiskShort;
     it.versions = new Map(versions);
     it.logs = after;
     it.lastPing = ping ? { checksum, policy: policy.revision } : undefined;

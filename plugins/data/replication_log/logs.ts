@@ -29,6 +29,7 @@ import { copyOf } from "../../../core/kit/slab.ts";
 import { repeatEvery } from "../../../core/kit/time.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
+import type { Disk } from "../../shared/storage/disk_reserve.ts";
 import { batchType, type Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { dropLog } from "./drop.ts";
@@ -75,6 +76,7 @@ export interface LogsDependencies {
   /** See `runningWork`. */
   readonly work: Iterable<() => boolean>;
   readonly store: Store | undefined;
+  readonly disk: Disk | undefined;
   /** See `Settings.memoryLimitBytes`. */
   readonly memoryLimitBytes: number | undefined;
 }
@@ -137,6 +139,7 @@ export class Logs implements AsyncDisposable {
       channel,
       config,
       hosted: this.hosted,
+      disk: dependencies.disk,
       changed,
       answer,
       reportedSlow: (log) => this.hosted.get(log)?.handleSlowCopy(),

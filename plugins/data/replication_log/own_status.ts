@@ -20,6 +20,8 @@ export interface ReportedLog {
 
 /** Encodes this node's status. */
 export class OwnStatus {
+  /** True while the free space of the disk is below its reserve. */
+  isDiskShort = false;
   readonly #hosted: ReadonlyMap<string, ReportedLog>;
   /** The last periodic ping, and the version and format of each log at that time. */
   #periodic: { readonly body: Uint8Array; readonly inputs: readonly number[] } | undefined;
@@ -43,7 +45,8 @@ export class OwnStatus {
     const hosted = [...this.#hosted];
     const logs = hosted.flatMap(([name, it]) => it.announced ? [[name, it.announced]] : []);
     const versions = hosted.map(([name, it]) => [name, it.definition.version]);
-    return encode({ ping, release: currentRelease, logs, versions });
+    const disk = this.isDiskShort && { isDiskShort: true };
+    return encode({ ping, release: currentRelease, logs, versions, ...disk });
   }
 
   /** Returns the ping of a tick. A receiver that does not know its checksum asks for all of it. */

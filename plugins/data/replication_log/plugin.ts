@@ -13,7 +13,7 @@ import {
   type ReplicationLog,
   replicationLog,
 } from "../../../core/contracts/replication_log.ts";
-import { store } from "../../../core/contracts/store.ts";
+import { databases, store } from "../../../core/contracts/store.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
@@ -32,6 +32,7 @@ const needs = {
   peers,
   coordination,
   store: maybe(store),
+  disk: maybe(databases),
   settings: maybe(settings),
   control: maybe(nodeControl),
   work: live(runningWork),

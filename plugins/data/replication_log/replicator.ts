@@ -46,7 +46,9 @@ export interface LogStorage {
 
 /** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorDependencies
-  extends Pick<ConfirmationDependencies, "canConfirm" | "usesLeases"> {
+  extends
+    Pick<ConfirmationDependencies, "canConfirm" | "usesLeases">,
+    Pick<ShardOwner, "diskShortage" | "mayAddCopy"> {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -196,6 +198,14 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
 
   requestNewerHost(shard: Shard): boolean {
     return this.#dependencies.requestNewerHost(shard);
+  }
+
+  diskShortage(shard: Shard): string | undefined {
+    return this.#dependencies.diskShortage(shard);
+  }
+
+  mayAddCopy(shard: Shard, node: string): boolean {
+    return this.#dependencies.mayAddCopy(shard, node);
   }
 
   takesSharedFormat(node: string): boolean {

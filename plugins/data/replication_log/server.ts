@@ -5,6 +5,7 @@ import { stayHooks } from "../../../core/contracts/node.ts";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import type { LogConfig } from "./config.ts";
+import { diskHealth } from "./disk_space.ts";
 import type { FollowedLogs } from "./followed_logs.ts";
 import { Logs } from "./logs.ts";
 import type { LogScope } from "./plugin.ts";
@@ -22,6 +23,8 @@ export function startServer(scope: LogScope, config: LogConfig, followed: Follow
   });
   contribute(reloadGuards, { holds: () => logs.hosted.size > 0 ? "shards" : undefined });
   contribute(healthSources, () => logHealth(logs, config));
+  const usesDisk = (): boolean => logs.hosted.values().some((it) => it.replicator.isDurable);
+  contribute(healthSources, () => diskHealth(usesDisk() ? needs.disk : undefined));
   contribute(adminRoutes, logRoutes(logs));
   for (const family of logFamilies(logs)) contribute(metricFamilies, family);
   followed.hostedSamples = () => unavailableShards(logs);

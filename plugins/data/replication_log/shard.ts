@@ -34,6 +34,10 @@ export interface ShardOwner {
   planLater(shard: Shard): void;
   /** See `ShardPrimary.requestNewerHost`. */
   requestNewerHost(shard: Shard): boolean;
+  /** See `ShardPrimary.diskShortage`. */
+  diskShortage(shard: Shard): string | undefined;
+  /** False while a further copy must wait for disk space on a node. */
+  mayAddCopy(shard: Shard, node: string): boolean;
   /** True if a node may be sent what release 4 would misread. */
   takesSharedFormat(node: string): boolean;
   /** Queues a message for the next flush. */
@@ -249,6 +253,7 @@ export class Shard {
         this.#owner.confirmLater(this);
         this.#handleWork();
       },
+      diskShortage: () => this.#owner.diskShortage(this),
       requestNewerHost: () => this.#owner.requestNewerHost(this),
     });
     this.#owner.flushLater(this);

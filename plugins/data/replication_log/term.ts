@@ -28,6 +28,7 @@ export interface TermDependencies {
   /** Schedules a round for reads. */
   confirmLater(): void;
   requestNewerHost(): boolean;
+  diskShortage(): string | undefined;
 }
 
 /** Takes a primary's entries, and tells when they are committed. */
@@ -136,6 +137,10 @@ export class Term implements ShardPrimary {
 
   requestNewerHost(): boolean {
     return this.#error === undefined && this.#dependencies.requestNewerHost();
+  }
+
+  diskShortage(): string | undefined {
+    return this.#dependencies.diskShortage();
   }
 
   /** Closes this turn's batch. Call it before the turn's messages are sent. */

@@ -8,10 +8,10 @@ import { type WorkflowDefinition, workflowLimits } from "../../../core/contracts
 import { partsOf } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import type { OptionRule } from "../../../core/kit/options.ts";
 import { parseValue } from "../../../core/kit/parsing.ts";
+import { statesShortage } from "../../shared/node/memory_shortage.ts";
 import type { RunRecord, StepRecord, StoredError } from "./records.ts";
 
 const maxMessageLength = 1000;
@@ -110,7 +110,7 @@ export function storedError(error: unknown, causes = 2): StoredError {
       const value = (error as typeof fields)[key];
       if (value === undefined || ["name", "message", "stack", "cause"].includes(key)) continue;
       // The error outlasts the shortage, and work that throws it again would wait for ever.
-      if (key === "details" && statedReason(error) === "memory_short") continue;
+      if (key === "details" && statesShortage(error)) continue;
       const bytes = encode({ [key]: value });
       if (bytes.length > room) continue;
       Object.assign(fields, decode(bytes));

@@ -74,6 +74,8 @@ export interface HostFacts {
   readonly hasMismatch?: boolean;
   /** The free space of its disk in bytes, if that is known. */
   readonly freeBytes: number | undefined;
+  /** The part of that which data must not grow into. Release 5 has none. */
+  readonly reserveBytes?: number | undefined;
   /** The number of shards that it leads and that no restore has closed. */
   readonly openShards: number;
   /** The signatures of the indexes that it declares. */

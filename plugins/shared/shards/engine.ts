@@ -180,7 +180,7 @@ export interface EngineDefinition<State = unknown> {
   readonly repair?: (shard: DamagedShard) => RepairSteps;
   /** Returns the version of this host's code. Default: that of the type. */
   readonly version?: () => number;
-  /** The methods that add work, which a node refuses while it is short of memory. Default: none. */
+  /** The methods that add work, which are refused for lack of memory or disk space. Default: none. */
   readonly newWork?: readonly string[];
   /** Without it, transactions cannot call the type. */
   readonly transactions?: TransactionHandler<State>;

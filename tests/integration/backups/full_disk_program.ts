@@ -45,7 +45,13 @@ async function fill(node: Node): Promise<Map<string, string>> {
 }
 
 const anyPort = { bindAddress: "127.0.0.1:0" };
-const plugins = { "admin": anyPort, "swim": anyPort, "replication-log": { copies: 1 } };
+// Without a reserve, changes go on until the journal is full too.
+const plugins = {
+  "databases": { reserve: 0 },
+  "admin": anyPort,
+  "swim": anyPort,
+  "replication-log": { copies: 1 },
+};
 await Deno.writeTextFile(config, JSON.stringify({ mycnet: { node: anyPort, plugins } }));
 await mycnet("init", "--id", "a");
 const node = await createNode({ config });

@@ -123,7 +123,7 @@ clusterTest("the set names no more than the configuration calls for", async () =
     net: true, // Who will dial in is not known beforehand.
     read: [cluster.stateDir, cluster.configPath("a"), `${rootPath}tests/harness/plugins`].sort(),
     write: [cluster.stateDir],
-    sys: ["networkInterfaces"],
+    sys: ["networkInterfaces", "statfs"],
   });
   const own = { certPath: "certs/a.pem", keyPath: "/etc/a.key", caCertPath: "certs/ca.pem" };
   await cluster.declare("a", [], { plugins: { identity: own, greeter: false } });

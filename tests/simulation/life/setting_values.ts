@@ -29,6 +29,7 @@ export const examples: readonly (readonly [RegExp, ...unknown[]])[] = [
   [/\.(handshakeTimeout|dormantInterval|directoryInterval)$/, "6s"],
   [/\.(pool\.maxAge|recordTtl)$/, "6m"],
   [/\.batch\.delay$|adaptive\.(roundTrip|bandwidth)$/, 1],
+  [/databases\.reserve$/, "1Gi", 0],
   [/raft\.voters$/, 3, 5, 7],
   [/services\.balancer$/, "round_robin"],
   [/services\.weights$/, { n1: 2 }],

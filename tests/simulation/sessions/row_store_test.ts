@@ -127,6 +127,20 @@ scenario("an idle host converts, and waits while its disk is full", once, async 
   await writeAll(200, 1);
 });
 
+scenario("a conversion waits until its shard fits beside the reserve", once, async (sim) => {
+  const { nodes, writeAll } = await beforeFinalize(sim);
+  const [tight] = nodes;
+  tight.disk.freeBytes = tight.value.get(databases).reserveBytes() + 1e6;
+  await tight.value.get(upgrade).finalize();
+  await sim.run(15_000);
+  assert.deepEqual(nodes.map(isConverted), [false, true, true]);
+  assert.match(tight.value.health().reasons.join(), /waits for 2 MB more free disk space/);
+  assert.equal(countOf(tight, "blocks"), 0);
+  tight.disk.freeBytes += 2e6;
+  await sim.until(() => isConverted(tight), 60_000);
+  await writeAll(200, 1);
+});
+
 scenario("a slow read holds up only its key, whose calls keep their order", once, async (sim) => {
   const { nodes, write, writeAll } = await start(sim, "a");
   await writeAll(10, 10);

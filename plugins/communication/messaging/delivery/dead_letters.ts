@@ -27,7 +27,7 @@ import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { statedReason } from "../../../../core/kit/error_reason.ts";
-import { isMemoryRefusal } from "../../../shared/node/memory_shortage.ts";
+import { isShortage } from "../../../shared/node/memory_shortage.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { backoffMs } from "../../../../core/kit/time.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
@@ -418,5 +418,5 @@ export function hasKilledOthers(error: unknown): boolean {
 
 /** Returns true if the error is transient. Such failures do not count as attempts. */
 export function isTransient(error: unknown): boolean {
-  return hasTrait(error, "transient", "interrupted") || isMemoryRefusal(error);
+  return hasTrait(error, "transient", "interrupted") || isShortage(error);
 }

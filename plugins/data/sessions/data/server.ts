@@ -145,7 +145,8 @@ async function resultsOf(
   const hosted = findHosted(dependencies, type);
   if (request === "inspect") {
     const freeBytes = dependencies.databases.freeBytes?.();
-    return [{ ...hosted.facts, freeBytes } satisfies HostFacts];
+    const reserveBytes = dependencies.databases.reserveBytes?.();
+    return [{ ...hosted.facts, freeBytes, reserveBytes } satisfies HostFacts];
   }
   const primaries = shards.map((it) => hosted.primaryAt(it));
   const isDryRun = request === "migrate" && input?.dryRun === true;

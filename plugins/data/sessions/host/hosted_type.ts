@@ -366,10 +366,12 @@ export class HostedType implements AsyncDisposable {
           : "Break the cycle, or make the call from a timer or with detached().",
       });
     }
-    const { calls, reads, participant, engine } = this.#primaryFor(context.sessionCall);
+    const { term, calls, reads, participant, engine } = this.#primaryFor(context.sessionCall);
     const runner = isRead ? reads : transaction === undefined ? calls : participant;
     // The term in which the call was admitted may have ended while middleware ran.
     if (!calls.isInOrder(context.sessionCall)) throw outOfTurn();
+    const addsWork = engine !== undefined && this.#isNewWork(method.name, context.sessionCall);
+    if (addsWork && context.priority !== "critical") term.growth.checkRoom();
     this.#hotKeys.count(key, this.#clock.now());
     if (engine !== undefined && runner !== participant) return engine.call(method, input, context);
     return runner.call(method, input, context);

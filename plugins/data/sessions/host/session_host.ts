@@ -16,6 +16,7 @@ import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import type { QueryScheduler } from "../../../shared/queries/query_scheduler.ts";
+import { isNearReserve } from "../../../shared/storage/disk_reserve.ts";
 import { compact } from "../../shard_store/database/compaction.ts";
 import { fileName, openInMemory, type ShardDatabase } from "../../shard_store/database/database.ts";
 import { DiskFile } from "../../shard_store/database/disk_file.ts";
@@ -271,7 +272,8 @@ export class SessionHost implements AsyncDisposable {
     await encryptAll(database, this.#node.host.log); // It needs the file to itself.
     for (const hosted of this.#durable) await hosted.flushDeletions();
     try {
-      const hasMore = await compact(database, this.#node.host, isIdle);
+      const isThorough = isIdle || isNearReserve(this.#node.databases);
+      const hasMore = await compact(database, this.#node.host, isThorough);
       if (hasMore && isIdle) this.#shrinker.changed();
     } finally {
       await database.shrink(isIdle); // On a full disk, this may make room for the merges.

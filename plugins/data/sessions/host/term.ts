@@ -38,6 +38,7 @@ import type { ShardCopy } from "../../shard_store/shard_copy.ts";
 import { WriteHooks } from "../../shard_store/write_hooks.ts";
 import { KeyLocks } from "./calls/key_locks.ts";
 import { RunningHandlers } from "./calls/running_handlers.ts";
+import { GrowthLimit } from "./growth_limit.ts";
 import { readRestoreState, type RestoreState } from "./restore_state.ts";
 import type { SessionType } from "./session_type.ts";
 
@@ -56,6 +57,7 @@ export class Term implements PrimaryTerm {
   readonly primary: ShardPrimary;
   readonly copy: ShardCopy;
   readonly locks: KeyLocks;
+  readonly growth: GrowthLimit;
   readonly deadlines: Deadlines;
   readonly handlers: RunningHandlers;
   /** False once the shard is about to move or the term has ended. No handler starts then. */
@@ -85,6 +87,7 @@ export class Term implements PrimaryTerm {
     const repair = followsLoss(primary.lineage) ? readRepairState(this.read) : undefined;
     const isRepaired = repair?.isDone && repair.lineage === primary.lineage;
     this.needsRepair = followsLoss(primary.lineage) && !isRepaired;
+    this.growth = new GrowthLimit(type.name, primary);
     this.locks = new KeyLocks(type.name);
     this.handlers = new RunningHandlers(type.host, deadlines);
     primary.signal.addEventListener("abort", () => this.close(), { once: true });

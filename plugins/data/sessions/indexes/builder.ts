@@ -6,7 +6,7 @@ import { decode } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
-import type { RowRange } from "../../shard_store/row_order.ts";
+import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
 import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";
@@ -159,6 +159,8 @@ export class Builder {
     using _step = await steps.acquire();
     await indexes.term.copy.prefetchRange(index.position, stepRows);
     if (currentIndex(indexes, signature) !== index) return true;
+    // An empty shard writes no entries, so a new type need not wait.
+    if (indexes.term.scan(recordRows, 1).some(() => true)) indexes.term.growth.checkRoom();
     const { terms, progress } = backfillSome(indexes, index);
     const todos = terms.length === 0
       ? []

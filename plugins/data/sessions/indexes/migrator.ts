@@ -82,6 +82,7 @@ export class Migrator {
     let failures = 0;
     for (const range of ranges) {
       for await (const rows of stepsOf(indexes, index, range, stepSessions)) {
+        indexes.term.growth.checkRoom();
         using _step = await this.#steps.acquire();
         const outcomes = await Promise.all(rows.map((it) => this.#store(it.key)));
         isUnfinished ||= outcomes.includes("busy");

@@ -157,6 +157,7 @@ export class Projector {
     await term.copy.prefetchRange(from, stepRows);
     const records = term.scan([from, recordRows[1]], stepRows);
     const { states, last } = this.#collect(target, records, stepRows, (it) => it);
+    if (states.length > 0) term.growth.checkRoom();
     await this.#convertAndRecord(target, states);
     const now = this.#current(target)?.projection;
     // A host with another `migrate` may have begun the pass again.

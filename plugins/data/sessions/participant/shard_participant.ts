@@ -23,6 +23,7 @@ import type { LiveList } from "../../../../core/kernel/plugin.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { Deadline, Deadlines } from "../../../../core/kit/time.ts";
+import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { type Calls, receiptOf } from "../host/calls/calls.ts";
 import { checkLimit, Effects } from "../host/calls/draft.ts";
 import {
@@ -73,6 +74,7 @@ export interface ParticipantDependencies extends TransactionDependencies {
   readonly type: SessionType;
   readonly term: Term;
   readonly calls: Calls;
+  readonly engine?: EngineDefinition | undefined;
   readonly indexes: ShardIndexes;
   readonly subscriptions: Subscriptions;
   readonly deadlines: Deadlines;
@@ -340,7 +342,7 @@ export class ShardParticipant {
   }
 
   #stage(branch: Branch, invocation: Invocation, outcome: Outcome): void {
-    const { type, indexes } = this.#dependencies;
+    const { type, term, indexes, engine } = this.#dependencies;
     const read = (key: string) => this.#read(branch, key);
     const rows = type.writesOf(invocation, outcome, type.host.wallTime(), read);
     const { key, effects: { events = [], lastEvent, deleted } } = invocation;
@@ -350,6 +352,8 @@ export class ShardParticipant {
     bytes += indexes.bytesOfWrites(rows, read);
     if (hasNotice) bytes += events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
     checkLimit(`the transaction's changes to ${this.#name}`, bytes, maxBranchBytes, "bytes");
+    // An engine's accepted work goes on, and its new work was checked on arrival.
+    if (engine === undefined) term.growth.charge(invocation, rows, read);
     branch.bytes = bytes;
     for (const row of rows) branch.rows.set(row.key, row);
     if (hasNotice) branch.notices.push([key, lastEvent, events, deleted]);

@@ -46,6 +46,7 @@ export const shardMigration: ShardHandlers<"migrate"> = {
     if (after === "") await untilCurrent(primary);
     await term.copy.prefetchRange(rowPrefix(after), page.limit);
     checkServing(primary);
+    if (!dryRun) term.growth.checkRoom();
     const { rows, hasMore } = recordsAfter(term.copy, { ...page, after });
     const outcomes = await Promise.all(rows.map(async (row) => {
       const key = sessionOfRow(row.key)!;

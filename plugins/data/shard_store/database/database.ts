@@ -118,8 +118,16 @@ export class ShardDatabase implements AsyncDisposable {
 
   /** The size of the pages that hold data, in bytes. */
   get liveBytes(): number {
-    const read = (name: string): number => Number(this.all(`PRAGMA ${name}`)[0][name]);
-    return (read("page_count") - read("freelist_count")) * read("page_size");
+    return this.#pragma("page_count") * this.#pragma("page_size") - this.unusedBytes;
+  }
+
+  /** The size of the free pages, which are used before the file grows, in bytes. */
+  get unusedBytes(): number {
+    return this.#pragma("freelist_count") * this.#pragma("page_size");
+  }
+
+  #pragma(name: string): number {
+    return Number(this.all(`PRAGMA ${name}`)[0][name]);
   }
 
   /** Gives some free pages of an in-memory database to the allocator. Returns true if more are left. */

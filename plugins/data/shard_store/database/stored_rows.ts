@@ -238,15 +238,18 @@ export class StoredRows {
       (this.tree === undefined && this.checkpoint.read() !== undefined);
   }
 
-  /** Takes one step of the conversion. Returns false if none was left. */
-  convertSome(): Promise<boolean> {
+  /**
+   * Takes one step of the conversion. Returns false if none was left.
+   * @param checkRoom throws if no more rows may be copied.
+   */
+  convertSome(checkRoom?: () => void): Promise<boolean> {
     return this.#turns.take(async () => {
       this.#database.damage.throwIfAborted();
       if (!this.needsConversion) return false;
       if (this.tree !== undefined) {
         await this.#database.write(this.table.deleteSome());
       } else {
-        await this.#copyPage(this.#anyTree!).catch(async (error) => {
+        await this.#copyPage(this.#anyTree!, checkRoom).catch(async (error) => {
           // The disk may be full, and the shard's own writes need the room.
           await this.#dropUnfinishedTree().catch(() => {});
           throw error;
@@ -266,8 +269,9 @@ export class StoredRows {
     return this.#reads.take(() => this.#turns.take(work));
   }
 
-  async #copyPage(tree: StoredTree): Promise<void> {
+  async #copyPage(tree: StoredTree, checkRoom?: () => void): Promise<void> {
     const page = this.#plainPage(this.#convertedTo ?? "");
+    if (page !== undefined) checkRoom?.();
     const replace = this.#convertedTo === undefined;
     await tree.write(page?.rows ?? [], { replace, isComplete: page === undefined });
     this.#convertedTo = page?.last;

@@ -3,6 +3,12 @@ import { textOf } from "@mycnet/protocols/text";
 import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { backOff } from "../../../../core/kit/time.ts";
+import {
+  type Disk,
+  diskRefusal,
+  megabytes,
+  spareBytes,
+} from "../../../shared/storage/disk_reserve.ts";
 import { treesFormat } from "../../../shared/storage/formats.ts";
 import type { ShardDatabase } from "../database/database.ts";
 import { encryptAll } from "../database/encryption.ts";
@@ -14,11 +20,16 @@ const checkEveryMs = 5000;
 const pauseMs = 10;
 /** The shortest time between two lines of progress, in ms. */
 const progressEveryMs = 10_000;
+/** What a tree takes for each row, besides its key and value. */
+const rowOverheadBytes = 32;
+/** Allows for the unused ends of pages. */
+const pageOverhead = 1.25;
 const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
 
 /** The dependencies of {@linkcode Conversion}. */
 export interface ConversionDependencies {
   readonly host: Host;
+  readonly databases?: Disk;
   /** Returns the cluster's format. */
   readonly format: () => number;
   /** Called after each shard, whose old rows have left free space. */
@@ -33,15 +44,20 @@ export class Conversion implements AsyncDisposable {
   shardsLeft = 0;
   readonly #database: ShardDatabase;
   readonly #host: Host;
+  readonly #disk: Disk | undefined;
   readonly #format: () => number;
   readonly #converted: () => void;
   readonly #stopped = new AbortController();
   #timer: Disposable | undefined;
   #running: Promise<void> | undefined;
 
-  constructor(database: ShardDatabase, { host, format, converted }: ConversionDependencies) {
+  constructor(
+    database: ShardDatabase,
+    { host, databases, format, converted }: ConversionDependencies,
+  ) {
     this.#database = database;
     this.#host = host;
+    this.#disk = databases;
     this.#format = format;
     this.#converted = converted;
     this.startIfDue();
@@ -87,6 +103,29 @@ export class Conversion implements AsyncDisposable {
     }
   }
 
+  /** The table keeps its rows until the tree has all of them, so a shard needs its size again. */
+  async #checkFits(shard: StoredRows, signal: AbortSignal): Promise<void> {
+    // Adding up the rows reads them, which a disk with plenty of room is spared.
+    if (spareBytes(this.#disk) > 2 * this.#database.liveBytes) return;
+    const sum = async (of: "count" | "size"): Promise<number> => {
+      let total = 0;
+      for await (const part of shard.totals(of, ["", "~"])) {
+        total += part;
+        await this.#host.sleep(pauseMs, signal);
+      }
+      return total;
+    };
+    const rowBytes = await sum("size") + rowOverheadBytes * await sum("count");
+    this.#checkRoom(shard, pageOverhead * rowBytes);
+  }
+
+  /** @throws `unavailable` if writing so much would use the disk's reserve. */
+  #checkRoom({ name }: StoredRows, bytes: number): void {
+    const missingBytes = bytes - spareBytes(this.#disk) - this.#database.unusedBytes;
+    if (missingBytes <= 0) return;
+    throw diskRefusal(`${name.label} waits for ${megabytes(missingBytes)} more free disk space`);
+  }
+
   async #convertAll(signal: AbortSignal): Promise<void> {
     const host = this.#host;
     const database = this.#database;
@@ -105,7 +144,10 @@ export class Conversion implements AsyncDisposable {
         const fields = { shardsLeft: this.shardsLeft, shards: shards.length };
         host.log.info("Converting the session database.", fields);
       }
-      while (await shard.convertSome()) await host.sleep(pauseMs, signal);
+      if (shard.tree === undefined && shard.table.hasRows()) await this.#checkFits(shard, signal);
+      while (await shard.convertSome(() => this.#checkRoom(shard, 0))) {
+        await host.sleep(pauseMs, signal);
+      }
       this.shardsLeft--;
       this.#converted();
       this.problem = undefined;

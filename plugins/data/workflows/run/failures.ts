@@ -12,9 +12,9 @@ import {
 import { retryLaterOf } from "../../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
 import {
-  isMemoryRefusal,
-  mayWaitForMemory,
-  memoryRetryMs,
+  isShortage,
+  mayWaitOutShortage,
+  shortageRetryMs,
 } from "../../../shared/node/memory_shortage.ts";
 import { isCancelled, needsCertainty } from "./cancellation.ts";
 import { storedError } from "../values.ts";
@@ -126,22 +126,25 @@ function endAttempt(progress: Progress): void {
   progress.isLost = undefined;
 }
 
-/** True if a task waits out a node's shortage of memory. A step with one attempt never runs twice. */
-function waitsForMemory(
+/** True if a task waits out a node's shortage. A step with one attempt never runs twice. */
+function waitsOutShortage(
   { workflow, record }: TaskOwner,
   task: Task,
   { kind, error }: Failure,
 ): boolean {
   const mayRepeat = task.spec.kind === "transaction" || attemptsOf(task) > 1;
-  if (kind !== "failed" || !mayRepeat || !isMemoryRefusal(error)) return false;
-  return mayWaitForMemory(workflow.parts.host, `${workflow.name}/${record.id}/${task.step.name}`);
+  if (kind !== "failed" || !mayRepeat || !isShortage(error)) return false;
+  return mayWaitOutShortage(workflow.parts.host, `${workflow.name}/${record.id}/${task.step.name}`);
 }
 
-/** Has a task run again when its `RetryLaterError` says, or when there may be memory again. */
+/** Has a task run again when its `RetryLaterError` says, or when there may be room again. */
 function postpone({ store, record }: TaskOwner, { step, progress }: Task, error: unknown): void {
   const { time } = store;
   progress.attempts--;
-  progress.dueAt = Math.min(maxTime, time + (retryLaterOf(error, time)?.delayMs ?? memoryRetryMs));
+  progress.dueAt = Math.min(
+    maxTime,
+    time + (retryLaterOf(error, time)?.delayMs ?? shortageRetryMs),
+  );
   store.saveStep(record, step);
 }
 
@@ -151,7 +154,7 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   const { spec, step, progress } = task;
   const isTransaction = spec.kind === "transaction";
   // A cancelled task must run out of attempts, or it could keep its run from ending.
-  const isPostponed = (kind === "postponed" || waitsForMemory(owner, task, { kind, error })) &&
+  const isPostponed = (kind === "postponed" || waitsOutShortage(owner, task, { kind, error })) &&
     !isCancelled(record, task);
   if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
   else noteFailure(owner, task, error);

@@ -6,6 +6,7 @@ export * from "./clock_jump.ts";
 export * from "./crash.ts";
 export * from "./deploy.ts";
 export * from "./drain.ts";
+export * from "./filling_disk.ts";
 export * from "./flood.ts";
 export * from "./full_disk.ts";
 export * from "./full_stop.ts";

@@ -149,6 +149,7 @@ export class Calls {
       throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
     }
     if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
+    term.growth.checkHandler(invocation);
     const chain = context?.sessionCall.chain ?? [];
     const holdsKey = !method.readOnly || context === undefined ||
       context.sessionCall.transaction !== undefined;
@@ -210,6 +211,7 @@ export class Calls {
     const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
     if (rows.length === 0) return;
     if (outcome.state === undefined) return this.#tryAppend({ time, rows });
+    this.#term.growth.charge(invocation, rows, this.#term.read);
     const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
     const idempotencyKey = context?.sessionCall.idempotencyKey;

@@ -23,7 +23,7 @@ import {
   type SuspectSlot,
 } from "../../../../shared/calls/suspects.ts";
 import type { Semaphore } from "../../../../shared/collections/semaphore.ts";
-import { isMemoryRefusal } from "../../../../shared/node/memory_shortage.ts";
+import { isShortage } from "../../../../shared/node/memory_shortage.ts";
 import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "../calls/calls.ts";
 import { Effects } from "../calls/draft.ts";
 import type { Subscriptions } from "../calls/subscriptions.ts";
@@ -317,7 +317,7 @@ export class Scheduler {
         throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
       }
       const time = this.#host.wallTime();
-      const counts = !isTooOld && !term.isRefusal(error) && !isMemoryRefusal(error);
+      const counts = !isTooOld && !term.isRefusal(error) && !isShortage(error);
       const retry = this.#afterFailure(key, timer, error, counts);
       term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });
     }

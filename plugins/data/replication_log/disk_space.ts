@@ -1,0 +1,48 @@
+/** What the free space of the hosts' disks means for their shards. */
+import type { HealthReport } from "../../../core/contracts/telemetry.ts";
+import { type Disk, isNearReserve, megabytes } from "../../shared/storage/disk_reserve.ts";
+import type { LogContext } from "./hosting/context.ts";
+import type { Shard } from "./shard.ts";
+
+/**
+ * See `ShardPrimary.diskShortage`. One disk must not stop the cluster, so a shard grows for as long
+ * as it could answer without the copies that are short of space.
+ */
+export function diskShortage(log: LogContext, shard: Shard): string | undefined {
+  if (!shard.record?.members.some((it) => isShort(log, it.node))) return undefined;
+  const { config } = log.dependencies;
+  const nodes = shard.record.members.map((it) => it.node);
+  const short = nodes.filter((it) => isShort(log, it));
+  const others = nodes.filter((it) => !short.includes(it));
+  const datacenters = new Set(
+    log.records.hosts.filter((it) => others.includes(it.node)).map((it) => it.datacenter),
+  );
+  if (others.length >= config.minCopies && datacenters.size >= config.minDatacenters) {
+    return undefined;
+  }
+  return `free disk space is below the reserve on ${short.map((it) => `"${it}"`).join(", ")}`;
+}
+
+/** True if a host has room for a further copy, or if the shard cannot do without that copy. */
+export function mayAddCopy(log: LogContext, shard: Shard, node: string): boolean {
+  const isNeeded = shard.refusal !== undefined ||
+    (shard.record?.members.length ?? 0) < log.dependencies.config.minCopies;
+  return isNeeded || !isShort(log, node);
+}
+
+function isShort({ dependencies }: LogContext, node: string): boolean {
+  const { storage, monitor, self } = dependencies;
+  if (storage === undefined) return false;
+  return node === self.node ? monitor.isOwnDiskShort : monitor.isDiskShort(node);
+}
+
+/** Warns from twice the reserve on. A deploy may be the remedy, so it is not held up. */
+export function diskHealth(disk: Disk | undefined): HealthReport {
+  if (!isNearReserve(disk)) return { status: "healthy" };
+  const freeBytes = disk?.freeBytes?.() ?? 0;
+  const reserveBytes = disk?.reserveBytes?.() ?? 0;
+  const relation = freeBytes < reserveBytes ? "below" : "close to";
+  const reason = `free disk space (${megabytes(freeBytes)}) is ${relation} the reserve of ` +
+    `${megabytes(reserveBytes)}, at which data stops growing; delete data, or add space or hosts`;
+  return { status: "degraded", reason, allowsDeploy: true };
+}

@@ -1,0 +1,77 @@
+/**
+ * Keeps a shard from growing while its hosts are short of disk space.
+ *
+ * Changes may add what others have freed since the shortage began. A handler with outside effects is
+ * never refused after it has run, or a payment could go unrecorded. Its method is refused from then on.
+ */
+import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
+import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
+import type { CallError } from "../../../../core/kit/failure.ts";
+import { diskRefusal } from "../../../shared/storage/disk_reserve.ts";
+import { hasOutsideEffects, type Invocation, type SessionMethod } from "./session_type.ts";
+
+/** Lets a counter gain a digit, or a state a flag. */
+const initialCreditBytes = 4096;
+/** Deleted rows free their space only after a merge, so few of them count at once. */
+const maxCreditBytes = 1024 * 1024;
+
+/** The account of one shortage. */
+interface Account {
+  creditBytes: number;
+  /** The methods that have stored more than the credit allowed. */
+  readonly overdrawn: Set<SessionMethod>;
+}
+
+/** The limit of one term. Its checks throw `unavailable`. */
+export class GrowthLimit {
+  readonly #type: string;
+  readonly #primary: ShardPrimary;
+  #account: Account | undefined;
+
+  constructor(type: string, primary: ShardPrimary) {
+    this.#type = type;
+    this.#primary = primary;
+  }
+
+  /** Refuses work that is known to add data. */
+  checkRoom(): void {
+    if (this.#currentAccount() !== undefined) throw this.#refusal();
+  }
+
+  /** Refuses a handler before it runs, if its method has overdrawn the credit. */
+  checkHandler({ method, call }: Invocation): void {
+    if (!this.#account?.overdrawn.has(method) || call.priority === "critical") return;
+    if (this.#account.creditBytes < 0) this.checkRoom();
+  }
+
+  /** Counts or refuses the writes of a handler. @param read returns the rows that they replace. */
+  charge(invocation: Invocation, rows: readonly Row[], read: ReadRow): void {
+    const account = this.#currentAccount();
+    if (account === undefined) return;
+    const { key, method, call, effects, transaction } = invocation;
+    const bytes = effects.deleted
+      ? -sizeOf(recordRow(key), read(recordRow(key)))
+      : rows.reduce((sum, it) => sum + sizeOf(it.key, it.value) - sizeOf(it.key, read(it.key)), 0);
+    // A transaction may still abort, and then it has freed nothing.
+    if (bytes < 0 && transaction !== undefined) return;
+    if (bytes > Math.max(0, account.creditBytes) && call.priority !== "critical") {
+      if (!hasOutsideEffects(method)) throw this.#refusal();
+      account.overdrawn.add(method);
+    }
+    account.creditBytes = Math.min(maxCreditBytes, account.creditBytes - bytes);
+  }
+
+  #currentAccount(): Account | undefined {
+    if (this.#primary.diskShortage?.() === undefined) this.#account = undefined;
+    else this.#account ??= { creditBytes: initialCreditBytes, overdrawn: new Set() };
+    return this.#account;
+  }
+
+  #refusal(): CallError {
+    return diskRefusal(`"${this.#type}" takes no more data: ${this.#primary.diskShortage?.()}`);
+  }
+}
+
+function sizeOf(key: string, value: Uint8Array | undefined): number {
+  return value === undefined ? 0 : key.length + value.length;
+}

@@ -1,0 +1,24 @@
+/** The disks of all hosts fill up to their reserves, one after the other, and are then enlarged. */
+import type { LifeEvent } from "../event.ts";
+
+/** Close to the reserve, and within it. */
+const stages = [700e6, 100e6];
+
+export const fillingDisk: LifeEvent = {
+  kind: "fault",
+  async run(life) {
+    const { sim, cluster } = life;
+    const hosts = [...cluster.hosts];
+    for (const freeBytes of stages) {
+      for (const { name, disk } of hosts) {
+        life.note(`the disk of ${name} has ${freeBytes / 1e6} MB left`);
+        disk.freeBytes = freeBytes;
+        await sim.run(sim.random.below(2000));
+      }
+    }
+    life.load.burst();
+    await sim.run(life.drawDurationMs());
+    life.note("the disks have room");
+    for (const { disk } of hosts) disk.freeBytes = 100e9;
+  },
+};
