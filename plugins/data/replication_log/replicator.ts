@@ -313,6 +313,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       shard.term?.seal();
       sampler.handleSending(shard);
       shard.leader?.takeAppends(canSend, this.#queue);
+      // Its acknowledgement may make it the primary, which must not begin with a backlog.
+      if (shard.isCatchingUp) this.#advance(shard);
       const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
       if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
     }

@@ -132,10 +132,17 @@ export class Shard {
     return this.#delay !== undefined;
   }
 
-  /** True if the primary should send no more until the state has caught up. */
+  /** True if this copy is not in sync, and has committed entries to apply. */
+  get isCatchingUp(): boolean {
+    const { id, applicable } = this.copy;
+    return this.#applied < applicable && !this.record?.members.some((it) => it.copy === id);
+  }
+
+  /** True if the primary should neither send more nor count on this copy, until the state has caught up. */
   get isBacklogged(): boolean {
     const { log, applicable } = this.copy;
-    return this.isDelayed && log.bytesBetween(this.#applied, applicable) > maxDelayedBytes;
+    if (!this.isDelayed) return false;
+    return this.isCatchingUp || log.bytesBetween(this.#applied, applicable) > maxDelayedBytes;
   }
 
   /** True if this process has cleared the state, and has put nothing into it since. */
