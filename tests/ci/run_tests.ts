@@ -36,6 +36,10 @@ interface Job extends Weighted {
 /** A process that runs longer than this is assumed to hang, and is killed. */
 const timeoutsMs = { normal: 15 * 60_000, lowPriority: 60 * 60_000 };
 
+/** Simulations make much garbage and have no pauses to avoid. These save a tenth of their CPU time. */
+const simulationFlags =
+  "--v8-flags=--min-semi-space-size=64,--max-semi-space-size=64,--single-threaded-gc";
+
 /** The times of what has passed in this run, by the name of its file or job. */
 const measured = new Map<string, Timing>();
 
@@ -45,7 +49,8 @@ const secondsSince = (start: number) => ((performance.now() - start) / 1000).toF
 async function run({ name, args, lowPriority }: Job, slot: number): Promise<TestCounts> {
   const start = performance.now();
   const deno = [Deno.execPath(), "test", "--allow-all", "--preload=./tests/ci/cpu_time.ts"];
-  const [program, ...rest] = [...lowPriority ? ["nice", "-n", "15"] : [], ...deno, ...args];
+  const command = lowPriority ? ["nice", "-n", "15", ...deno, simulationFlags] : deno;
+  const [program, ...rest] = [...command, ...args];
   const child = spawn(program, rest, {
     cwd: root,
     env: {
