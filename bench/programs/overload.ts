@@ -117,8 +117,8 @@ async function offer(
 ): Promise<Outcomes> {
   const fromMs = performance.now() + skippedMs;
   const isCounted = (atMs: number): boolean => atMs >= fromMs && atMs < fromMs + countedMs;
-  // The start of a run takes no timeout.
-  const limitMs = kind === "workflows" ? Infinity : timeoutMs;
+  // The start of a run takes no timeout, and that of a listing is for each page.
+  const limitMs = kind === "workflows" || kind === "listings" ? Infinity : timeoutMs;
   const counts = { made: 0, refused: 0, failed: 0 };
   const durations: number[] = [];
   await steady(async () => {
