@@ -53,11 +53,20 @@ async function measure(
   ms: number,
 ): Promise<Report["rows"][number]> {
   await client.ask("capacity", { kind, ms }); // Cold, it would seem to do less.
-  const capacity = await client.ask<number>("capacity", { kind, ms });
+  const updates = (skippedMs: number, countedMs: number): Promise<Outcomes> =>
+    bystander.ask(
+      "offer",
+      { kind: "updates", perSecond: 10, skippedMs, countedMs } satisfies Offer,
+    );
+  // Queries wait for the commits of these updates, so the capacity is measured beside them too.
+  const [capacity] = await Promise.all([
+    client.ask<number>("capacity", { kind, ms }),
+    updates(0, ms),
+  ]);
   const offer: Offer = { kind, perSecond: loadFactor * capacity, skippedMs: ms, countedMs: 2 * ms };
   const [flood, quiet] = await Promise.all([
     client.ask<Outcomes>("offer", offer),
-    bystander.ask<Outcomes>("offer", { ...offer, kind: "updates", perSecond: 10 }),
+    updates(offer.skippedMs, offer.countedMs),
   ]);
   const perSecond = (count: number): number => 1000 * count / offer.countedMs;
   const ended = (it: Outcomes): number => Math.max(1, it.answered + it.refused + it.failed);
