@@ -20,7 +20,7 @@ export class ConcurrencyLimit {
   #baseMs = Infinity;
 
   get value(): number {
-    return this.#limit;
+    return Math.floor(this.#limit);
   }
 
   /** Records work that has succeeded. @param concurrency how many ran, including this one. */
@@ -28,7 +28,9 @@ export class ConcurrencyLimit {
     this.#baseMs = concurrency <= minLimit ? tookMs : Math.min(this.#baseMs, tookMs);
     const allowedMs = this.#baseMs + Math.min(maxDelayMs, Math.max(minDelayMs, timeoutMs / 4));
     const fitting = concurrency * allowedMs / tookMs;
-    if (tookMs > allowedMs) this.#lowerTo(fitting);
+    // One outlier must not leave the hosts idle. If all work is slow, each round halves the limit.
+    const lowest = Math.min(this.#limit, concurrency) - 0.5;
+    if (tookMs > allowedMs) this.#lowerTo(Math.max(fitting, lowest));
     else if (fitting >= this.#limit + 1) this.#limit = Math.min(maxLimit, this.#limit + 1);
   }
 
@@ -38,6 +40,6 @@ export class ConcurrencyLimit {
   }
 
   #lowerTo(limit: number): void {
-    this.#limit = Math.max(minLimit, Math.min(this.#limit, Math.floor(limit)));
+    this.#limit = Math.max(minLimit, Math.min(this.#limit, limit));
   }
 }

@@ -8,6 +8,8 @@ Deno.test("queueing lowers the limit for a while, and distance does not", () => 
   limit.recordSuccess(100, 600, 1000);
   assert.equal(limit.value, full);
   limit.recordSuccess(100, 1600, 1000);
+  assert.equal(limit.value, 99);
+  for (let at = 0; at < 200; at++) limit.recordSuccess(100, 1600, 1000);
   assert.equal(limit.value, 50);
   for (let at = 0; at < full; at++) limit.recordSuccess(limit.value, 600, 1000);
   assert.equal(limit.value, full);
