@@ -30,8 +30,11 @@ export async function claimantsOf(
  * True if every term that a caller's code can see was claimed before its session got it. That does not
  * hold for the terms of converted states, and older code must learn that newer states exist.
  */
-export function claimsCover(index: ShardIndex, level: StateLevel): boolean {
-  if (!isSameLevel(level, index.spec)) return false;
+export function claimsCover(own: ShardIndexes, index: ShardIndex, level: StateLevel): boolean {
+  // Code that has renamed the field declares another index, which reaches every shard.
+  const declared = own.catalog.active.map((it) => it.spec.stateVersion);
+  const newest = Math.max(own.type.stateVersion, own.newestVersion(index), ...declared);
+  if (newest > level.stateVersion || !isSameLevel(level, index.spec)) return false;
   return !needsProjection(level) ||
     (index.projections !== undefined && declaredEqual(index, level) === "stored");
 }

@@ -91,7 +91,9 @@ export const indexReads: Handlers<keyof IndexReads> = {
         terms.map((it) => claimantsOf(primary.indexes.own, index, it)),
       );
       const isMiss = found.every((it) => it.length === 0);
-      if (!isMiss || level === undefined || !claimsCover(index, level)) return found;
+      if (!isMiss || level === undefined || !claimsCover(primary.indexes.own, index, level)) {
+        return found;
+      }
       await primary.term.confirmRead();
       return terms.map(() => "none" as const);
     }),

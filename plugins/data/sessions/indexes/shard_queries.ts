@@ -90,7 +90,11 @@ function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe
 }
 
 /** Waits until the committed rows have every change of the term that was answered before. */
-async function untilCurrent(parts: readonly Part[], term: string): Promise<void> {
+async function untilCurrent(
+  parts: readonly Part[],
+  term: string,
+  isWatched = false,
+): Promise<void> {
   const outcomes = parts.flatMap((it) => outcomesOf(it, term));
   if (outcomes.length > 0) {
     await raceTimeout(parts[0].primary.type.host, outcomesMs, Promise.all(outcomes), () => {
@@ -107,12 +111,22 @@ async function untilCurrent(parts: readonly Part[], term: string): Promise<void>
     within === "stored" ? [] : primary.indexes.builder.projector.catchUp(index, within) ?? []
   );
   if (conversions.length > 0) await Promise.all(conversions);
-  await Promise.all(parts.map(untilConfirmed));
+  await Promise.all(parts.map((it) => untilConfirmed(it, isWatched)));
 }
 
-/** An index looks ready as soon as that is appended, but its entries are read only once committed. */
-function untilConfirmed({ primary: { term } }: Part): Promise<unknown> | undefined {
-  return term.hasUncommitted(affectsReadiness) ? term.answer(null) : term.confirmRead();
+/**
+ * A query reads committed entries, so it must wait for a commit in three cases:
+ * - A transaction was answered before its outcome is committed here.
+ * - A watch gets no notice of the changes that were appended before it began.
+ * - An index looks ready as soon as that is appended.
+ */
+function untilConfirmed(
+  { primary: { term, participant } }: Part,
+  isWatched: boolean,
+): Promise<unknown> | undefined {
+  const needsCommit = participant.outcomes.isFinishing ||
+    term.hasUncommitted((row) => isWatched || affectsReadiness(row));
+  return needsCommit ? term.answer(null) : term.confirmRead();
 }
 
 /** Returns the outcomes of the prepared transactions that change sessions with a term. */
@@ -154,7 +168,7 @@ export async function readPage(
   // The disk is read while the backups confirm, and again only if a shard has changed meanwhile.
   const [early] = await Promise.all([
     prefetchPage(parts, input, step),
-    untilCurrent(parts, input.term),
+    untilCurrent(parts, input.term, input.watch !== undefined),
   ]);
   return await step(() => {
     parts.forEach(checkUnchanged);

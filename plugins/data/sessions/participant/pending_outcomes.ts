@@ -8,9 +8,15 @@ export class PendingOutcomes {
   readonly #primary: ShardPrimary;
   /** For each row that prepared work changes: resolves when its outcome is committed here. */
   readonly #outcomes = new Map<string, PromiseWithResolvers<void>>();
+  #finishing = 0;
 
   constructor(primary: ShardPrimary) {
     this.#primary = primary;
+  }
+
+  /** True while an outcome is appended, but not committed. */
+  get isFinishing(): boolean {
+    return this.#finishing > 0;
   }
 
   /** Returns a promise while a prepared transaction that changes a key has no committed outcome. */
@@ -34,7 +40,9 @@ export class PendingOutcomes {
     const rows = recordsOf(work);
     const outcome = rows.length === 0 ? undefined : this.#outcomes.get(rows[0].key);
     if (outcome === undefined) return;
+    this.#finishing++;
     this.#primary.committed().then(() => {
+      this.#finishing--;
       for (const { key } of rows) {
         if (this.#outcomes.get(key) === outcome) this.#outcomes.delete(key);
       }
