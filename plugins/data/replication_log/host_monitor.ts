@@ -114,7 +114,10 @@ export class HostMonitor implements Disposable {
     const it = this.#track(node, nowMs);
     const isNew = nowMs - it.askedMs > interestMs;
     it.askedMs = nowMs;
-    if (isNew) this.#send(node, this.#status.encode(true));
+    if (isNew) {
+      it.watchedSinceMs = nowMs;
+      this.#send(node, this.#status.encode(true));
+    }
     const state = it.isDown ? undefined : it.logs === undefined ? "unknown" : it.logs.get(log);
     if (state !== undefined) {
       it.downSince.delete(log);
@@ -193,20 +196,26 @@ export class HostMonitor implements Disposable {
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
     this.#tickMs = nowMs;
     if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
+    const overdueMs = (rareTicks + 2) * periodMs;
     const asked: [string, Tracked][] = [];
     for (const [node, it] of this.#tracked) {
       it.heardMs = Math.min(nowMs, it.heardMs + stalledMs);
       it.watchedSinceMs += stalledMs;
       if (nowMs - it.askedMs - stalledMs <= interestMs) asked.push([node, it]);
-      else if (nowMs - it.heardMs > config.failureTimeout) this.#tracked.delete(node);
+      else if (nowMs - it.heardMs > Math.max(overdueMs, config.failureTimeout)) {
+        this.#tracked.delete(node);
+      }
     }
     if (asked.length === 0) return;
     this.#schedule.tick(
-      asked.filter(([, it]) => !it.isDown && takesAlerts(it)).map(([node]) => node),
+      asked.filter(([, it]) => !it.isDown && takesAlerts(it)).map(([node, it]) => ({
+        node,
+        logs: it.logs!,
+      })),
     );
     const ping = this.#status.periodicPing();
     for (const [node, it] of asked) {
-      if (nowMs - it.heardMs > (rareTicks + 2) * periodMs) this.#schedule.watch(node);
+      if (nowMs - it.heardMs > overdueMs) this.#schedule.watch(node);
       if (this.#schedule.isDue(node)) {
         // Release 4 knows no checksums.
         this.#send(node, (it.release ?? 0) >= sharedFormat ? ping : this.#status.encode(true));
@@ -228,7 +237,8 @@ export class HostMonitor implements Disposable {
     if (nowMs - it.heardMs > 1.5 * periodMs && takesAlerts(it)) this.#askForStatus(node);
     const silentMs = nowMs - Math.max(it.heardMs, it.watchedSinceMs);
     const isSuspect = silentMs > failureTimeout / 2;
-    if (isSuspect && !it.isReported && this.#schedule.isNeighbour(node)) {
+    const isNews = isSuspect && !it.isReported && takesAlerts(it) && it.logs!.size > 0;
+    if (isNews && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
     it.isReported = isSuspect;

@@ -1,9 +1,10 @@
 /**
  * Decides which hosts a node watches closely, so that idle traffic hardly grows with the cluster.
  *
- * As in Rapid (Suresh and others, 2018), each host has a few observers: its neighbours on a ring. One
- * that finds it silent alerts the others, which then watch it too and judge for themselves. Hosts
- * that exchange entries also watch each other, since only the link between them may have failed.
+ * As in Rapid (Suresh and others, 2018), each host has a few observers: its neighbours on a ring of
+ * each log's hosts. Logs with the same hosts have the same ring. An observer that finds a host silent
+ * alerts the others, which then watch it too and judge for themselves. Hosts that exchange entries
+ * also watch each other, since only the link between them may have failed.
  */
 import { hashText } from "@mycnet/protocols/balancing";
 
@@ -12,12 +13,19 @@ const reach = 4;
 /** A host that is not watched gets a ping once in so many ticks. */
 export const rareTicks = 10;
 
+/** A running host that understands alerts. */
+export interface RingMember {
+  readonly node: string;
+  /** Its working logs. The map is replaced when they change. */
+  readonly logs: ReadonlyMap<string, unknown>;
+}
+
 /** The hosts that get a ping at each tick. */
 export class PingSchedule {
   readonly #self: string;
   /** The last tick of each watch that has another reason than the ring. */
   readonly #watchedUntil = new Map<string, number>();
-  #hosts: readonly string[] = [];
+  #hosts: readonly RingMember[] = [];
   #distant: ReadonlySet<string> = new Set();
   #ticks = 0;
 
@@ -27,24 +35,20 @@ export class PingSchedule {
 
   /** The hosts that may rely on this node's alerts. */
   get audience(): readonly string[] {
-    return this.#distant.size === 0 ? [] : this.#hosts;
+    return this.#hosts.length <= 2 * reach ? [] : this.#hosts.map((it) => it.node);
   }
 
   /** Starts a tick. @param hosts the running hosts that take part. All others are always watched. */
-  tick(hosts: readonly string[]): void {
+  tick(hosts: readonly RingMember[]): void {
     this.#ticks++;
     for (const [node, last] of this.#watchedUntil) {
       if (last < this.#ticks) this.#watchedUntil.delete(node);
     }
     const isSame = hosts.length === this.#hosts.length &&
-      hosts.every((it, at) => it === this.#hosts[at]);
+      hosts.every((it, at) => it.logs === this.#hosts[at].logs);
     if (isSame) return;
     this.#hosts = hosts;
-    // By hash, because hosts with similar names tend to fail together.
-    const ring = [this.#self, ...hosts].sort((a, b) => hashText(a) - hashText(b));
-    const own = ring.indexOf(this.#self);
-    const others = [...ring.slice(own + 1), ...ring.slice(0, own)];
-    this.#distant = new Set(others.slice(reach, -reach));
+    this.#distant = distantHosts(this.#self, hosts);
   }
 
   /** Watches a host for a while. */
@@ -64,4 +68,16 @@ export class PingSchedule {
   isDue(node: string): boolean {
     return this.isWatched(node) || this.#ticks % rareTicks === 0;
   }
+}
+
+function distantHosts(self: string, hosts: readonly RingMember[]): Set<string> {
+  // By hash, because hosts with similar names tend to fail together.
+  const distanceTo = ({ node }: RingMember): number => (hashText(node) - hashText(self)) >>> 0;
+  const sorted = hosts.toSorted((a, b) => distanceTo(a) - distanceTo(b));
+  const distant = new Set(hosts.filter((it) => it.logs.size > 0).map((it) => it.node));
+  for (const log of new Set(hosts.flatMap((it) => [...it.logs.keys()]))) {
+    const ring = sorted.filter((it) => it.logs.has(log));
+    for (const { node } of [...ring.slice(0, reach), ...ring.slice(-reach)]) distant.delete(node);
+  }
+  return distant;
 }
