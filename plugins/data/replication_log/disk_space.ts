@@ -9,10 +9,10 @@ import type { Shard } from "./shard.ts";
  * as it could answer without the copies that are short of space.
  */
 export function diskShortage(log: LogContext, shard: Shard): string | undefined {
-  if (!shard.record?.members.some((it) => isShort(log, it.node))) return undefined;
+  if (!shard.record?.members.some((it) => isDiskShort(log, it.node))) return undefined;
   const { config } = log.dependencies;
   const nodes = shard.record.members.map((it) => it.node);
-  const short = nodes.filter((it) => isShort(log, it));
+  const short = nodes.filter((it) => isDiskShort(log, it));
   const others = nodes.filter((it) => !short.includes(it));
   const datacenters = new Set(
     log.records.hosts.filter((it) => others.includes(it.node)).map((it) => it.datacenter),
@@ -23,14 +23,8 @@ export function diskShortage(log: LogContext, shard: Shard): string | undefined 
   return `free disk space is below the reserve on ${short.map((it) => `"${it}"`).join(", ")}`;
 }
 
-/** True if a host has room for a further copy, or if the shard cannot do without that copy. */
-export function mayAddCopy(log: LogContext, shard: Shard, node: string): boolean {
-  const isNeeded = shard.refusal !== undefined ||
-    (shard.record?.members.length ?? 0) < log.dependencies.config.minCopies;
-  return isNeeded || !isShort(log, node);
-}
-
-function isShort({ dependencies }: LogContext, node: string): boolean {
+/** True if a host's free space is below its reserve, and the log is stored on disk. */
+export function isDiskShort({ dependencies }: LogContext, node: string): boolean {
   const { storage, monitor, self } = dependencies;
   if (storage === undefined) return false;
   return node === self.node ? monitor.isOwnDiskShort : monitor.isDiskShort(node);

@@ -13,7 +13,7 @@ import { currentRelease } from "../../shared/node/release.ts";
 import { partitionsFormat } from "../../shared/shards/placement.ts";
 import { type CommitSample, CommitSampler } from "./commit_sampler.ts";
 import { domainsFormat, sharedFormat } from "./config.ts";
-import { diskShortage, mayAddCopy } from "./disk_space.ts";
+import { diskShortage, isDiskShort } from "./disk_space.ts";
 import type { LogContext, LogHostDependencies } from "./hosting/context.ts";
 import { Departure } from "./hosting/departure.ts";
 import { HostStates } from "./hosting/host_states.ts";
@@ -100,7 +100,7 @@ export class LogHost implements HostedLog, LogContext {
         Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,
       planLater,
       diskShortage: (shard) => diskShortage(this, shard),
-      mayAddCopy: (shard, node) => mayAddCopy(this, shard, node),
+      isDiskShort: (node) => isDiskShort(this, node),
       requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
     });
     this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));

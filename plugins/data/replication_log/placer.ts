@@ -30,6 +30,7 @@ import { ShardRecovery } from "./recovery.ts";
 import type { Shard } from "./shard.ts";
 import { ShardHealth, shortage } from "./shard_health.ts";
 import { recordProblem, shardProblem } from "./status.ts";
+import { needsCopy, substituteHosts } from "./substitutes.ts";
 import { ShardVerifier } from "./verifier.ts";
 
 /** How much longer each further backup waits before it takes over, in ms. */
@@ -342,7 +343,9 @@ export class ShardPlacer {
       requiredCopies(record, view.minCopies),
       (backups) => spansDatacenters(view, [view.self, ...backups.map((it) => it.node)]),
     );
-    leader.setLearners(wanted.filter((node) => node !== view.self && isUp(node)));
+    shard.needsCopy = needsCopy(view, record);
+    const learners = [...wanted, ...substituteHosts(view, shard, this.#context.replicator)];
+    leader.setLearners(learners.filter((node) => node !== view.self && isUp(node)));
     const expected = wanted.filter((node) => isRunning(view.stateOf(node)));
     shard.mayLead ||= hasFirstBackups(view, record);
     const problem = shortage(view, record);

@@ -48,7 +48,7 @@ export interface LogStorage {
 export interface ReplicatorDependencies
   extends
     Pick<ConfirmationDependencies, "canConfirm" | "usesLeases">,
-    Pick<ShardOwner, "diskShortage" | "mayAddCopy"> {
+    Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
   readonly host: Host;
   readonly self: string;
   readonly name: string;
@@ -204,8 +204,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     return this.#dependencies.diskShortage(shard);
   }
 
-  mayAddCopy(shard: Shard, node: string): boolean {
-    return this.#dependencies.mayAddCopy(shard, node);
+  isDiskShort(node: string): boolean {
+    return this.#dependencies.isDiskShort(node);
   }
 
   takesSharedFormat(node: string): boolean {

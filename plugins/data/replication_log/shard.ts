@@ -36,8 +36,8 @@ export interface ShardOwner {
   requestNewerHost(shard: Shard): boolean;
   /** See `ShardPrimary.diskShortage`. */
   diskShortage(shard: Shard): string | undefined;
-  /** False while a further copy must wait for disk space on a node. */
-  mayAddCopy(shard: Shard, node: string): boolean;
+  /** True while a host's free disk space is below its reserve. */
+  isDiskShort(node: string): boolean;
   /** True if a node may be sent what release 4 would misread. */
   takesSharedFormat(node: string): boolean;
   /** Queues a message for the next flush. */
@@ -79,6 +79,8 @@ export class Shard {
   readonly snapshots: Map<string, number> = new Map();
   /** The bytes sent of each follower's latest snapshot. */
   readonly snapshotBytes: WeakMap<FollowerProgress, number> = new WeakMap();
+  /** True while the primary cannot do without a further copy, which may then use a disk's reserve. */
+  needsCopy = false;
   readonly #owner: ShardOwner;
   /** Runs `checkpoint`, `clear` and `load` one at a time. */
   readonly #turns = new SerialQueue(64, "operations are waiting for the state of a shard");

@@ -55,14 +55,21 @@ export class Snapshots {
   /** Starts the transfers that a primary's followers need, as far as the limit allows. */
   start(shard: Shard, isUp: (node: string) => boolean): void {
     this.#waiting.delete(shard);
-    for (const { node, needsSnapshot, copy } of shard.leader?.followers ?? []) {
+    for (const { node, needsSnapshot } of shard.leader?.followers ?? []) {
       if (!needsSnapshot || shard.snapshots.has(node) || !isUp(node)) continue;
-      // A copy that replaces another takes its space.
-      if (!copy && !shard.isEmpty && !this.#owner.mayAddCopy(shard, node)) continue;
+      if (this.waitsForRoom(shard, node)) continue;
       const isEmpty = shard.isEmpty && this.#owner.takesSharedFormat(node);
       if (!isEmpty && this.#isFull) return void this.#waiting.add(shard);
       void this.#send(shard, node, isEmpty ? emptyStep : 0);
     }
+  }
+
+  /** True if a follower's transfer does not start, because its host is short of disk space. */
+  waitsForRoom(shard: Shard, node: string): boolean {
+    const follower = shard.leader?.progressOf(node);
+    // A copy that replaces another takes its space.
+    if (!follower?.needsSnapshot || follower.copy || shard.snapshots.has(node)) return false;
+    return !shard.isEmpty && !shard.needsCopy && this.#owner.isDiskShort(node);
   }
 
   /** Lists the transfers of a shard that are running or have failed. */

@@ -1,5 +1,6 @@
 /** Decides whether this node asks for shards of a log, or wants to be rid of them. */
 import { HoldDown } from "@mycnet/protocols/replication";
+import { isDiskShort } from "../disk_space.ts";
 import type { OwnState } from "../own_status.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
@@ -47,6 +48,7 @@ export class Offer {
     const stateOf = (node: string) => this.#hosts.stateOf(node, nowMs);
     const others = () => this.#log.records.hosts.values().filter(({ node }) => node !== self.node);
     const isNeeded = () => {
+      if (this.#isNeededForRoom(nowMs)) return true;
       const found = new Set<string>();
       return config.minDatacenters > 1 && !others().some(({ node, datacenter }) => {
         if (datacenter !== undefined && stateOf(node) === "up") found.add(datacenter);
@@ -63,5 +65,15 @@ export class Offer {
       "This node leaves its shards to the other hosts for a while.",
       fields,
     );
+  }
+
+  /** True if some shard could stop growing without this node's copy, which is worse than a slow one. */
+  #isNeededForRoom(nowMs: number): boolean {
+    const { records, dependencies: { self, config } } = this.#log;
+    if (isDiskShort(this.#log, self.node)) return false;
+    const short = records.hosts.filter(({ node }) =>
+      isDiskShort(this.#log, node) && this.#hosts.stateOf(node, nowMs) === "up"
+    );
+    return short.length > 0 && config.copies - 1 - short.length < config.minCopies;
   }
 }

@@ -1,0 +1,67 @@
+// Placement while one host's free disk space is below its reserve.
+import assert from "node:assert/strict";
+import { scenario } from "../harness.ts";
+import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
+
+const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
+
+const holders = async (world: LogWorld) =>
+  (await world.status()).shards.map(({ copies }) =>
+    copies.filter((it) => it.role !== "catching up").map((it) => it.node).sort().join("")
+  );
+
+/** The host "z" joins after the shards have data, and has no room for them. */
+async function startWithShortHost(sim, hosts: string, options: WorldOptions): Promise<LogWorld> {
+  const world = await LogWorld.start(sim, hosts, { voters: "v", ...options });
+  await world.appendToAll();
+  const node = await world.add("z");
+  node.disk.freeBytes = 1e8;
+  await sim.run(5000);
+  assert.ok(!(await holders(world)).join().includes("z"));
+  return world;
+}
+
+const twoDatacenters: WorldOptions = {
+  config: { minDatacenters: 2 },
+  placeOf: (it) => ({ datacenter: "bz".includes(it) ? "west" : "east" }),
+};
+const crash = (world: LogWorld) => world.nodes.b.crash();
+const leave = (world: LogWorld) => void world.logs.get("b")[Symbol.asyncDispose]();
+const losses: [name: string, hosts: string, (world: LogWorld) => void, WorldOptions][] = [
+  ["one of two copies fails", "ab", crash, {}],
+  ["one of two copies leaves", "ab", leave, {}],
+  ["the second datacenter's copy fails", "abc", crash, twoDatacenters],
+];
+
+for (const [name, hosts, lose, options] of losses) {
+  scenario(`a host without room gets a copy when ${name}`, once, async (sim) => {
+    const world = await startWithShortHost(sim, hosts, options);
+    lose(world);
+    await sim.run(8000);
+    assert.deepEqual(new Set(await holders(world)), new Set([`${hosts.replace("b", "")}z`]));
+    await world.assertIntact();
+  });
+}
+
+scenario("another host takes a lost copy until the preferred one has room", once, async (sim) => {
+  const world = await startWithShortHost(sim, "abcd", { config: { replaceAfter: "5s" } });
+  crash(world);
+  await sim.run(12_000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["acd"]));
+  world.nodes.z.disk.freeBytes = 1e10;
+  await sim.run(5000);
+  assert.ok((await holders(world)).join().includes("z"));
+  assert.ok((await holders(world)).every((it) => it.length === 3));
+  await world.assertIntact();
+});
+
+scenario("a slow host returns if the shards cannot grow without it", once, async (sim) => {
+  const world = await LogWorld.start(sim, "xyz");
+  using _load = keepAppending(world, 370);
+  world.nodes.z.disk.delayMs = 300;
+  await sim.run(25_000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
+  world.nodes.x.disk.freeBytes = 1e8;
+  await sim.run(15_000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
+});
