@@ -19,11 +19,7 @@ import { handlerLog } from "../../../core/kit/handler_log.ts";
 import { requestFields } from "../../../core/kit/request_id.ts";
 import type { HandlerLog } from "../../../core/contracts/services.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
-import {
-  isShortage,
-  mayWaitOutShortage,
-  shortageRetryMs,
-} from "../../shared/node/memory_shortage.ts";
+import { shortageDelayMs } from "../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/shards/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "./state/outcome.ts";
@@ -167,9 +163,8 @@ export class JobRun {
       const isFatal = partsOf(error, "nonRetryable").nonRetryable === true;
       if (this.#aborted !== undefined && !isFatal) return this.#aborted;
       const mayRepeat = kind === "failed" && !isFatal && queue.attempts !== 1;
-      if (mayRepeat && isShortage(error) && mayWaitOutShortage(host, `${name}/${id}`)) {
-        return { kind, reason, later: { delayMs: shortageRetryMs } };
-      }
+      const delayMs = mayRepeat ? shortageDelayMs(host, `${name}/${id}`, error) : undefined;
+      if (delayMs !== undefined) return { kind, reason, later: { delayMs } };
       this.#logFailure(errorFields(error));
       // A handler whose result is refused has run to its end.
       const isUncertain = kind === "fatal" || (!isFatal && hasUnknownOutcome(error)) || undefined;

@@ -3,6 +3,7 @@
  * aborted, or has lost its connection. A failure to connect proves that nothing was sent.
  */
 import { partsOf } from "../../../core/kernel/errors.ts";
+import { statedReason } from "../../../core/kit/error_reason.ts";
 
 const maxCauses = 10;
 /** The codes of the cluster's calls that were not answered. */
@@ -30,6 +31,8 @@ export function hasUnknownOutcome(error: unknown): boolean {
     const parts = partsOf(cause, "name", "code", "message", "syscall", "mayHaveRun", "cause");
     const { name, code, message, syscall, mayHaveRun } = parts;
     if (isCommitUnknown(code)) return true;
+    // A shard may refuse a change after its handler has run, and then stores nothing.
+    if (statedReason(cause) === "disk_short") return false;
     if (typeof mayHaveRun === "boolean") return mayHaveRun && unanswered.includes(code);
     if (syscall === "connect" || [name, code, message].some((it) => matches(unsentTexts, it))) {
       return false;

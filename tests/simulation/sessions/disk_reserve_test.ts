@@ -128,3 +128,28 @@ scenario("a further copy waits for room on its host", once, async (sim) => {
   await assertHeals(sim, world.hosts);
   assert.equal(await copies(), 3);
 });
+
+scenario("jobs and steps outlast a long shortage", once, async (sim) => {
+  const world = await start(sim, "a");
+  const node = world.hosts[0].value;
+  const queue = defineQueue("grow", { version: 1, input: z.string(), attempts: 2 });
+  const flow = defineWorkflow("flow", { version: 1, shards: 1, input: z.string() });
+  const done: string[] = [];
+  const grow = async (key: string) => {
+    await world.run(key, pad(50_000));
+    done.push(key);
+  };
+  node.work(queue, grow);
+  await node.host(flow, async (key, run) => {
+    await run.sleep("nap", "5s");
+    await run.step("grow", () => grow(key), { attempts: 2 });
+  }).whenReady();
+  await node.queue(queue).add("job", { delay: "5s" });
+  await node.workflow(flow, "early").start("step");
+  await setFree(sim, world.hosts, 1e8);
+  await sim.run(680_000);
+  assert.deepEqual(done, []);
+  await setFree(sim, world.hosts, 1e10);
+  await sim.run(65_000);
+  assert.deepEqual(done.sort(), ["job", "step"]);
+});

@@ -11,11 +11,7 @@ import {
 } from "../../../shared/calls/suspects.ts";
 import { retryLaterOf } from "../../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
-import {
-  isShortage,
-  mayWaitOutShortage,
-  shortageRetryMs,
-} from "../../../shared/node/memory_shortage.ts";
+import { shortageDelayMs, shortageRetryMs } from "../../../shared/node/memory_shortage.ts";
 import { isCancelled, needsCertainty } from "./cancellation.ts";
 import { storedError } from "../values.ts";
 import { maxTime, type Progress } from "../records.ts";
@@ -126,25 +122,23 @@ function endAttempt(progress: Progress): void {
   progress.isLost = undefined;
 }
 
-/** True if a task waits out a node's shortage. A step with one attempt never runs twice. */
-function waitsOutShortage(
-  { workflow, record }: TaskOwner,
+/** Returns how long a task waits without using an attempt: for a `RetryLaterError`, or a shortage. */
+function postponementMs(
+  { workflow, record, store }: TaskOwner,
   task: Task,
   { kind, error }: Failure,
-): boolean {
+): number | undefined {
+  if (kind === "postponed") return retryLaterOf(error, store.time)?.delayMs ?? shortageRetryMs;
+  // A step with one attempt never runs twice.
   const mayRepeat = task.spec.kind === "transaction" || attemptsOf(task) > 1;
-  if (kind !== "failed" || !mayRepeat || !isShortage(error)) return false;
-  return mayWaitOutShortage(workflow.parts.host, `${workflow.name}/${record.id}/${task.step.name}`);
+  if (kind !== "failed" || !mayRepeat) return undefined;
+  const work = `${workflow.name}/${record.id}/${task.step.name}`;
+  return shortageDelayMs(workflow.parts.host, work, error);
 }
 
-/** Has a task run again when its `RetryLaterError` says, or when there may be room again. */
-function postpone({ store, record }: TaskOwner, { step, progress }: Task, error: unknown): void {
-  const { time } = store;
+function postpone({ store, record }: TaskOwner, { step, progress }: Task, delayMs: number): void {
   progress.attempts--;
-  progress.dueAt = Math.min(
-    maxTime,
-    time + (retryLaterOf(error, time)?.delayMs ?? shortageRetryMs),
-  );
+  progress.dueAt = Math.min(maxTime, store.time + delayMs);
   store.saveStep(record, step);
 }
 
@@ -153,9 +147,9 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   const { store, record, workflow: { parts: { host } } } = owner;
   const { spec, step, progress } = task;
   const isTransaction = spec.kind === "transaction";
+  const postponedMs = postponementMs(owner, task, { kind, error });
   // A cancelled task must run out of attempts, or it could keep its run from ending.
-  const isPostponed = (kind === "postponed" || waitsOutShortage(owner, task, { kind, error })) &&
-    !isCancelled(record, task);
+  const isPostponed = postponedMs !== undefined && !isCancelled(record, task);
   if (isPostponed || (kind === "aborted" && !progress.isUncertain)) endAttempt(progress);
   else noteFailure(owner, task, error);
   if (kind !== "interrupted") progress.losses = undefined;
@@ -165,7 +159,7 @@ export function recordFailure(owner: TaskOwner, task: Task, { kind, error }: Fai
   const isUncertain = (hadNoEffect ? staysUncertain : kind !== "fatal") &&
     needsCertainty(record, task);
   progress.isUncertain = isUncertain || undefined;
-  if (isPostponed) return postpone(owner, task, error);
+  if (isPostponed) return postpone(owner, task, postponedMs);
   const limit = attemptsOf(task) + (isTransaction && isUncertain ? commitChecks : 0);
   if (kind !== "fatal" && kind !== "unrecorded" && progress.attempts < limit) {
     const initial = parseDuration(spec.options?.backoff ?? 1000);
