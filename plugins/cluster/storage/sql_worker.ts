@@ -19,9 +19,10 @@ let database;
 let setup;
 let lookup;
 const statements = new Map();
+const usualBusyMs = 5000;
 function open(path, role) {
   const opened = new DatabaseSync(path);
-  opened.exec("PRAGMA busy_timeout=5000; PRAGMA synchronous=FULL");
+  opened.exec("PRAGMA busy_timeout=" + usualBusyMs + "; PRAGMA synchronous=FULL");
   opened.exec(role === "writer" ? "PRAGMA cache_size=-8192" : "PRAGMA query_only=1");
   // With incremental vacuum, statement journals outgrow their buffer and would go to a file.
   opened.exec("PRAGMA temp_store=MEMORY");
@@ -51,6 +52,14 @@ function run({ sql, width, values }) {
 function free(batches) {
   for (const { values } of batches) {
     for (const it of values) if (it instanceof Uint8Array && it.length > 0) it.buffer.transfer(0);
+  }
+}
+function execute(sql, busyMs = usualBusyMs) {
+  database.exec("PRAGMA busy_timeout=" + busyMs);
+  try {
+    database.prepare(sql).all(); // With exec, incremental_vacuum frees only one page.
+  } finally {
+    database.exec("PRAGMA busy_timeout=" + usualBusyMs);
   }
 }
 async function rebuild(path, scratch) {
@@ -86,7 +95,7 @@ self.onmessage = async ({ data }) => {
   else await answer(data);
   if (setup.mailbox && !data.close) serveLookups(setup.mailbox, database, lookup);
 };
-async function answer({ close, query, values, isLookup, sql, scratch, batches, blobs }) {
+async function answer({ close, query, values, isLookup, sql, busyMs, scratch, batches, blobs }) {
   const { path, role } = setup;
   try {
     if (close) database?.close();
@@ -94,7 +103,7 @@ async function answer({ close, query, values, isLookup, sql, scratch, batches, b
       database ??= open(path, role);
       if (database.isTransaction) database.exec("ROLLBACK");
       if (query) return answerQuery(query, values, isLookup);
-      if (sql) database.prepare(sql).all(); // With exec, incremental_vacuum frees only one page.
+      if (sql) execute(sql, busyMs);
       else if (scratch) await rebuild(path, scratch);
       else {
         unpack(batches, blobs);
@@ -136,7 +145,7 @@ interface Query {
 type Task =
   | PackedTransaction
   | Query
-  | { readonly sql: string }
+  | { readonly sql: string; readonly busyMs?: number }
   | { readonly scratch: string }
   | { readonly close: true };
 

@@ -18,6 +18,8 @@ import { pack, SqlWorker } from "./sql_worker.ts";
 const minFreeBytes = 1024 * 1024;
 /** A longer write-ahead log is truncated, in bytes. SQLite starts a checkpoint at about 4 MB. */
 const maxLogBytes = { usual: 32 * 1024 * 1024, nearReserve: 4 * 1024 * 1024 } as const;
+/** How long a truncation waits for other readers, in ms. Writes and lookups wait with it. */
+const checkpointBusyMs = 50;
 /** The pages that one transaction releases. Writes run between two of them. */
 const stepPages = 256;
 /** A file with more live data is rebuilt only while idle, because writes wait for that. */
@@ -157,7 +159,7 @@ export class WorkerDatabase implements BackgroundDatabase, Shrinkable {
   async #truncateLog(): Promise<void> {
     if (this.#closed) return;
     const checkpoint = (mode: string) =>
-      this.#writer.send({ sql: `PRAGMA wal_checkpoint(${mode})` });
+      this.#writer.send({ sql: `PRAGMA wal_checkpoint(${mode})`, busyMs: checkpointBusyMs });
     await this.#reader.inOrder(async () => {
       // Calls wait for lookups, so those go on while most pages are copied.
       await checkpoint("PASSIVE");

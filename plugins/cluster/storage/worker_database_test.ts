@@ -115,3 +115,14 @@ Deno.test("the write-ahead log stays bounded while reads never pause", async () 
   await reading;
   assert.ok(peakBytes <= 32 * 2 ** 20, `${peakBytes}`);
 });
+
+Deno.test("another program that reads the file does not hold up writes", async () => {
+  await using folder = await tempFolder();
+  await using file = open(folder);
+  using other = new DatabaseSync(file.path);
+  other.exec("BEGIN; SELECT count(*) FROM t");
+  await file.write([{ ...insert, values: [1, filled(30e6, 1)] }]);
+  const sinceMs = performance.now();
+  await file.write([{ ...insert, values: [2, filled(4e6, 2)] }]);
+  assert.ok(performance.now() - sinceMs < 5000, "it has waited for SQLite's busy timeout");
+});
