@@ -99,6 +99,11 @@ export function nextMembers(
   chosen.push(...missed.slice(0, Math.max(0, voters.length - chosen.length)));
   const isGrowing = chosen.length > voters.length && chosen.length > living;
   if (isGrowing && chosen.length % 2 === 0) chosen.pop();
+  // The machine of a member that is down may be unknown, which must not undo the cap.
+  const keepsSpread = !isConfigured && voters.length >= 3 && survivesAnyMachine(voters);
+  while (keepsSpread && chosen.length >= voters.length + 2 && !survivesAnyMachine(chosen)) {
+    chosen.splice(-2);
+  }
 
   const next = [
     ...chosen.map((it) => ({ ...it, votes: true })),
@@ -110,6 +115,11 @@ export function nextMembers(
   const swapped = rebalanced(members);
   if (swapped !== undefined || !(isConfigured || isCapped)) return swapped;
   return withFewerVoters(members, wanted, isCapped ? "machine" : "datacenter");
+}
+
+/** True if every known machine has only a minority of these voters. */
+function survivesAnyMachine(voters: readonly VoterPlace[]): boolean {
+  return voters.every((it) => 2 * countIn(voters, "machine", it) < voters.length);
 }
 
 /** True if three voters can survive the loss of any machine, and five cannot. */

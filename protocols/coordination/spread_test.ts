@@ -115,3 +115,14 @@ Deno.test("in any order of arrival, voters end up surviving the loss of any of t
     { seed: 1, numRuns: 300 },
   );
 });
+
+Deno.test("no machine gets the majority while a member is down and its machine is unknown", () => {
+  const nodes = [..."abcccc"].map((machine, id) => ({ ...member(id, "", `${id}`), machine }));
+  const members = settle(nodes, 5);
+  for (const down of members.filter((it) => it.machine === "b" || !it.votes)) {
+    const seen = members.map((it) =>
+      it === down ? { ...it, machine: undefined, isCaughtUp: false } : it
+    );
+    assert.equal(nextMembers(seen, { voters: 5, replaceAfterMs: 1000 }), undefined);
+  }
+});
