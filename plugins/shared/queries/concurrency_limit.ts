@@ -3,7 +3,8 @@
  *
  * Work that takes much longer than it does alone has been queued somewhere. By Little's law, its
  * duration then falls in proportion to the concurrency, at the same throughput. Work that is slow
- * in any case, as between datacenters, keeps the full limit.
+ * in any case, as between datacenters, keeps the full limit. Durations are averaged, because one
+ * kind may ask both near and distant shards.
  */
 
 /** With two, one long piece of work does not hold up all others. */
@@ -12,11 +13,15 @@ const maxLimit = 1024;
 /** Work may be delayed by a quarter of its timeout, within these bounds, in ms. */
 const minDelayMs = 25;
 const maxDelayMs = 200;
+/** About so many durations make up the average. */
+const maxSamples = 16;
 
 /** The limit for one kind of work. It starts at its maximum. */
 export class ConcurrencyLimit {
   #limit = maxLimit;
-  /** The duration without queueing. */
+  #samples = 0;
+  #meanMs = 0;
+  /** The mean duration without queueing. */
   #baseMs = Infinity;
 
   get value(): number {
@@ -25,12 +30,15 @@ export class ConcurrencyLimit {
 
   /** Records work that has succeeded. @param concurrency how many ran, including this one. */
   recordSuccess(concurrency: number, tookMs: number, timeoutMs: number): void {
-    this.#baseMs = concurrency <= minLimit ? tookMs : Math.min(this.#baseMs, tookMs);
+    this.#samples = Math.min(maxSamples, this.#samples + 1);
+    this.#meanMs += (tookMs - this.#meanMs) / this.#samples;
+    const isBase = concurrency <= minLimit || this.#samples < maxSamples;
+    this.#baseMs = isBase ? this.#meanMs : Math.min(this.#baseMs, this.#meanMs);
     const allowedMs = this.#baseMs + Math.min(maxDelayMs, Math.max(minDelayMs, timeoutMs / 4));
     const fitting = concurrency * allowedMs / tookMs;
     // One outlier must not leave the hosts idle. If all work is slow, each round halves the limit.
     const lowest = Math.min(this.#limit, concurrency) - 0.5;
-    if (tookMs > allowedMs) this.#lowerTo(Math.max(fitting, lowest));
+    if (Math.min(tookMs, this.#meanMs) > allowedMs) this.#lowerTo(Math.max(fitting, lowest));
     else if (fitting >= this.#limit + 1) this.#limit = Math.min(maxLimit, this.#limit + 1);
   }
 

@@ -5,13 +5,20 @@ import { maxWaiting, QueryAdmission } from "./query_admission.ts";
 Deno.test("queueing lowers the limit for a while, and distance does not", () => {
   const limit = new ConcurrencyLimit();
   const full = limit.value;
-  limit.recordSuccess(100, 600, 1000);
+  for (let at = 0; at < 16; at++) limit.recordSuccess(100, 600, 1000);
   assert.equal(limit.value, full);
   limit.recordSuccess(100, 1600, 1000);
-  assert.equal(limit.value, 99);
+  assert.equal(limit.value, full);
   for (let at = 0; at < 200; at++) limit.recordSuccess(100, 1600, 1000);
   assert.equal(limit.value, 50);
   for (let at = 0; at < full; at++) limit.recordSuccess(limit.value, 600, 1000);
+  assert.equal(limit.value, full);
+});
+
+Deno.test("answers from near shards do not make those from distant ones look queued", () => {
+  const limit = new ConcurrencyLimit();
+  const full = limit.value;
+  for (let at = 0; at < 1000; at++) limit.recordSuccess(20, at % 5 === 0 ? 2 : 250, 500);
   assert.equal(limit.value, full);
 });
 

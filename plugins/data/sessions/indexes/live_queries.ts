@@ -94,7 +94,7 @@ export class LiveQueries {
   readonly #byName = new Map<string, LiveQuery>();
   readonly #byId = new Map<number, LiveQuery>();
   readonly #feeds = new Map<string, Feed>();
-  /** By signature, so that an index which does not answer delays no other. */
+  /** By signature and a partition's shard, so that one which does not answer delays no other. */
   readonly #turns = new Map<string, Semaphore>();
   /** The shards whose primaries may not know the queries. */
   readonly #unwatched = new Set<number>();
@@ -211,8 +211,10 @@ export class LiveQueries {
   /** A read that has failed keeps its turn during the backoff, which bounds the retries of an index. */
   async #readInTurn(query: LiveQuery): Promise<void> {
     const { host } = this.#dependencies;
+    const { signature, partition } = query.input;
+    const shard = partition === undefined ? "all" : this.#dependencies.routes().shardOf(partition);
     const turns = this.#turns.getOrInsertComputed(
-      query.input.signature,
+      `${shard} ${signature}`,
       () => new Semaphore(concurrentReads),
     );
     using _turn = await turns.acquire();
