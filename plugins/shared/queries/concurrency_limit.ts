@@ -32,8 +32,7 @@ export class ConcurrencyLimit {
   recordSuccess(concurrency: number, tookMs: number, timeoutMs: number): void {
     this.#samples = Math.min(maxSamples, this.#samples + 1);
     this.#meanMs += (tookMs - this.#meanMs) / this.#samples;
-    const isBase = concurrency <= minLimit || this.#samples < maxSamples;
-    this.#baseMs = isBase ? this.#meanMs : Math.min(this.#baseMs, this.#meanMs);
+    this.#baseMs = concurrency <= minLimit ? this.#meanMs : Math.min(this.#baseMs, this.#meanMs);
     const allowedMs = this.#baseMs + Math.min(maxDelayMs, Math.max(minDelayMs, timeoutMs / 4));
     const fitting = concurrency * allowedMs / tookMs;
     // One outlier must not leave the hosts idle. If all work is slow, each round halves the limit.
