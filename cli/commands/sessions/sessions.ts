@@ -49,19 +49,21 @@ function lagOf(shards: readonly ShardStatus[]): string {
 function showAll(out: Output, logs: readonly ClusterLog[]): void {
   out.table(
     ["NAME", "DURABILITY", "SHARDS", "UNAVAILABLE", "MAX LAG", "IN MEMORY", "OWNERS"],
-    logs.map(({ name, durability, shards, isSessionType, sessionsInMemory }): Cell[] => {
-      const unavailable = shards.filter((it) => it.problem !== undefined).length;
-      const owners = Map.groupBy(shards.flatMap((it) => it.copies.slice(0, 1)), (it) => it.node);
-      return [
-        name,
-        durability,
-        `${shards.length}`,
-        unavailable > 0 ? ["red", `${unavailable}`] : "0",
-        lagOf(shards),
-        isSessionType ? `${sessionsInMemory}` : "-",
-        [...owners].map(([node, { length }]) => `${node}: ${length}`).sort().join(", "),
-      ];
-    }),
+    logs.map(
+      ({ name, durability, partitioned, shards, isSessionType, sessionsInMemory }): Cell[] => {
+        const unavailable = shards.filter((it) => it.problem !== undefined).length;
+        const owners = Map.groupBy(shards.flatMap((it) => it.copies.slice(0, 1)), (it) => it.node);
+        return [
+          name,
+          durability,
+          `${shards.length}${partitioned ? ", partitioned" : ""}`,
+          unavailable > 0 ? ["red", `${unavailable}`] : "0",
+          lagOf(shards),
+          isSessionType ? `${sessionsInMemory}` : "-",
+          [...owners].map(([node, { length }]) => `${node}: ${length}`).sort().join(", "),
+        ];
+      },
+    ),
   );
 }
 

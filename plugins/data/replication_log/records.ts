@@ -42,15 +42,21 @@ const recordSchema = z.object({
   peak: id,
   shards: id.max(logLimits.shards),
   durability: z.enum(["disk", "memory"]),
-  partitioned: z.boolean().optional(),
   handover: id.optional(),
   preferred: z.string().optional(),
   restored: z.boolean().optional(),
   unverified: z.boolean().optional(),
   abandoned: z.boolean().optional(),
 });
-/** A caller of release 5 would send keys to the wrong shards. It cannot read a nested record, and waits. */
-const partitionedSchema = z.lazy(() => z.object({ partitioned: recordSchema }));
+/** A caller of release 5 would send keys to the wrong shards. Without `shards`, it ignores a record. */
+const partitionedSchema = z.lazy(() =>
+  recordSchema.omit({ shards: true }).extend({ partitionedShards: recordSchema.shape.shards })
+    .transform(({ partitionedShards, ...rest }) => ({
+      ...rest,
+      shards: partitionedShards,
+      partitioned: true,
+    }))
+);
 const hostSchema = z.object({
   datacenter: z.string().optional(),
   rack: z.string().optional(),
@@ -94,7 +100,7 @@ const encodings = new WeakMap<ShardRecord, Uint8Array>();
 
 /** Decodes a shard's record. Returns undefined for anything else. */
 export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
-  const record = parse(recordSchema, bytes) ?? parse(partitionedSchema, bytes)?.partitioned;
+  const record = parse(recordSchema, bytes) ?? parse(partitionedSchema, bytes);
   if (record !== undefined) encodings.set(record, bytes.slice());
   return record;
 }
@@ -103,7 +109,10 @@ export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
 export function encodeRecord(record: ShardRecord): Uint8Array {
   return encodings.getOrInsertComputed(
     record,
-    () => encode(record.partitioned ? { partitioned: defined(record) } : defined(record)),
+    () => {
+      const { partitioned, shards, ...rest } = record;
+      return encode(defined(partitioned ? { ...rest, partitionedShards: shards } : record));
+    },
   );
 }
 

@@ -97,6 +97,12 @@ scenario("a type is partitioned by a restore, and not by a deploy", once, async 
   await hostTickets(node, ticket).whenReady();
   await node.get(backups).restore(() => file, { types: ["ticket"] });
   assert.equal(await query.count(), 3);
+  // Other features read the records of its shards too.
+  assert.deepEqual(await node.get(upgrade).blockers(), []);
+  const second = await Array.fromAsync(node.get(backups).take());
+  await node.session(ticket, "acme/4").open(9);
+  await node.get(backups).restore(() => second, { overwrite: true });
+  assert.equal(await query.count(), 3);
 });
 
 scenario("a partitioned type waits for the upgrade to be finalized", once, async (sim) => {
@@ -104,6 +110,7 @@ scenario("a partitioned type waits for the upgrade to be finalized", once, async
   await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
   const hosted = hostTickets(node, ticket);
   await assert.rejects(hosted.whenReady({ timeout: "3s" }), /mycnet upgrade finalize/);
+  await assert.rejects(node.session(ticket, "a/1").open(1), /mycnet upgrade finalize/);
   await node.get(upgrade).finalize();
   await hosted.whenReady();
 });
