@@ -101,6 +101,7 @@ export class RunningPod {
     const { object: pod, name } = this;
     const binding = { metadata: { name }, target: { kind: "Node", name: node } };
     await server.request("POST", `${this.#path}/binding`, binding);
+    pod.spec.nodeName = node; // A kubelet sees a pod only once it is bound.
     using slot = network.take();
     this.ip = slot.ip;
     const volumes = await makeVolumes(server, pod, folder);

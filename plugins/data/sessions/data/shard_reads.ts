@@ -102,7 +102,8 @@ async function listPage(primary: Primary, query: PageQuery): Promise<ResultOf<"l
         Promise.reject(cannotMigrate(type.name, key, error))
       )
       : record;
-    const [bytes, changedAt] = [record.state.length, record.changedAt ?? 0];
+    const bytes = record.state.length;
+    const changedAt = record.changedAt ?? 0;
     sessions.push(
       query.states === "none"
         ? [key, bytes, changedAt, timers, stateVersion]
