@@ -41,7 +41,10 @@ Deno.test("the last copy on another machine is replaced at once, and stays until
   const stateOf = (node: string) => node === "b1" ? "away" : "up";
   assert.deepEqual(wantedHosts({ ...settings, ranked, stateOf }), ["a1", "b2", "a2"]);
 
-  const [a1, a2, a3, b2] = ["a1", "a2", "a3", "b2"].map((node, at) => ({ node, copy: at + 1 }));
+  const a1 = { node: "a1", copy: 1 };
+  const a2 = { node: "a2", copy: 2 };
+  const a3 = { node: "a3", copy: 3 };
+  const b2 = { node: "b2", copy: 4 };
   const record = {
     version: 1,
     epoch: 1,

@@ -50,8 +50,7 @@ async function run({ name, args, lowPriority }: Job, slot: number): Promise<Test
   const start = performance.now();
   const deno = [Deno.execPath(), "test", "--allow-all", "--preload=./tests/ci/cpu_time.ts"];
   const command = lowPriority ? ["nice", "-n", "15", ...deno, simulationFlags] : deno;
-  const [program, ...rest] = [...command, ...args];
-  const child = spawn(program, rest, {
+  const child = spawn(command[0], [...command.slice(1), ...args], {
     cwd: root,
     env: {
       ...env,

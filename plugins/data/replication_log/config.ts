@@ -35,8 +35,8 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
       "durable logs and sessions, even if its program hosts them. Read when hosting starts.",
   ),
   readLeases: z.boolean().default(false).describe(
-    "Lets a primary answer reads for up to 200 ms without asking its backups. A machine whose " +
-      "clocks stand still can then answer with stale data. Needs a finalized upgrade.",
+    "Lets a primary answer reads for up to 160 ms without asking its backups. A machine whose " +
+      "clocks stop can then answer with stale data. Needs a finalized upgrade.",
   ),
   failureTimeout: duration("1.5s", { minMs: 100 })
     .describe("How long a host may be silent before its shards fail over."),

@@ -64,7 +64,7 @@ export class ReadLease {
     this.#requested = undefined;
   }
 
-  /** The monotonic clock stands still while a machine is suspended, and the wall clock can be set. */
+  /** The monotonic clock stops while a machine is suspended, and the wall clock can be set. */
   #ageOf({ nowMs, wallTime }: LeaseRequest): number {
     return Math.max(this.#clock.now() - nowMs, Math.abs(this.#clock.wallTime() - wallTime));
   }
