@@ -5,12 +5,12 @@
  * cancelled with their parent. Once a handler has finished, its call is no longer a parent, so
  * background work and connections that it started do not keep its metadata.
  *
- * AsyncLocalStorage costs a served call 0.9 µs with its garbage (Deno 2.9), a third of the total.
- * It is therefore used only if the handler is async or has ever returned a promise, or once this
- * process makes any calls. Otherwise a variable holds the call while its handler is on the stack.
+ * The async context is used only if the handler is async or has ever returned a promise, or once
+ * this process makes any calls. Otherwise a variable holds the call while its handler is on the
+ * stack, which allocates nothing.
  */
-import { AsyncLocalStorage } from "node:async_hooks";
 import type { Priority } from "@mycnet/protocols/frame";
+import { contextVariable } from "./context_variable.ts";
 import type { GatewayTerms } from "./gateway_call.ts";
 
 /** An in-flight nested call, which is cancelled with its parent. */
@@ -40,16 +40,13 @@ export interface ParentCall {
   release(nested: NestedCall): void;
 }
 
-/**
- * AsyncLocalStorage keeps its values in a WeakMap, which V8's young collections treat as strong. So
- * it holds a call through a box, and an emptied box lets the call be collected early.
- */
+/** An async context may outlive its call. Emptying this box lets the call be collected. */
 export interface CallBox {
   call: ParentCall | undefined;
 }
 
-const storage = new AsyncLocalStorage<CallBox | undefined>();
-/** The call whose handler is on the stack, if it runs outside AsyncLocalStorage. */
+const storage = contextVariable<CallBox | undefined>();
+/** The call whose handler is on the stack, if it runs outside the async context. */
 let onStack: ParentCall | undefined;
 let callsAreMade = false;
 
@@ -75,7 +72,7 @@ export function serveWithin<T extends ParentCall>(
 ): void {
   if (!lasting && !callsAreMade) return serveOnStack(call, serve);
   const box: CallBox = { call };
-  storage.run(box, serve, call);
+  storage.run(box, () => serve(call));
   if (call.finished) box.call = undefined;
 }
 

@@ -462,7 +462,7 @@ export class PlainDecoder {
     const bytes = this.#bytes;
     const start = this.#skip(length);
     if (length < minPlatformLength) return textOf(bytes, start, length);
-    return readAscii(new Uint8Array(bytes.buffer, bytes.byteOffset + start, length)) ??
+    return readAscii(bytes, start, length) ??
       textOf(bytes, start, length);
   }
 
