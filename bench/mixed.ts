@@ -43,7 +43,7 @@ async function startClients(
 ): Promise<Clients> {
   const previousRoot = `${stack.use(await tempFolder()).path}/`;
   await unpackInto(previousRoot, previousRelease);
-  for (const path of [programPath, "bench/programs/mixed_load.ts"]) {
+  for (const path of [programPath, "bench/programs/mixed_load.ts", "bench/lib/work_counter.ts"]) {
     await Deno.copyFile(rootPath + path, previousRoot + path);
   }
   const start = async (root: string, isTuned: boolean): Promise<Program> =>

@@ -4,6 +4,7 @@
  *     deno run -A bench/release_rates.ts [--seconds 3] [--rounds 10] [--json]
  *
  * Each release has three nodes in one process, so the rates show CPU time, not a cluster's capacity.
+ * The rounds are spread over several pairs of processes, since each is compiled differently.
  */
 import { pathToFileURL } from "node:url";
 import { rootPath, tempFolder } from "../tests/harness/processes.ts";
@@ -19,6 +20,8 @@ import { runBenches } from "./lib/run.ts";
 const programPath = "bench/programs/release_rates.ts";
 const ids = ["a", "b", "c"];
 const inFlight = 128;
+const pairs = 3;
+const kinds = ["calls", "updates", "jobs", "runs"];
 
 async function start(stack: AsyncDisposableStack, root: string): Promise<Program> {
   const { stateDir } = stack.use(await makeCluster(ids.map((id) => ({ id, type: "sclerotia" }))));
@@ -31,22 +34,27 @@ export async function benchReleaseRates({ seconds, rounds }: BenchOptions): Prom
   const previousRoot = `${stack.use(await tempFolder()).path}/`;
   await unpackInto(previousRoot, previousRelease);
   await Deno.copyFile(rootPath + programPath, previousRoot + programPath);
-  const current = await start(stack, rootPath);
-  const previous = await start(stack, previousRoot);
-  const rows: Report["rows"][number][] = [];
-  for (const what of ["calls", "updates", "jobs", "runs"]) {
-    const rateOf = (program: Program) => async () =>
-      (await program.ask<Round>("load", { what, inFlight, ms: 1000 * seconds })).perSecond;
-    const sides = { ours: rateOf(current), before: rateOf(previous) };
-    await alternate(3, sides);
-    const { ours, before } = await alternate(rounds, sides);
-    rows.push({
-      what,
-      ours: median(ours),
-      before: median(before),
-      times: medianRatio(ours, before),
-    });
+  const samples = kinds.map((what) => ({ what, ours: [] as number[], before: [] as number[] }));
+  for (let pair = 0; pair < pairs; pair++) {
+    await using programs = new AsyncDisposableStack();
+    const current = await start(programs, rootPath);
+    const previous = await start(programs, previousRoot);
+    for (const { what, ours, before } of samples) {
+      const rateOf = (program: Program) => async () =>
+        (await program.ask<Round>("load", { what, inFlight, ms: 1000 * seconds })).perSecond;
+      const sides = { ours: rateOf(current), before: rateOf(previous) };
+      await alternate(3, sides);
+      const rates = await alternate(Math.ceil(rounds / pairs), sides);
+      ours.push(...rates.ours);
+      before.push(...rates.before);
+    }
   }
+  const rows = samples.map(({ what, ours, before }) => ({
+    what,
+    ours: median(ours),
+    before: median(before),
+    times: medianRatio(ours, before),
+  }));
   return {
     bench: "release_rates",
     what: `operations per second with ${inFlight} in flight, beside release ${previousRelease}`,

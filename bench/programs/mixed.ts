@@ -3,6 +3,7 @@ import { z } from "zod";
 import { defineService, defineSession, type Node } from "../../mod.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { type Commands, programArgument, serveCommands } from "../lib/program.ts";
+import { countWork } from "../lib/work_counter.ts";
 import {
   fieldCount,
   mixedCommands,
@@ -13,7 +14,10 @@ import {
 } from "./mixed_load.ts";
 import { settled, startNode } from "./sessions.ts";
 
-const { records, isTuned } = programArgument<{ records: number; isTuned: boolean }>();
+const { records, isTuned, isCounted } = programArgument<
+  { records: number; isTuned: boolean; isCounted?: boolean }
+>();
+const counts = isCounted && await countWork();
 const state = z.object({ owner: z.int(), at: z.int(), fields: z.array(z.string()) });
 const record = defineSession("record", {
   version: 1,
@@ -68,4 +72,8 @@ await using node = await startNode({
 });
 const isHost = node.self.type === "sclerotia";
 if (isHost) host(node);
-await serveCommands("", { cpu: cpuUs, ...!isHost && clientCommands(node) });
+await serveCommands("", {
+  cpu: cpuUs,
+  ...counts && { counts },
+  ...!isHost && clientCommands(node),
+});

@@ -63,7 +63,7 @@ export function mixedCommands(
     if ((await store.page(below(owners))).length !== pageSize) throw new Error("a short page");
     done();
   };
-  const starts = { A: mix(0.5), B: mix(0.05), C: mix(0), page, ...further };
+  const starts = { A: mix(0.5), B: mix(0.05), C: mix(0), update: mix(1), page, ...further };
   let filled = 0;
   return {
     /** Stores some more records. Returns true once all are there. */
