@@ -27,7 +27,7 @@ import type { vmRoutes } from "./memory/machines/vm/routes.ts";
 import type { memoryRoutes } from "./memory/replication/views.ts";
 import type { clusterRoutes } from "./operations/admin/cluster.ts";
 import type { eventsRoute } from "./operations/admin/events.ts";
-import type { maintenanceRoutes } from "./operations/admin/maintenance/plugin.ts";
+import type { maintenanceRoutes } from "./operations/admin/maintenance/node_maintenance.ts";
 import type { rollingRestartRoutes } from "./operations/admin/maintenance/rolling_restart_routes.ts";
 import type { pageRoutes } from "./operations/admin/pages.ts";
 import type { routes } from "./operations/admin/routes.ts";

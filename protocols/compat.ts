@@ -3,13 +3,6 @@
  * the names from here. Deprecated members that need a class's private state stay in that class.
  * Some plain aliases are in their entry point's mod.ts, which then need not load this file.
  */
-import {
-  ReceiveChannel,
-  SendChannel,
-  type SendChannelHandler,
-  type SendChannelOptions,
-  type SenderChannels,
-} from "./delivery/delivery.ts";
 import type { MessageFields } from "./frame/prefix.ts";
 import type { ResetCode } from "./frame/types.ts";
 import type { HealthStatus } from "./health.ts";
@@ -17,49 +10,6 @@ import { StreamMap as InternalStreamMap } from "./link/exchanges.ts";
 import type { Liveness } from "./link/liveness.ts";
 import type { Streams } from "./link/streams.ts";
 import type { LinkHandler, LinkLimits } from "./link/types.ts";
-
-/**
- * The receiving side of one channel.
- * @deprecated Use {@linkcode ReceiveChannel}.
- */
-export const ReceiveLane: typeof ReceiveChannel = ReceiveChannel;
-/**
- * The receiving side of one channel.
- * @deprecated Use {@linkcode ReceiveChannel}.
- */
-export type ReceiveLane = ReceiveChannel;
-
-/**
- * The sending side of one channel.
- * @deprecated Use {@linkcode SendChannel}.
- */
-export const SendLane: typeof SendChannel = SendChannel;
-/**
- * The sending side of one channel.
- * @deprecated Use {@linkcode SendChannel}.
- */
-export type SendLane<T> = SendChannel<T>;
-
-/**
- * Receives the outcome of each message.
- * @deprecated Use {@linkcode SendChannelHandler}.
- */
-export type SendLaneHandler<T> = SendChannelHandler<T>;
-
-/**
- * The limits and timeouts of a channel.
- * @deprecated Use {@linkcode SendChannelOptions}.
- */
-export type SendLaneOptions = SendChannelOptions;
-
-/**
- * The channels of one sender in one epoch.
- * @deprecated Use {@linkcode SenderChannels}.
- */
-export interface SenderLanes extends Omit<SenderChannels, "channels"> {
-  /** The channels, indexed by lane number. */
-  readonly lanes: (ReceiveChannel | undefined)[];
-}
 
 /**
  * The health of a link.

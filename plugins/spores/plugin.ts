@@ -14,11 +14,12 @@ import {
 } from "../../core/contracts/spores.ts";
 import { store } from "../../core/contracts/store.ts";
 import { healthSources, metricsSources } from "../../core/contracts/telemetry.ts";
+import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { duration } from "../../core/kernel/config.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { Divergence } from "./divergence.ts";
-import { SporePersistence } from "./persistence.ts";
+import type { SporePersistence } from "./persistence.ts";
 import { NodeSpores } from "./spores.ts";
 import { LatentTables } from "../shared/stores/latent_tables.ts";
 import { type RawQueryInput, typedGroup, typedRoute } from "../shared/http/router.ts";
@@ -50,6 +51,8 @@ export function sporeRoutes(
   ]);
 }
 
+const persistenceModule = lazyModule(() => import("./persistence.ts"));
+
 const plugin: Plugin<Spores> = definePlugin({
   name: "spores",
   summary:
@@ -74,8 +77,9 @@ const plugin: Plugin<Spores> = definePlugin({
         "Maximum clock skew. A spore dated further in the future is not accepted until later.",
       ),
   }).meta({ "x-remote": ["maxRecords", "maxBytes", "ttl", "maxSkew"] }),
-  setup(scope): Spores {
+  async setup(scope): Promise<Spores> {
     const { host, own, contribute, needs: { identity, policy, stores, exchanges } } = scope;
+    const disk = identity.self.type === "hyphae" ? undefined : await persistenceModule();
     scope.onReconfigure(() => true);
     const config = () => {
       const { maxRecords, maxBytes, ttl, maxSkew } = scope.config;
@@ -87,8 +91,8 @@ const plugin: Plugin<Spores> = definePlugin({
     contribute(healthSources, () => divergence.health(scope.config.maxSkew));
     let persistence: SporePersistence | undefined;
     own(stores.each((store) => {
-      if (identity.self.type === "hyphae") return;
-      persistence = new SporePersistence(host, node, store);
+      if (disk === undefined) return;
+      persistence = new disk.SporePersistence(host, node, store);
       node.loaded = persistence.loaded;
       return persistence;
     }));

@@ -49,11 +49,12 @@ import {
   asListenError,
   checkRebind,
 } from "../shared/network/listening.ts";
+import { lazyModule } from "../shared/node/lazy_module.ts";
 import { PeerTrust } from "./tls/authenticate.ts";
 import { overTcp, TlsConnection, type Underlay } from "./tls/connection.ts";
 import { makeContext, protocolName, type TlsContext } from "./tls/context.ts";
 import { dialTls } from "./tls/dial.ts";
-import { TlsListener } from "./tls/listener.ts";
+import type { TlsListener } from "./tls/listener.ts";
 import { CredentialSource } from "./tls/credential_source.ts";
 import { credentialHider } from "../shared/certificates/private_files.ts";
 import { settingsChecks } from "../shared/node/settings_checks.ts";
@@ -93,6 +94,8 @@ const config = z.strictObject({
   message: "false lets any client impersonate any node: also set insecure: true to allow that",
 });
 type Config = z.output<typeof config>;
+
+const listenerModule = lazyModule(() => import("./tls/listener.ts"));
 
 /** The TLS transport plugin. */
 const tlsTransport: Plugin<Transport> = definePlugin({
@@ -198,6 +201,7 @@ class TlsTransport implements Transport, AsyncDisposable {
   /** Starts listening. @throws {MycnetError} `address_in_use`, `address_invalid`. */
   async listen(bindAddress: string, handshakeTimeoutMs: () => number): Promise<void> {
     const { host, port } = parseHostPort(bindAddress, "bindAddress");
+    const { TlsListener } = await listenerModule();
     this.#listener = new TlsListener({
       host: this.#host,
       context: this.#context,

@@ -299,3 +299,9 @@ export function nameFault(name: unknown, path: string): string | undefined {
   if (name.isWellFormed() && !name.startsWith("\ufeff")) return undefined;
   return `${path}: contains a lone surrogate, or starts with a byte order mark`;
 }
+
+/**
+ * The entry that only a recovery writes. Its revision is above all earlier ones, so a transaction
+ * that compares it succeeds only if no recovery lost data in between.
+ */
+export const recoveryMark = { table: "recovery", key: "latest" } as const;

@@ -6,6 +6,7 @@
  * version, the revision and the number of sessions; the sessions follow, and then the entries.
  */
 import { CodecError, decode, encode } from "../codec/mod.ts";
+import { recoveryMark } from "./commands.ts";
 import { restoreFloor } from "./floor.ts";
 import { formerSession } from "./leases.ts";
 import type { CoordinationSnapshot, TableEntry } from "./state.ts";
@@ -120,12 +121,6 @@ function readSession([id, owner, ttlMs, answered, outcomes]: any[]) {
  * The revisions that a recovery skips: more than the lost majority can have used since this state.
  */
 const skippedRevisions = 2 ** 32;
-
-/**
- * The entry that only a recovery writes. Its revision is above all earlier ones, so a transaction
- * that compares it succeeds only if no recovery lost data in between.
- */
-export const recoveryMark = { table: "recovery", key: "latest" } as const;
 
 /**
  * Builds the snapshot from which a group restarts after quorum loss or from a backup. It keeps the

@@ -9,4 +9,4 @@ export {
   SendLane,
   type SendLaneHandler,
   type SendLaneOptions,
-} from "../compat.ts";
+} from "./compat.ts";

@@ -27,9 +27,6 @@ import { isNodeId, isNodeType, isRecord, isText, type NodeType } from "../identi
 import { encodeUtf8 } from "../utf8.ts";
 import { isBytes, tokenLimits } from "./token.ts";
 
-/** The ALPN name of the join protocol (RFC 7301). */
-export const joinProtocol = "mycnet-join";
-
 /** Limits of join messages. */
 export const joinLimits = {
   /** The largest payload of a frame, in bytes: a few certificates. */

@@ -109,3 +109,6 @@ export function parseToken(text: string): JoinToken {
 export function isBytes(value: unknown, length: number): value is Uint8Array<ArrayBuffer> {
   return value instanceof Uint8Array && value.length === length;
 }
+
+/** The ALPN name of the join protocol (RFC 7301). */
+export const joinProtocol = "mycnet-join";

@@ -10,6 +10,7 @@ export * from "./copy.ts";
 export * from "./entries.ts";
 export { type ShardHost, withFailureDomains } from "./failure_domains.ts";
 export * from "./hold_down.ts";
+export * from "./keys.ts";
 export * from "./messages.ts";
 export * from "./placement.ts";
 export * from "./primary.ts";

@@ -81,11 +81,6 @@ export interface PlacementView {
   stateOf(node: string): HostState;
 }
 
-/** Returns the shard of a key. Stored data depends on this function, so it must never change. */
-export function shardOfKey(key: string, shards: number): number {
-  return hashText(key) % shards;
-}
-
 /** Orders hosts by their preference for a shard. Adding a host moves only its share of shards. */
 export function rankHosts(hosts: readonly ShardHost[], log: string, shard: number): ShardHost[] {
   const own = hashText(`${log}/${shard}`);

@@ -13,15 +13,14 @@ import { type Coordination, coordination } from "../../../core/contracts/coordin
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
 import { settings } from "../../../core/contracts/node.ts";
-import { peerDown, peerHealth, type Peers, peers } from "../../../core/contracts/peers.ts";
+import { peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { store } from "../../../core/contracts/store.ts";
 import { duration, liveConfig } from "../../../core/kernel/config.ts";
+import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
-import { GroupClient } from "./raft/client.ts";
-import { followOffers } from "./raft/offers.ts";
 
 const config = z.strictObject({
   voters: z.union([z.literal(1), z.literal(3), z.literal(5), z.literal(7)]).optional()
@@ -44,6 +43,17 @@ const needs = { identity, policy, messenger, peers, services, settings, store: m
 /** The scope of this plugin, for its parts. */
 export type RaftScope = Scope<z.output<typeof config>, typeof needs>;
 
+const methods: MethodKinds<Omit<Coordination, "id" | "supportsRanges">> = {
+  commit: "promise",
+  lease: "promise",
+  read: "promise",
+  readTables: "promise",
+  raiseRevision: "promise",
+  status: "promise",
+  watch: "watch",
+};
+
+const callerModule = lazyModule(() => import("./raft/caller.ts"));
 const fullNodeModule = lazyModule(() => import("./raft/full_node.ts"));
 const routesModule = lazyModule(() => import("./routes.ts"));
 
@@ -55,33 +65,27 @@ const plugin: Plugin<Coordination> = definePlugin({
   needs,
   config: config.meta({ "x-remote": ["voters", "bootstrap", "found", "replaceAfter"] }),
   async setup(scope) {
-    const { id, needs, host, own, contribute } = scope;
+    const { id, needs, contribute } = scope;
     const config = liveConfig(scope);
-    const { identity, peers, services, store } = needs;
-    const isLinked = (node: string) => peers.link(node) !== undefined;
-    // `link` returns no unhealthy link, so the node answers.
-    const hears = (node: string) => node === identity.self.id || isLinked(node);
-    const connect: Peers["connect"] = (node, options) => peers.connect(node, options);
-    const node = identity.self.id;
-    const datacenterOf = (it: string) => (it === node ? identity.self : peers.get(it))?.datacenter;
-    const client = own(
-      new GroupClient({ id, host, services, node, hears, isLinked, connect, datacenterOf }),
+    const { identity, store } = needs;
+    const part = await deferOnClient(
+      scope,
+      identity.self,
+      callerModule,
+      (it) => it.startCaller(scope),
     );
-    own(host.on(peerDown, ({ peer }) => {
-      if (peer.type === "sclerotia") client.disconnected(peer.id);
-    }));
-    // The supervisor reports this node's own offer.
-    own(followOffers(host, services, (id, offers) => id === node || client.offered(id, offers)));
-    own(host.on(peerHealth, ({ peer, vitals }) => {
-      if (peer.type === "sclerotia" && vitals.health === "unhealthy") client.lost(peer.id);
-    }));
+    const engine: Coordination = part.current?.client ?? {
+      id,
+      supportsRanges: true,
+      ...deferMethods(part, methods, (it) => it.client),
+    };
     await deferOnClient(scope, identity.self, routesModule, (it) => {
-      contribute(adminRoutes, it.coordinationRoutes(scope, client));
+      contribute(adminRoutes, it.coordinationRoutes(scope, engine));
     });
-    contribute(servedStoreEngines, { tier: "primary", engine: client, signal: scope.signal });
-    if (identity.self.type !== "sclerotia" || store === undefined) return client;
-    await (await fullNodeModule()).startFullNode(scope, { config, client, store, hears });
-    return client;
+    contribute(servedStoreEngines, { tier: "primary", engine, signal: scope.signal });
+    if (identity.self.type !== "sclerotia" || store === undefined) return engine;
+    await (await fullNodeModule()).startFullNode(scope, { ...await part.get(), config, store });
+    return engine;
   },
 });
 export default plugin;

@@ -7,7 +7,7 @@
  * invitations/join_server.ts accepts the joining machines.
  */
 import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols/identity";
-import { formatToken, tokenLimits } from "@mycnet/protocols/joining";
+import { formatToken, tokenLimits } from "@mycnet/protocols/joining/token";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";

@@ -52,7 +52,7 @@ import {
   healthMetrics,
   type NetworkMeasures,
 } from "./metrics.ts";
-import { Paths } from "./paths/paths.ts";
+import { type PathManagers, Paths } from "./paths/paths.ts";
 import { freeSlot, LinkPool, type Peer } from "./peer.ts";
 import { PeerView } from "./peer_view.ts";
 import { RemovedSeeds } from "./removed_seeds.ts";
@@ -114,7 +114,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   readonly #errors = new ErrorCounts();
 
   /** Dials nothing until it gets a hint or a `connect` call. */
-  constructor(setup: NodePeersSetup) {
+  constructor(setup: NodePeersSetup & { readonly pathManagers: PathManagers }) {
     this.#setup = setup;
     const { host, self, config } = setup;
     const { signal } = this.#stop;
@@ -122,7 +122,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     const { transports, interfaces = () => [] } = setup;
     const listed = () => config.paths.addresses;
     this.#advertiser = new AddressAdvertiser({ host, transports, interfaces, listed });
-    this.#paths = this.#createPaths();
+    this.#paths = this.#createPaths(setup.pathManagers);
     this.#book = new AddressBook(() => config.maxHints);
     this.#table = new PeerTable({
       host,
@@ -527,7 +527,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     return this.close("shutting_down", "the node is stopping");
   }
 
-  #createPaths(): Paths {
+  #createPaths(managers: PathManagers): Paths {
     const setup = this.#setup;
     return new Paths({
       host: setup.host,
@@ -554,7 +554,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       grow: (peer) => void (this.#stop.signal.aborted || this.#pool.grow(peer)),
       proofs: () => this.#connections.proofs(),
       refusal: (...check) => this.#connections.refusal(...check),
-    });
+    }, managers);
   }
 
   /** Waits until a node id is known. @throws `unknown_peer` on timeout. */

@@ -32,9 +32,18 @@ import {
 import { networkFault, transport } from "../../../core/contracts/transport.ts";
 import { liveConfig } from "../../../core/kernel/config.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
+import {
+  definePlugin,
+  live,
+  maybe,
+  type Needs,
+  type Plugin,
+  type Scope,
+} from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
+import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
@@ -45,6 +54,8 @@ import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
 import type { LocalAddress } from "./address_advertiser.ts";
+
+const pathsModule = lazyModule(() => import("./paths/managers.ts"));
 
 /** The plugin that manages links to other nodes over all running transports. */
 const plugin: Plugin<Peers> = definePlugin({
@@ -97,7 +108,7 @@ const plugin: Plugin<Peers> = definePlugin({
     ],
   }),
   permissions: () => ({ sys: ["networkInterfaces"] }),
-  setup(scope): Peers | Promise<Peers> {
+  async setup(scope): Promise<Peers> {
     const { host } = scope;
     const config = liveConfig(scope);
     const { settings, identity, databases, transports, sources, states, gossips } = scope.needs;
@@ -111,6 +122,7 @@ const plugin: Plugin<Peers> = definePlugin({
     checkTransports();
     scope.own(host.on(settingsChanged, checkTransports));
     const node = new NodePeers({
+      pathManagers: await deferOnClient(scope, self, pathsModule, (it) => it),
       host,
       self,
       config,
@@ -162,12 +174,7 @@ const plugin: Plugin<Peers> = definePlugin({
           )
           : node.close("restarting", "the node is reloading its configuration"),
     });
-    scope.own(host.on(memberEvent, ({ type, member }) => {
-      if (type === "reaped" && member.state === "left") node.forget(member.id);
-    }));
-    scope.own(host.on(peerDown, ({ peer }) => {
-      if (isTemporary(peer)) node.forget(peer.id);
-    }));
+    forgetDeparted(scope, node);
     const isOut = () => {
       const { removals } = identity;
       return removals.revision > 0 && removals.isRemoved(ownNames(identity)[0]!);
@@ -411,4 +418,17 @@ class Announcement {
       });
     }
   }
+}
+
+/** Forgets the peers that will not return. */
+function forgetDeparted(
+  { host, own }: Pick<Scope<unknown, Needs>, "host" | "own">,
+  node: NodePeers,
+): void {
+  own(host.on(memberEvent, ({ type, member }) => {
+    if (type === "reaped" && member.state === "left") node.forget(member.id);
+  }));
+  own(host.on(peerDown, ({ peer }) => {
+    if (isTemporary(peer)) node.forget(peer.id);
+  }));
 }

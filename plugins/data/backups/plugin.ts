@@ -35,7 +35,7 @@ import { keyPaths, s3Config, s3Permissions } from "../../shared/backup/s3/config
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
 import { restoreComparisons } from "../../shared/backup/partial_restores.ts";
 import { sessionShards } from "../../shared/backup/shard_requests.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { OpenedStores } from "./opened_stores.ts";
@@ -96,6 +96,7 @@ const needs = {
   logs: live(replicationLog),
   shards: live(sessionShards),
   audits: live(auditLogs),
+  commitParts: live(commitParts),
   receivers: live(outboxReceivers),
   comparisons: live(restoreComparisons),
 };
@@ -139,6 +140,7 @@ const plugin: Plugin<Backups> = definePlugin({
       needs.settings,
       serverModule,
       (it) => it.startServer(scope, dependencies),
+      () => startAll(needs.commitParts),
     );
     async function* take(options: BackupOptions): AsyncGenerator<Uint8Array> {
       yield* (await server.get()).take(options);

@@ -20,10 +20,10 @@ import { textOf } from "@mycnet/protocols/text";
 import type { Coordination, Lease } from "../../../core/contracts/coordination.ts";
 import { tookOver } from "../../../core/contracts/failover.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
+import { parseJob } from "./arguments.ts";
 import { callHandler } from "./handler.ts";
 import type { CronContext, CronJob, CronOptions, CronRun } from "../../../core/contracts/cron.ts";
 import type { HandlerLog } from "../../../core/contracts/services.ts";
@@ -41,10 +41,9 @@ import {
   requestKey,
   type RunRequest,
 } from "../../shared/coordination/cron_requests.ts";
-import { Schedule } from "./schedule.ts";
+import type { Schedule } from "./schedule.ts";
 import { type JobEntries, watchJob } from "./watch.ts";
 import { untilEnd } from "../../shared/coordination/ending.ts";
-import { checkName } from "../../shared/coordination/locks.ts";
 import {
   isolationOf,
   lossLimits,
@@ -85,7 +84,6 @@ export function runCron(
   options: CronOptions,
   handler: (context: CronContext & HandlerLog) => unknown,
 ): CronJob {
-  checkName(name);
   return new Job(setup, name, pattern, options, handler);
 }
 
@@ -151,12 +149,9 @@ class Job implements CronJob, MonitoredJob {
     this.#pattern = pattern;
     this.#options = options;
     this.#handler = handler;
-    this.#schedule = new Schedule(pattern, this.#timeZone);
-    const { timeout } = options;
-    this.#timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, "timeout");
-    if (this.#timeoutMs === 0) {
-      throw new MycnetError("invalid_argument", "timeout: must be above 0; omit it for no limit");
-    }
+    const { schedule, timeoutMs } = parseJob(name, pattern, options);
+    this.#schedule = schedule;
+    this.#timeoutMs = timeoutMs;
     const { host, engine, monitor = new JobMonitor() } = setup;
     this.#monitor = monitor;
     this.#subscriptions.use(watchJob(host, engine, name, (...news) => this.#update(...news)));

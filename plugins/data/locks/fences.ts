@@ -6,7 +6,7 @@
  * The receiver remembers each affinity's highest epoch and rejects lower ones. It verifies a new
  * epoch with the cluster, because it may have forgotten a higher one and a sender can invent one.
  */
-import { isLockTable } from "@mycnet/protocols/coordination";
+import { isLockTable } from "@mycnet/protocols/coordination/commands";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { CallError } from "../../../core/kit/failure.ts";
 import type { FenceFields } from "../../../core/contracts/locks.ts";

@@ -1,24 +1,44 @@
 /** The `mycnet.locks` plugin: locks, leader elections and the check of fencing tokens. */
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
-import { type Locks, locks } from "../../../core/contracts/locks.ts";
+import { type Candidacy, type Locks, locks } from "../../../core/contracts/locks.ts";
+import { settings } from "../../../core/contracts/node.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { joinElection } from "../../shared/coordination/elections.ts";
-import { takeLock } from "../../shared/coordination/locks.ts";
+import { checkName } from "../../shared/coordination/names.ts";
+import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { Fences } from "./fences.ts";
 
-/** Its only dependency is weak, so the tokens that it has seen outlive every reload. */
+const contendingModule = lazyModule(() => import("./contending.ts"));
+
+/** Its dependencies are weak, so the tokens that it has seen outlive every reload. */
 const plugin: Plugin<Locks> = definePlugin({
   name: "mycnet.locks",
   summary: "Locks, leader elections and fencing tokens, on any coordination plugin.",
   provides: locks,
-  needs: { engines: live(coordination) },
+  needs: { engines: live(coordination), settings: live(settings) },
   config: z.strictObject({}).meta({ "x-remote": [] }),
-  setup({ host, needs }): Locks {
+  async setup(scope): Promise<Locks> {
+    const { host, needs } = scope;
+    const [node] = needs.settings;
+    const part = await deferOnClient(scope, node, contendingModule, (it) => it);
     const fences = new Fences(() => [...needs.engines][0]);
     return {
-      lock: (contender, name, options) => takeLock({ ...contender, host }, name, options),
-      elect: (contender, name, run) => joinElection({ ...contender, host }, name, run),
+      lock: (contender, name, options) =>
+        part.use((it) => it.takeLock({ ...contender, host }, name, options)),
+      elect(contender, name, run) {
+        checkName(name);
+        let candidacy: Candidacy | undefined;
+        const registration = part.register((it) =>
+          candidacy = it.joinElection({ ...contender, host }, name, run)
+        );
+        return {
+          get elected() {
+            return candidacy?.elected ?? false;
+          },
+          [Symbol.asyncDispose]: () => registration[Symbol.asyncDispose](),
+        };
+      },
       admit: (fields) => fences.admit(fields),
     };
   },

@@ -9,7 +9,7 @@ import type {
 } from "../../../core/contracts/queues.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { checkQueue, durationIn } from "../../../core/kit/define_queue.ts";
+import { durationIn } from "../../../core/kit/define_queue.ts";
 import { inputError } from "../../../core/kit/define_service.ts";
 import {
   invalidOption,
@@ -45,7 +45,6 @@ function checked<T>(method: string, name: string, value: T, rule: OptionRule = j
 
 /** Returns a new client. */
 export function queueClient(connection: Connection, definition: QueueDefinition): QueueClient {
-  checkQueue("queue", definition);
   const { name } = definition;
   const adder = new Adder(connection, name, settingsOf(definition));
   const results = new Results(connection, name);

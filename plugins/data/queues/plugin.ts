@@ -20,22 +20,16 @@ import { sessions } from "../../../core/contracts/sessions.ts";
 import { tracer } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { checkQueue } from "../../../core/kit/define_queue.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
+import { commitParts, deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { memoryShortages } from "../../shared/node/memory_shortage.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
-import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
-import { queueClient } from "./client.ts";
-import { Connection } from "./connection.ts";
-import { PublishedQueues } from "./published_queues.ts";
-import { jobReceiver } from "./receiver.ts";
-import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
-import { watchedJobsOf } from "./watched_jobs.ts";
 import { checkWork } from "./check_work.ts";
 
 const needs = {
@@ -56,6 +50,25 @@ const needs = {
 /** The scope of this plugin, for its parts. */
 export type QueuesScope = Scope<unknown, typeof needs>;
 
+const clientMethods: MethodKinds<QueueClient> = {
+  add: "promise",
+  addMany: "promise",
+  result: "promise",
+  get: "promise",
+  status: "promise",
+  retry: "promise",
+  cancel: "promise",
+  delete: "promise",
+  retryMany: "promise",
+  cancelMany: "promise",
+  deleteMany: "promise",
+  destroy: "promise",
+  pause: "promise",
+  resume: "promise",
+  list: "iterator",
+};
+
+const callerModule = lazyModule(() => import("./caller.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Stores and runs background jobs. */
@@ -66,39 +79,49 @@ const plugin: Plugin<Queues> = definePlugin({
   needs,
   config: z.strictObject({}).meta({ "x-remote": [] }),
   async setup(scope): Promise<Queues> {
-    const { host, needs, signal, own, contribute } = scope;
-    const connection = own(new Connection(host, needs, signal));
-    const clients = new WeakMap<QueueDefinition, QueueClient>();
-    const clientOf = (definition: QueueDefinition): QueueClient =>
-      clients.get(definition) ??
-        clients.getOrInsert(definition, queueClient(connection, definition));
+    const { host, needs, own, contribute } = scope;
     const draining = new AbortController();
-    const published = new PublishedQueues(needs.services, connection, clientOf, draining.signal);
+    const caller = await deferOnClient(
+      scope,
+      needs.identity.self,
+      callerModule,
+      (it) => it.startCaller(scope, draining.signal),
+    );
+    const clients = new WeakMap<QueueDefinition, QueueClient>();
+    const newClient = (definition: QueueDefinition): QueueClient => {
+      checkQueue("queue", definition);
+      return deferMethods(caller, clientMethods, (it) => it.clientOf(definition));
+    };
     const server = await deferOnClient(
       scope,
       needs.identity.self,
       serverModule,
-      (it) => it.startServer(scope, connection, published, draining.signal),
+      (it, { connection, published }) =>
+        it.startServer(scope, connection, published, draining.signal),
+      () => caller.get(),
     );
     const drain = async (limitMs: number): Promise<void> => {
       draining.abort();
       const untilMs = host.now() + limitMs;
       await server.current?.drain(limitMs);
-      await connection.drain(Math.max(0, untilMs - host.now()));
+      if (caller.hasWaitingCalls) await caller.flushed();
+      await caller.current?.connection.drain(Math.max(0, untilMs - host.now()));
     };
-    own(connection.tracing.follow(needs.tracers));
     own({ [Symbol.asyncDispose]: () => drain(0) });
     contribute(holders, {
       holdings: () => [],
       handOver: ({ operation, workMs }) => operation === "leave" ? undefined : drain(workMs),
     });
-    contribute(runningWork, () => connection.isAdding);
-    contribute(watchedJobs, watchedJobsOf(connection));
-    contribute(outboxReceivers, jobReceiver(connection));
+    contribute(
+      runningWork,
+      () => caller.hasWaitingCalls || caller.current?.connection.isAdding === true,
+    );
+    contribute(commitParts, () => caller.get());
     contribute(reloadGuards, { uses: [sessions, upgrade] });
-    contribute(unpublishedQueues, (name: string) => published.lacks(name));
     return {
-      queue: (definition) => clientOf(definition) as never,
+      queue: (definition) =>
+        (clients.get(definition) ??
+          clients.getOrInsert(definition, newClient(definition))) as never,
       work(definition, handler, options = {}) {
         checkWork(definition, handler, options);
         return server.register((it) => it.work(definition, handler, options));

@@ -9,8 +9,8 @@ import {
 } from "@mycnet/protocols/replication";
 import type { Exchange, PeerLink, Peers } from "../../../core/contracts/peers.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { HostLinks } from "./host_links.ts";
 
 /** The frame type of a batch of shard messages. Its route names the log's generation, unless it is a host batch. */
 export const batchType: number = messageTypes["shards.batch"];
@@ -18,23 +18,16 @@ export const batchType: number = messageTypes["shards.batch"];
 const batchBytes = 512 * 1024;
 
 /** Sends on the links that exist, and dials in the background. */
-export class Channel {
+export class Channel extends HostLinks {
   readonly #peers: Peers;
-  readonly #signal: AbortSignal;
   readonly #log: RateLimitedLogger;
-  readonly #dialling = new Set<string>();
   /** The messages for each node's next host batch. A cleared map would keep them alive: see `ChurnMap`. */
   #queued = new Map<string, { readonly logs: LogMessages[]; bytes: number }>();
 
   constructor(host: Host, peers: Peers, signal: AbortSignal) {
+    super(peers, signal);
     this.#peers = peers;
-    this.#signal = signal;
     this.#log = new RateLimitedLogger(host);
-  }
-
-  /** True if there is a usable link to the node. */
-  isLinked(node: string): boolean {
-    return this.#peers.link(node) !== undefined;
   }
 
   /** Returns the linked nodes that could host logs. */
@@ -50,14 +43,6 @@ export class Channel {
   /** Returns the smoothed round-trip time to a node in ms, once it is measured. */
   roundTripMs(node: string): number | undefined {
     return this.#peers.link(node)?.info.roundTripMs;
-  }
-
-  /** Dials a node, unless that is in progress. */
-  dial(node: string): void {
-    if (this.#dialling.has(node) || this.#signal.aborted) return;
-    this.#dialling.add(node);
-    const done = () => void this.#dialling.delete(node);
-    withoutCallContext(() => this.#peers.connect(node, { signal: this.#signal })).then(done, done);
   }
 
   /** Sends a message. Without a link it is dropped, and the node is dialled. */

@@ -5,7 +5,7 @@ import type { MetricFamily, MetricSample } from "../../../core/contracts/telemet
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { Channel } from "./channel.ts";
+import { HostLinks } from "./host_links.ts";
 import { Reachability } from "./reachability.ts";
 import { RecordWriter } from "./record_writer.ts";
 import { LogRecords } from "./records.ts";
@@ -25,7 +25,6 @@ export interface FollowedLogsDependencies {
 
 /** Follows the records of logs. It has no periodic work until it is used. */
 export class FollowedLogs implements Disposable {
-  readonly channel: Channel;
   readonly #dependencies: FollowedLogsDependencies;
   readonly #stopped = new AbortController();
   readonly #records = new Map<string, LogRecords>();
@@ -36,8 +35,8 @@ export class FollowedLogs implements Disposable {
     const { host, peers, coordination, isHosted } = dependencies;
     this.#dependencies = dependencies;
     this.#writer = new RecordWriter(host, coordination, this.#stopped.signal);
-    this.channel = new Channel(host, peers, this.#stopped.signal);
-    this.#reachability = new Reachability(host, this.channel, isHosted);
+    const links = new HostLinks(peers, this.#stopped.signal);
+    this.#reachability = new Reachability(host, links, isHosted);
   }
 
   /** Describes the logs that this node only calls, and of which it reaches no host. */

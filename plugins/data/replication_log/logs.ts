@@ -30,7 +30,7 @@ import { repeatEvery } from "../../../core/kit/time.ts";
 import { anySignal } from "../../../core/kit/timeout.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import type { Disk } from "../../shared/storage/disk_reserve.ts";
-import { batchType, type Channel } from "./channel.ts";
+import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
 import { dropLog } from "./drop.ts";
 import { type EntryBudgets, entryBudgets } from "./entry_budget.ts";
@@ -113,7 +113,7 @@ export class Logs implements AsyncDisposable {
   constructor(dependencies: LogsDependencies) {
     this.#dependencies = dependencies;
     const { host, policy, peers, config, store } = dependencies;
-    const channel = this.#channel = dependencies.followed.channel;
+    const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
     const flusher = this.#flusher = new Flusher(host, () => {
       this.#storage?.shared.commit();
       channel.flush();

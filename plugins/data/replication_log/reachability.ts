@@ -1,6 +1,6 @@
 /** Notices on a caller that all hosts of a log are down, since none of them is left to report it. */
 import type { Host } from "../../../core/kernel/host.ts";
-import type { Channel } from "./channel.ts";
+import type { HostLinks } from "./host_links.ts";
 import type { LogRecords } from "./records.ts";
 
 const checkMs = 5000;
@@ -12,14 +12,14 @@ const maxDials = 3;
 /** Checks that this node has a link to some host of each log that it only calls. */
 export class Reachability implements Disposable {
   readonly #host: Host;
-  readonly #channel: Channel;
+  readonly #links: HostLinks;
   readonly #isHosted: (name: string) => boolean;
   readonly #misses = new Map<LogRecords, number>();
   #timer: Disposable | undefined;
 
-  constructor(host: Host, channel: Channel, isHosted: (name: string) => boolean) {
+  constructor(host: Host, links: HostLinks, isHosted: (name: string) => boolean) {
     this.#host = host;
-    this.#channel = channel;
+    this.#links = links;
     this.#isHosted = isHosted;
   }
 
@@ -41,7 +41,7 @@ export class Reachability implements Disposable {
 
   #isCutOff({ name, hosts }: LogRecords): boolean {
     return !this.#isHosted(name) && hosts.length > 0 &&
-      !hosts.some(({ node }) => this.#channel.isLinked(node));
+      !hosts.some(({ node }) => this.#links.isLinked(node));
   }
 
   #check(): void {
@@ -51,7 +51,7 @@ export class Reachability implements Disposable {
       if (!isCutOff) continue;
       const { hosts } = records;
       for (let at = 0; at < Math.min(misses === 0 ? 1 : maxDials, hosts.length); at++) {
-        this.#channel.dial(hosts[(misses * maxDials + at) % hosts.length].node);
+        this.#links.dial(hosts[(misses * maxDials + at) % hosts.length].node);
       }
     }
   }

@@ -7,7 +7,7 @@
  * `<log>/schemas`, which a drop deletes too.
  */
 import { decode, defined, encode } from "@mycnet/protocols/codec";
-import { recoveryMark } from "@mycnet/protocols/coordination";
+import { recoveryMark } from "@mycnet/protocols/coordination/commands";
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import type {

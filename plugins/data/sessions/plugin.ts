@@ -7,12 +7,17 @@ import { nodeControl, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
-import { type Sessions, sessions } from "../../../core/contracts/sessions.ts";
+import {
+  type SessionCollection,
+  type Sessions,
+  sessions,
+} from "../../../core/contracts/sessions.ts";
 import { databases } from "../../../core/contracts/store.ts";
-import { sessionBranches, transactions } from "../../../core/contracts/transactions.ts";
+import { transactions } from "../../../core/contracts/transactions.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
+import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { sessionShards } from "../../shared/backup/shard_requests.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
@@ -21,11 +26,9 @@ import { suspects } from "../../shared/calls/suspects.ts";
 import { QueryAdmission } from "../../shared/queries/query_admission.ts";
 import { checkHandlers } from "./check_handlers.ts";
 import { sessionClients } from "./client.ts";
-import { shardOpener } from "./data/client.ts";
-import { collectionOf } from "./collection.ts";
+import type { OpenClient } from "./data/client.ts";
 import type { AnyHandlers } from "./host/session_type.ts";
 import { IndexClient } from "./indexes/client.ts";
-import { transactionalSessions } from "./participant/branches.ts";
 
 const needs = {
   services,
@@ -40,6 +43,7 @@ const needs = {
   control: maybe(nodeControl),
   engines: live(coordination),
   audits: live(auditLogs),
+  commitParts: live(commitParts),
   receivers: live(outboxReceivers),
   transactions: live(transactions),
 };
@@ -47,6 +51,13 @@ const needs = {
 /** The scope of this plugin, for its parts. */
 export type SessionsScope = Scope<unknown, typeof needs>;
 
+const collectionMethods: MethodKinds<SessionCollection> = {
+  count: "promise",
+  bytes: "promise",
+  list: "iterator",
+};
+
+const callerModule = lazyModule(() => import("./caller.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
@@ -61,14 +72,21 @@ const plugin: Plugin<Sessions> = definePlugin({
     const { services, log, identity, policy } = needs;
     const answerLocally = async (body: Uint8Array, ended: AbortSignal): Promise<Uint8Array> =>
       await (server.current ?? await server.get()).answer(body, ended);
-    const open = shardOpener({ ...needs, host, signal, answerLocally });
+    const admission = new QueryAdmission(host);
+    const caller = await deferOnClient(
+      scope,
+      identity.self,
+      callerModule,
+      (it) => it.startCaller(scope, admission, answerLocally),
+    );
+    const open: OpenClient = (type, options) => caller.use((it) => it.open(type, options));
     const server = await deferOnClient(
       scope,
       identity.self,
       serverModule,
       (it) => it.startServer(scope, open),
+      () => startAll(needs.commitParts),
     );
-    const admission = new QueryAdmission(host);
     const indexes = new IndexClient({ host, log, open, admission, signal });
     contribute(sessionShards, open);
     contribute(
@@ -76,7 +94,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       (type, engine, options) =>
         server.register(({ hosting }) => hosting.hostEngine(type, engine, options)),
     );
-    contribute(sessionBranches, transactionalSessions({ host, services, log }));
+    contribute(commitParts, () => caller.get());
     return {
       host(definition, handlers, options) {
         if (server.current === undefined) {
@@ -88,7 +106,8 @@ const plugin: Plugin<Sessions> = definePlugin({
         );
       },
       session: sessionClients(services),
-      collection: (definition, partition) => collectionOf(open, admission, definition, partition),
+      collection: (definition, partition) =>
+        deferMethods(caller, collectionMethods, (it) => it.collection(definition, partition)),
       query: (...args) => indexes.query(...args),
     };
   },

@@ -4,7 +4,8 @@
  * A value is validated when it is written, stored as the schema's input, and parsed when it is read.
  * Each record carries the revision of its last write, for compare-and-set.
  */
-import { coordinationLimits } from "@mycnet/protocols/coordination";
+import { coordinationLimits } from "@mycnet/protocols/coordination/commands";
+import { checkName } from "../../shared/coordination/names.ts";
 import { withRanges } from "../../shared/coordination/ranges.ts";
 import type {
   CoordinationOptions,
@@ -27,7 +28,6 @@ import {
   expiryTable,
   expiryWrite,
 } from "../../shared/coordination/expiry_records.ts";
-import { checkName } from "../../shared/coordination/locks.ts";
 import type { Lock } from "../../../core/contracts/locks.ts";
 import { storeTable } from "../../shared/stores/tables.ts";
 import { StoreCodec } from "./codec.ts";

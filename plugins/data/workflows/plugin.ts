@@ -15,22 +15,23 @@ import { services } from "../../../core/contracts/services.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { tracer } from "../../../core/contracts/telemetry.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
-import { type Workflows, workflows } from "../../../core/contracts/workflows.ts";
+import {
+  type RunClient,
+  type RunCollection,
+  type Workflows,
+  workflows,
+} from "../../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { invalidOption, option, validateStrictly } from "../../../core/kit/options.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
+import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
+import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { engineHosts } from "../../shared/shards/engine.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
-import { Tracing } from "../../shared/calls/tracing.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
-import { runReceiver } from "./receiver.ts";
-import { runClient, runCollection } from "./client.ts";
-import { Connection } from "./connection.ts";
 
 const needs = {
   identity,
@@ -48,12 +49,37 @@ const needs = {
   logs: live(replicationLog),
   engines: live(coordination),
   tracers: live(tracer),
+  commitParts: live(commitParts),
   audits: live(auditLogs),
 };
 
 /** The scope of this plugin, for its parts. */
 export type WorkflowsScope = Scope<unknown, typeof needs>;
 
+const runMethods: MethodKinds<Omit<RunClient, "id">> = {
+  start: "promise",
+  result: "promise",
+  execute: "promise",
+  signal: "promise",
+  request: "promise",
+  getStatus: "promise",
+  get: "promise",
+  cancel: "promise",
+  retry: "promise",
+  skip: "promise",
+  delete: "promise",
+  subscribe: "iterator",
+};
+
+const collectionMethods: MethodKinds<RunCollection> = {
+  status: "promise",
+  retryMany: "promise",
+  cancelMany: "promise",
+  deleteMany: "promise",
+  list: "iterator",
+};
+
+const callerModule = lazyModule(() => import("./caller.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Hosts and starts durable workflows. */
@@ -64,17 +90,21 @@ const plugin: Plugin<Workflows> = definePlugin({
   needs,
   config: z.strictObject({}).meta({ "x-remote": [] }),
   async setup(scope): Promise<Workflows> {
-    const { host, needs, signal, own, contribute } = scope;
-    const connection = new Connection(host, needs, signal);
-    const tracing = new Tracing();
-    own(tracing.follow(needs.tracers));
+    const { needs, contribute } = scope;
+    const caller = await deferOnClient(
+      scope,
+      needs.identity.self,
+      callerModule,
+      (it) => it.startCaller(scope),
+    );
     const server = await deferOnClient(
       scope,
       needs.identity.self,
       serverModule,
-      (it) => it.startServer(scope, connection, tracing),
+      (it, { connection, tracing }) => it.startServer(scope, connection, tracing),
+      () => startAll(needs.commitParts).then(() => caller.get()),
     );
-    contribute(outboxReceivers, runReceiver(connection, tracing));
+    contribute(commitParts, () => caller.get());
     contribute(reloadGuards, { uses: [transactions, queues, upgrade] });
     return {
       host(definition, body, options = {}) {
@@ -90,8 +120,11 @@ const plugin: Plugin<Workflows> = definePlugin({
         }
         return server.register((it) => it.host(definition, body, options));
       },
-      run: (definition, id) => runClient(connection, definition, id) as never,
-      runs: ({ name }) => runCollection(connection, name),
+      run(definition, id) {
+        const methods = deferMethods(caller, runMethods, (it) => it.run(definition, id));
+        return Object.assign(methods, { id }) as never;
+      },
+      runs: ({ name }) => deferMethods(caller, collectionMethods, (it) => it.runs(name)),
     };
   },
 });

@@ -1,6 +1,6 @@
 /** Takes the starts and signals that sessions' handlers and transactions send. */
-import { shardOfKey } from "@mycnet/protocols/replication";
 import { decode } from "@mycnet/protocols/codec";
+import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { AnySchema } from "../../../core/contracts/services.ts";
 import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
 import { checkWorkflow } from "../../../core/kit/define_workflow.ts";

@@ -16,7 +16,8 @@ import { decodeFloor, floorRecord } from "../backup/records.ts";
 import { untilEnd } from "./ending.ts";
 import { followKey } from "./follow_key.ts";
 import type { Candidacy, Leadership, Lock } from "../../../core/contracts/locks.ts";
-import { checkName, type LockSetup, takeLock } from "./locks.ts";
+import { type LockSetup, takeLock } from "./locks.ts";
+import { checkName } from "./names.ts";
 
 /** The backoff between terms. */
 const pauses = { initial: 1000, cap: 30_000, least: 0.5 };

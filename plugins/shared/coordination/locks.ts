@@ -27,6 +27,7 @@ import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
 import type { Fence, Lock, LockOptions } from "../../../core/contracts/locks.ts";
 import { hasWaiters, waitForTurn } from "./lock_queue.ts";
 import { tryDecode } from "../encoding/decoding.ts";
+import { checkName } from "./names.ts";
 
 export interface LockSetup {
   readonly host: Host;
@@ -134,17 +135,6 @@ export async function takeLock(
     if (signal?.aborted && prefix === "lock/") warnIfOwn(host, name, table, ownLease);
     throw error;
   }
-}
-
-/**
- * Checks that the name of a lock, election, job or store fits in a table name.
- * @throws `invalid_argument`.
- */
-export function checkName(name: unknown): void {
-  if (typeof name === "string" && name.length > 0 && name.length <= 200 && name.isWellFormed()) {
-    return;
-  }
-  throw new MycnetError("invalid_argument", "name: must be a string of 1 to 200 characters");
 }
 
 /** Waits until a record is the oldest of its table. @returns undefined if it or its lease is gone. */

@@ -1,5 +1,5 @@
 /** Key and prefix ranges for an engine that only reads and watches whole tables. */
-import { inRange, selectEntries } from "@mycnet/protocols/coordination";
+import { inRange, selectEntries } from "@mycnet/protocols/coordination/ranges";
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { withMembers } from "../../../core/kernel/with_members.ts";
 

@@ -5,7 +5,7 @@
  * their group. Calls are placed as their type declares. A partitioned log places all keys by their
  * group, and its callers learn that from its records.
  */
-import { shardOfKey } from "@mycnet/protocols/replication";
+import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
 
 /** Whether a whole key selects its shard, or only its group. */

@@ -5,7 +5,7 @@
  * comparisons are local. A deletion is a tombstone (an empty spore), which keeps a returning node
  * from restoring the value.
  */
-import { inRange, selectEntries } from "@mycnet/protocols/coordination";
+import { inRange, selectEntries } from "@mycnet/protocols/coordination/ranges";
 import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
 import type {
   CoordinationOptions,

@@ -1,7 +1,7 @@
 /** The TLS configuration shared by dialling and listening. */
+import { joinProtocol } from "@mycnet/protocols/joining/token";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { X509Certificate } from "node:crypto";
-import { joinProtocol } from "@mycnet/protocols/joining";
 import { textOf } from "@mycnet/protocols/text";
 import type { Credentials } from "../../../core/contracts/identity.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";

@@ -1,8 +1,8 @@
 /** The dialling side of TLS: for links, and for a machine that joins and has no certificate yet. */
+import { joinProtocol } from "@mycnet/protocols/joining/token";
 import { connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls, createSecureContext, type SecureContext } from "node:tls";
 import type { TLSSocket } from "node:tls";
-import { joinProtocol } from "@mycnet/protocols/joining";
 import type { Connection } from "../../../core/contracts/transport.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";

@@ -73,4 +73,20 @@ export class Counters {
   failures = 0;
   /** Guaranteed messages whose sender's `ttl` passed before they were handled. */
   expired = 0;
+
+  /** Returns the counters by their metric names. */
+  metrics(): Record<string, number> {
+    return {
+      messages_acknowledged: this.acknowledged,
+      messages_retransmitted: this.retransmitted,
+      failed_sends: this.failed,
+      messages_undelivered: this.undelivered,
+      messages_duplicate: this.duplicates,
+      messages_refused: this.refused,
+      guaranteed_failures: this.failures,
+      guaranteed_expired: this.expired,
+    };
+  }
 }
+
+export const fileName = "delivery.db";

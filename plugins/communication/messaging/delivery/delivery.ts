@@ -11,7 +11,7 @@
  * outbox. The `Delivery` contract states the guarantees, and protocols/delivery implements them.
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
-import { messageClassOf } from "@mycnet/protocols/frame";
+import { messageClassOf, type MessageFields } from "@mycnet/protocols/frame";
 import { isNodeId } from "@mycnet/protocols/identity";
 import { textOf } from "@mycnet/protocols/text";
 import type { Policy } from "../../../../core/contracts/identity.ts";
@@ -44,7 +44,7 @@ import { copyOf } from "../../../../core/kit/slab.ts";
 import { CachedClock } from "../../../../core/kit/time.ts";
 import { abortedError } from "../../../../core/kit/timeout.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
-import { Counters, type DeliveryConfig } from "./config.ts";
+import { Counters, type DeliveryConfig, fileName } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";
 import { IncomingMessages, laneIndex } from "./incoming_messages.ts";
 import { OutgoingPeer } from "./outgoing.ts";
@@ -54,7 +54,7 @@ import {
   type NewMessage,
   type OutgoingMessage,
 } from "./outgoing_channel.ts";
-import { DeliveryStore, fileName } from "./store.ts";
+import { DeliveryStore } from "./store.ts";
 import { OutboxCapacity, UnknownNodeWaiters } from "./waiting.ts";
 
 /** How often the outbox is checked for messages older than `maxAge`. */
@@ -137,15 +137,15 @@ export class NodeDelivery implements Delivery, Disposable {
       receive: (message) => this.#receive(message),
     });
     const use = this.#registrations;
-    use.use(peers.acks((link, payload) => this.#notices(link, payload)));
+    use.use(peers.acks((link, payload) => this.receiveNotices(link, payload)));
     use.use(peers.handle(sequencedMessages, {
-      message: (link, fields, body, type) => this.#incoming.message(link, fields, body, type),
+      message: (link, fields, body, type) => this.receiveMessage(link, fields, body, type),
     }));
     use.use(host.on(linkUp, (link) => this.#outgoing.get(link.peer.id)?.linkUp()));
     use.use(host.on(memberEvent, ({ type, member }) => {
       if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.peerRecovered();
     }));
-    use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
+    use.use(host.on(linkDown, ({ link }) => this.linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();
   }
 
@@ -278,29 +278,12 @@ export class NodeDelivery implements Delivery, Disposable {
 
   /** Returns the counters and the queue sizes. */
   metrics(): Readonly<Record<string, number>> {
-    const {
-      acknowledged,
-      retransmitted,
-      failed,
-      undelivered,
-      duplicates,
-      refused,
-      failures,
-      expired,
-    } = this.#counters;
     let inFlight = 0;
     for (const { channels } of this.#outgoing.values()) {
       for (const { window } of channels) inFlight += window.unacknowledged;
     }
     return {
-      messages_acknowledged: acknowledged,
-      messages_retransmitted: retransmitted,
-      failed_sends: failed,
-      messages_undelivered: undelivered,
-      messages_duplicate: duplicates,
-      messages_refused: refused,
-      guaranteed_failures: failures,
-      guaranteed_expired: expired,
+      ...this.#counters.metrics(),
       dead_letters: this.#dead?.count ?? 0,
       messages_in_flight: inFlight,
       outbox_messages: this.#store?.rows.total ?? 0,
@@ -537,7 +520,13 @@ export class NodeDelivery implements Delivery, Disposable {
     }
   }
 
-  #linkDown(link: PeerLink): void {
+  /** Handles a sequenced message. */
+  receiveMessage(link: PeerLink, fields: MessageFields, body: Uint8Array, type: number): void {
+    this.#incoming.message(link, fields, body, type);
+  }
+
+  /** Forgets a link that has closed. */
+  linkDown(link: PeerLink): void {
     this.#incoming.linkDown(link);
     const { id } = link.peer;
     const peer = this.#outgoing.get(id);
@@ -548,7 +537,8 @@ export class NodeDelivery implements Delivery, Disposable {
     this.#outgoing.delete(id);
   }
 
-  #notices(link: PeerLink, payload: Uint8Array): void {
+  /** Handles the payload of a `link.ack` frame. */
+  receiveNotices(link: PeerLink, payload: Uint8Array): void {
     const notices = decodeNotices(payload);
     if (notices === undefined) {
       this.#counters.refused++;

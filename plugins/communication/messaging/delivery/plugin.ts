@@ -9,9 +9,16 @@ import { liveConfig } from "../../../../core/kernel/config.ts";
 import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
 import { suspects } from "../../../shared/calls/suspects.ts";
-import { deliveryConfig } from "./config.ts";
-import { newSenders, NodeDelivery } from "./delivery.ts";
+import { deferOnClient } from "../../../shared/node/deferred_part.ts";
+import { lazyModule } from "../../../shared/node/lazy_module.ts";
+import { Counters, deliveryConfig, fileName } from "./config.ts";
+import { DeferredDelivery } from "./deferred_delivery.ts";
+import type { NodeDelivery } from "./delivery.ts";
 import { OutboxHolder } from "./outbox_holder.ts";
+
+const gauges = ["messages_in_flight", "outbox_messages", "outbox_bytes", "dead_letters"];
+
+const deliveryModule = lazyModule(() => import("./delivery.ts"));
 
 /**
  * The plugin that retransmits messages until they are acknowledged, and delivers them once and in
@@ -38,28 +45,39 @@ const plugin: Plugin<Delivery> = definePlugin({
       "maxSenders",
     ],
   }),
-  setup(scope): Delivery {
+  async setup(scope): Promise<Delivery> {
     const { host, needs, own, contribute } = scope;
     const config = liveConfig(scope);
     const { peers, databases, identity, policy, suspects } = needs;
     const { id: self } = identity.self;
-    // Peers do not see a reload as a restart: they retransmit received messages that were not
-    // acknowledged.
-    const senders = scope.lasting("senders", newSenders);
-    const node = own(
-      new NodeDelivery({ host, self, peers, databases, policy, suspects, config, senders }),
-    );
+    let standIn: DeferredDelivery | undefined;
+    const part = await deferOnClient(scope, identity.self, deliveryModule, (it): NodeDelivery => {
+      // Peers do not see a reload as a restart: they retransmit received messages that were not
+      // acknowledged.
+      const senders = scope.lasting("senders", it.newSenders);
+      const create = () =>
+        new it.NodeDelivery({ host, self, peers, databases, policy, suspects, config, senders });
+      return own(standIn?.handOver(create) ?? create());
+    });
+    // An earlier process may have left messages in the outbox.
+    if (databases.exists(fileName)) await part.get();
+    if (part.current === undefined) standIn = own(new DeferredDelivery(host, peers, part));
+    const node: Delivery = standIn ?? await part.get();
     contribute(metricsSources, {
       category: "communication",
-      gauges: ["messages_in_flight", "outbox_messages", "outbox_bytes", "dead_letters"],
-      read: () => node.metrics(),
+      gauges,
+      read: () =>
+        part.current?.metrics() ??
+          { ...new Counters().metrics(), ...Object.fromEntries(gauges.map((it) => [it, 0])) },
     });
     contribute(reloadGuards, {
       holds: () =>
-        node.waiting().some((it) => it.messages > 0) ? "undelivered messages" : undefined,
+        part.hasWaitingCalls || node.waiting().some((it) => it.messages > 0)
+          ? "undelivered messages"
+          : undefined,
     });
-    contribute(healthSources, () => node.health());
-    contribute(holders, new OutboxHolder(host, node));
+    contribute(healthSources, () => part.current?.health() ?? { status: "healthy" });
+    contribute(holders, new OutboxHolder(host, part));
     return node;
   },
 });

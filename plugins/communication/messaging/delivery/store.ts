@@ -27,7 +27,7 @@ import { checkFormat } from "../../../shared/storage/formats.ts";
 import { remedyFor } from "../../../shared/storage/sqlite_errors.ts";
 import { type CommitCallback, GroupCommit } from "../../../shared/storage/group_commit.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import type { OutboxConfig } from "./config.ts";
+import { fileName, type OutboxConfig } from "./config.ts";
 import {
   contentColumns,
   type Contents,
@@ -36,7 +36,6 @@ import {
   selectedContents,
 } from "./contents.ts";
 
-export const fileName = "delivery.db";
 /** How long deletions wait to be batched with another transaction. */
 const deleteDelayMs = 50;
 /** The delay before deletions are retried after a failed commit. */

@@ -1,6 +1,6 @@
 /** Sends requests for data to the primaries of a type's shards. */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
-import { shardOfKey } from "@mycnet/protocols/replication";
+import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import { textOf } from "@mycnet/protocols/text";
 import type { Identity } from "../../../../core/contracts/identity.ts";
 import type { Messenger, RequestOptions } from "../../../../core/contracts/messenger.ts";

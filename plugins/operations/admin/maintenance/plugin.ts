@@ -12,100 +12,40 @@
  * Only full nodes may send these requests. Attempts by other nodes go to the audit log. Requests
  * bypass the messenger, which is paused on a draining node.
  */
-import { defined, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
 import {
   drained,
-  type DrainOptions,
   type Maintenance,
   maintenance,
-  type NodeControl,
   nodeControl,
-  type NodeReport,
   rollingRestarts,
 } from "../../../../core/contracts/node.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { json } from "../../../shared/http/problem.ts";
 import { adminRoutes } from "../../../../core/contracts/admin.ts";
-import { identity, type Policy, policy } from "../../../../core/contracts/identity.ts";
-import { type Messenger, messenger } from "../../../../core/contracts/messenger.ts";
+import { identity, policy } from "../../../../core/contracts/identity.ts";
+import { messenger } from "../../../../core/contracts/messenger.ts";
+import { copyData, deferMethods, type MethodKinds } from "../../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
-import { isReady } from "../../../shared/node/readiness.ts";
-import { type IncomingExchange, type Peers, peers } from "../../../../core/contracts/peers.ts";
-import { type Services, services } from "../../../../core/contracts/services.ts";
+import { peers } from "../../../../core/contracts/peers.ts";
+import { services } from "../../../../core/contracts/services.ts";
 import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { anySignal } from "../../../../core/kit/timeout.ts";
-import { usualDrainMs } from "../../../../core/node/drain.ts";
-import {
-  describeHoldings,
-  firstBlocker,
-  holdingsOf,
-  inStage,
-  leaveHandoverMs,
-  restartCondition,
-} from "../../../../core/node/handover.ts";
 import { coordination } from "../../../../core/contracts/coordination.ts";
 import { holders } from "../../../../core/contracts/holders.ts";
-import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
-import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import { decodeAs } from "../../../shared/encoding/decoding.ts";
-
-/** The name of the message type. */
-const name = "node.upkeep";
-/** How long another node has to answer, in ms. */
-const answerMs = 3000;
-/** A request to leave is answered after this long, in ms, even if the handover goes on. */
-const leaveAnswerMs = leaveHandoverMs + 1000;
-/** The maximum duration of a lease that is not renewed, in ms. */
-const longestTurnMs = 60_000;
-const rejoinRemedy = "A node that has left rejoins when it is started with a running seed.";
-
-const timeout = z.union([z.string().max(20), z.number()]).optional();
-const turn = z.string().min(1).max(64);
-const ms = z.int().min(0).max(longestTurnMs);
-/** A maintenance request between nodes. */
-const requestSchema = z.lazy(() =>
-  z.discriminatedUnion("do", [
-    z.object({ do: z.literal("report") }),
-    z.object({ do: z.literal("drain"), timeout }),
-    z.object({ do: z.literal("restart"), turn: turn.optional() }),
-    z.object({ do: z.literal("leave"), force: z.boolean() }),
-    z.object({ do: z.literal("stay") }),
-    z.object({ do: z.literal("hold"), turn, ms }),
-  ])
-);
-type MaintenanceRequest = z.infer<typeof requestSchema>;
-
-const texts = z.array(z.string().max(maxText)).max(1024);
-const reportSchema = z.lazy(() =>
-  z.object({
-    id: z.string().refine(isNodeId),
-    type: z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"]),
-    generation: z.int().min(0),
-    state: z.enum(["starting", "ready", "draining", "drained"]),
-    supervised: z.boolean(),
-    status: z.enum(["healthy", "degraded", "unhealthy"]),
-    reasons: texts,
-    allowsDeploy: z.literal(true).optional(),
-    blocksDeploy: z.literal(true).optional(),
-    services: texts,
-    owes: z.string().max(maxText).optional(),
-    stopBlocker: z.string().max(maxText).optional(),
-    holdings: z.string().max(maxText).optional(),
-    leaveProgress: z.string().max(maxText).optional(),
-    leaveRefusal: z.string().max(maxText).optional(),
-  })
-);
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
+
+const methods: MethodKinds<Maintenance> = {
+  nodes: "promise",
+  report: "promise",
+  drain: "promise",
+  restart: "promise",
+  hold: "promise",
+};
+
+const maintenanceModule = lazyModule(() => import("./node_maintenance.ts"));
 
 /** The plugin. It is always present. */
 const plugin: Plugin<Maintenance> = definePlugin({
@@ -129,19 +69,32 @@ const plugin: Plugin<Maintenance> = definePlugin({
     const departures = lasting("departures", () => ({}));
     const { self } = needs.identity;
     const stopped = anySignal(signal, closing);
-    const node = new NodeMaintenance({ ...needs, departures, self, host, stopped });
-    own(host.on(drained, () => void (node.isDrained = true)));
-    own(needs.peers.handle(messageTypes[name], {
+    let isDrained = false;
+    own(host.on(drained, () => void (isDrained = true)));
+    const part = await deferOnClient(scope, self, maintenanceModule, (it) => {
+      const started = new it.NodeMaintenance({
+        ...needs,
+        departures,
+        self,
+        host,
+        stopped,
+        isDrained: () => isDrained,
+      });
+      contribute(adminRoutes, it.maintenanceRoutes(started, self.id));
+      return started;
+    });
+    const node = deferMethods(part, methods, (it) => it);
+    own(needs.peers.handle(messageTypes["node.upkeep"], {
       request: (exchange, _fields, body) => {
-        void node.answer(exchange, body);
+        const request = copyData(body);
+        part.notify((it) => it.answer(exchange, request));
         return { item() {}, end() {}, closed() {}, writable() {} };
       },
     }));
     contribute(metricsSources, {
       category: "failover",
-      read: () => ({ rolling_restarts: node.rollingRestarts }),
+      read: () => ({ rolling_restarts: part.current?.rollingRestarts ?? 0 }),
     });
-    contribute(adminRoutes, maintenanceRoutes(node, needs.identity.self.id));
     const current = () => ({ maintenance: node, services: needs.services.list() });
     await deferOnClient(scope, self, restartRoutesModule, (it) => {
       const routes = it.rollingRestartRoutes(self.id, current, host, signal);
@@ -162,310 +115,3 @@ const plugin: Plugin<Maintenance> = definePlugin({
 });
 
 export default plugin;
-
-interface MaintenanceDependencies
-  extends Pick<DepartureDependencies, "engines" | "holders" | "stopped"> {
-  readonly host: Host;
-  readonly control: NodeControl;
-  readonly self: Principal & { readonly generation: number };
-  readonly policy: Policy;
-  readonly peers: Peers;
-  readonly messenger: Messenger;
-  readonly services: Services;
-  /** The latest unforced leave. A reload ends it, and the report must still say so. */
-  readonly departures: { latest?: Departure | undefined };
-}
-
-/** Drains, restarts and stops this node, and asks other nodes to do the same. */
-class NodeMaintenance implements Maintenance {
-  isDrained = false;
-  /** The number of rolling restarts that were run through this node. */
-  rollingRestarts = 0;
-  #countedTurn: string | undefined;
-  readonly #deps: MaintenanceDependencies;
-  /** The current rolling restart lease. */
-  #turn = { id: "", untilMs: 0 };
-
-  constructor(deps: MaintenanceDependencies) {
-    this.#deps = deps;
-  }
-
-  async nodes(): ReturnType<Maintenance["nodes"]> {
-    const { messenger, peers } = this.#deps;
-    const nodes = [this.#report()];
-    const silent: string[] = [];
-    const question = encode({ do: "report" } satisfies MaintenanceRequest);
-    for await (const reply of messenger.scatter(name, question, { timeout: answerMs })) {
-      if (reply.ok) nodes.push(readReport(reply.bytes));
-      else if (reply.error.code === "permission_denied") throw reply.error;
-      else if (peers.get(reply.node)?.type !== "hyphae") silent.push(reply.node);
-    }
-    return { nodes: nodes.sort((a, b) => a.id < b.id ? -1 : 1), silent: silent.sort() };
-  }
-
-  async report(id: string): Promise<NodeReport> {
-    if (id === this.#deps.self.id) return this.#report();
-    return readReport(await this.#ask(id, { do: "report" }));
-  }
-
-  async drain(id: string, { timeout }: DrainOptions = {}): Promise<void> {
-    if (timeout !== undefined) parseDuration(timeout, "timeout");
-    await this.#dispatch(id, { do: "drain", timeout });
-  }
-
-  async restart(id: string, turn?: string): Promise<void> {
-    await this.#dispatch(id, { do: "restart", turn });
-  }
-
-  /** Makes a node leave. A long handover goes on after this resolves: see its report. */
-  async leave(id: string, force: boolean): Promise<void> {
-    await this.requestLeave(id, force);
-  }
-
-  /** Like `leave`, but returns the report with which the node has answered. */
-  async requestLeave(id: string, force: boolean): Promise<NodeReport> {
-    const asked = { do: "leave", force } as const;
-    if (id === this.#deps.self.id) return await this.#leave(force, id);
-    return await this.#ask(id, asked, answerMs + leaveHandoverMs).then(readReport).catch(
-      (cause) => {
-        if (codeOf(cause) !== "invalid_argument") throw cause;
-        throw new MycnetError(
-          "unhandled",
-          `"${id}" runs an earlier release that does not support leave requests`,
-          {
-            cause,
-            remedy: `Upgrade it first, or use \`mycnet remove ${id}\` and then stop it.`,
-          },
-        );
-      },
-    );
-  }
-
-  /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
-  async cancelLeave(id: string): Promise<void> {
-    await this.#dispatch(id, { do: "stay" }).catch((cause) => {
-      if (hasTrait(cause, "silent")) {
-        const message = `"${id}" does not answer, so it may have left already`;
-        throw new MycnetError("unreachable", message, { cause, remedy: rejoinRemedy });
-      }
-      if (codeOf(cause) !== "invalid_argument") throw cause;
-      const message = `"${id}" runs an earlier release, which cannot cancel a leave`;
-      throw new MycnetError("unhandled", message, { cause, remedy: rejoinRemedy });
-    });
-  }
-
-  async hold(turn: string, ms: number): Promise<void> {
-    this.#hold(turn, ms);
-    const { messenger, peers } = this.#deps;
-    const linked = peers.links().map(({ peer }) => peer).filter(({ type }) => type !== "hyphae");
-    const nodes = [...new Set(linked.map(({ id }) => id))];
-    const word = encode({ do: "hold", turn, ms } satisfies MaintenanceRequest);
-    for await (const reply of messenger.scatter(name, word, { nodes, timeout: answerMs })) {
-      if (!reply.ok && reply.error.code === "restart_running") throw reply.error;
-    }
-    if (ms === 0 || turn === this.#countedTurn) return;
-    this.#countedTurn = turn;
-    this.rollingRestarts++;
-  }
-
-  /** Handles a request from another node. Never throws. */
-  async answer(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
-    try {
-      this.#allow(exchange.link.peer);
-      const [asked, by] = [readRequest(body), exchange.link.peer.id];
-      const report = asked.do === "leave"
-        ? await this.#leave(asked.force, by)
-        : this.#execute(asked, by);
-      exchange.respond(encode(defined(report)));
-    } catch (error) {
-      exchange.fail(encodeFailure(failureOf(error, "the maintenance request failed")));
-    }
-  }
-
-  #allow(from: Principal): void {
-    if (from.type === "sclerotia") return;
-    const reason =
-      `"${from.id}" is a ${from.type}, and only full nodes may send maintenance requests`;
-    const remedy = "Send the request from a full node (sclerotia).";
-    this.#deps.policy.refused(from, "send", name, reason, remedy);
-    throw new MycnetError("permission_denied", reason, { remedy });
-  }
-
-  async #dispatch(id: string, asked: MaintenanceRequest): Promise<void> {
-    if (id === this.#deps.self.id) this.#execute(asked, id);
-    else await this.#ask(id, asked);
-  }
-
-  async #ask(id: string, asked: MaintenanceRequest, timeout = answerMs): Promise<Uint8Array> {
-    return await this.#deps.messenger.request(id, name, encode(defined(asked)), { timeout });
-  }
-
-  /** @throws the reason why the node stays, if that is known within {@linkcode leaveAnswerMs}. */
-  async #leave(force: boolean, by: string): Promise<NodeReport> {
-    const { host, departures, self: { id } } = this.#deps;
-    const stop = () => this.#execute({ do: "leave", force }, by);
-    if (force) {
-      departures.latest?.cancel("a forced leave has taken over");
-      departures.latest = undefined;
-      return stop();
-    }
-    if (departures.latest === undefined || departures.latest.hasFailed) {
-      host.log.info("Handing over before leaving the cluster", { by });
-      const workMs = this.#deps.services.drainTimeoutMs ?? usualDrainMs;
-      departures.latest = new Departure({ ...this.#deps, id, workMs, stop });
-    }
-    await raceTimeout(host, leaveAnswerMs, departures.latest.outcome, () => {});
-    return this.#report();
-  }
-
-  #stay(by: string): void {
-    const { control, departures, self: { id } } = this.#deps;
-    const departure = departures.latest?.hasFailed ? undefined : departures.latest;
-    if (!control.leaving && departure?.cancel(`the leave was cancelled through "${by}"`)) return;
-    const state = control.leaving || departure !== undefined ? "has almost left" : "is not leaving";
-    throw new MycnetError("conflict", `"${id}" ${state}`, { remedy: rejoinRemedy });
-  }
-
-  /** Carries out a request on this node. */
-  #execute(asked: MaintenanceRequest, by: string): NodeReport {
-    const { control, host } = this.#deps;
-    const begin = (what: string, run: () => Promise<void>) => {
-      host.log.info(`Received a request to ${what}`, { by });
-      // Not awaited: the action closes the connection that carries the response.
-      run().catch((error) => host.log.error(`Failed to ${what}`, errorFields(error)));
-    };
-    if (asked.do === "drain") {
-      begin("drain", () => control.drain({ timeout: asked.timeout }));
-    } else if (asked.do === "leave") {
-      begin("leave", () => control.leave(`leaving, requested by ${by}`, { force: asked.force }));
-    } else if (asked.do === "hold") this.#hold(asked.turn, asked.ms);
-    else if (asked.do === "stay") this.#stay(by);
-    else if (asked.do === "restart") {
-      this.#check(asked.turn);
-      if (!control.supervised) {
-        throw new MycnetError(
-          "unsupervised",
-          `"${this.#deps.self.id}" has no supervisor to start it again`,
-        );
-      }
-      begin("restart", () => control.restart(`restarting, requested by ${by}`));
-    }
-    return this.#report();
-  }
-
-  /** @throws `restart_running` if another rolling restart holds the lease. */
-  #check(turn: string | undefined): void {
-    const leftMs = this.#turn.untilMs - this.#deps.host.now();
-    if (leftMs <= 0 || this.#turn.id === turn) return;
-    const message =
-      `a rolling restart is already in progress, according to "${this.#deps.self.id}"`;
-    throw new MycnetError("restart_running", message);
-  }
-
-  #hold(turn: string, ms: number): void {
-    this.#check(turn);
-    this.#turn = { id: turn, untilMs: this.#deps.host.now() + ms };
-  }
-
-  #report(): NodeReport {
-    const { control, services, self: { id, type, generation } } = this.#deps;
-    const { status, reasons, reports, waitingFor } = control.health();
-    const problems = Object.values(reports).filter((it) => it.status !== "healthy");
-    const allowsDeploy = problems.length > 0 && problems.every((it) => it.allowsDeploy);
-    const state = isReady(control)
-      ? "ready"
-      : this.isDrained
-      ? "drained"
-      : control.draining
-      ? "draining"
-      : "starting";
-    const offered = services.records().find(({ node }) => node === id)?.services ?? [];
-    const { supervised } = control;
-    const names = offered.map(({ name }) => name);
-    const report: NodeReport = {
-      id,
-      type,
-      generation,
-      state,
-      supervised,
-      status,
-      reasons,
-      allowsDeploy: allowsDeploy || undefined,
-      blocksDeploy: problems.some((it) => it.blocksDeploy) || undefined,
-      services: names,
-      ...this.#deps.departures.latest?.report,
-    };
-    return defined({ ...report, owes: waitingFor, ...this.#holdingsReport() });
-  }
-
-  #holdingsReport(): Pick<NodeReport, "holdings" | "stopBlocker"> {
-    const { holders } = this.#deps;
-    const holdings = holdingsOf(holders, "permanent");
-    const ofData = inStage(holders, "data", "output");
-    const unfinished = this.isDrained ? restartCondition(ofData) : undefined;
-    const stopBlocker = firstBlocker(ofData) ?? (unfinished && `it still has ${unfinished}`);
-    return {
-      holdings: holdings.length === 0 ? undefined : describeHoldings(holdings).slice(0, maxText),
-      stopBlocker: stopBlocker?.slice(0, maxText),
-    };
-  }
-}
-
-function readRequest(bytes: Uint8Array): MaintenanceRequest {
-  return decodeAs(requestSchema, bytes, "invalid_argument", "the maintenance request is malformed");
-}
-
-function readReport(bytes: Uint8Array): NodeReport {
-  return decodeAs(reportSchema, bytes, "internal", "the node's status report is malformed");
-}
-
-const node = z.string().max(100).optional();
-const drainBody = z.strictObject({ id: node, timeout });
-const restartBody = z.strictObject({ id: node, turn: turn.optional() });
-const leaveBody = z.strictObject({ id: node, force: z.boolean().optional() });
-const cancelBody = z.strictObject({ id: node });
-const holdBody = z.strictObject({ turn, ms });
-
-/** Returns the plugin's admin routes. */
-export function maintenanceRoutes(node: NodeMaintenance, self: string) {
-  const path = "/api/v1/network/upkeep";
-  const accepted = () => json({}, 202);
-  return typedGroup(path, [
-    typedRoute("GET", path, {
-      summary: "Lists the nodes as ready, draining or unresponsive.",
-      handler: async () => ({ self, ...await node.nodes() }),
-    }),
-    typedRoute("GET", `${path}/:id`, {
-      summary: "Returns the maintenance status of one node.",
-      handler: ({ params }) => node.report(params.id),
-    }),
-    typedRoute("POST", `${path}/drain`, {
-      summary: "Drains a node.",
-      body: drainBody,
-      handler: ({ body: { id = self, timeout } }) => node.drain(id, { timeout }).then(accepted),
-    }),
-    typedRoute("POST", `${path}/restart`, {
-      summary: "Restarts a node.",
-      body: restartBody,
-      handler: ({ body: { id = self, turn } }) => node.restart(id, turn).then(accepted),
-    }),
-    typedRoute("POST", `${path}/leave`, {
-      summary: "Makes a node leave the cluster.",
-      body: leaveBody,
-      handler: ({ body: { id = self, force = false } }) =>
-        node.requestLeave(id, force).then(({ leaveProgress }) =>
-          json({ self, leaveProgress }, 202)
-        ),
-    }),
-    typedRoute("POST", `${path}/cancel-leave`, {
-      summary: "Cancels a node's leave while it hands over its data.",
-      body: cancelBody,
-      handler: ({ body: { id = self } }) => node.cancelLeave(id).then(accepted),
-    }),
-    typedRoute("POST", `${path}/hold`, {
-      summary: "Acquires or renews the rolling restart lock.",
-      body: holdBody,
-      handler: ({ body: { turn, ms } }) => node.hold(turn, ms).then(accepted),
-    }),
-  ]);
-}
