@@ -42,15 +42,25 @@ function compile(schema: AnySchema): Shortcut {
   }
 }
 
+function shortcutOf(schema: AnySchema): Shortcut {
+  let shortcut = shortcuts.get(schema);
+  if (shortcut === undefined) shortcuts.set(schema, shortcut = compile(schema));
+  return shortcut;
+}
+
+/** Like `schema.parse`, but compiled, for a lazy schema on a hot path. */
+export function parseCompiled<T>(schema: z.ZodLazy<z.ZodType<T>>, value: unknown): T {
+  const parsed = shortcutOf(schema._zod.innerType)(value);
+  return parsed === INVALID ? schema.parse(value) : parsed as T;
+}
+
 /** Parses. Never throws; a promise only where the schema returns one. */
 export function parseValue(
   schema: AnySchema,
   value: unknown,
 ): SchemaResult<unknown> | Promise<SchemaResult<unknown>> {
   try {
-    let shortcut = shortcuts.get(schema);
-    if (shortcut === undefined) shortcuts.set(schema, shortcut = compile(schema));
-    const parsed = shortcut(value);
+    const parsed = shortcutOf(schema)(value);
     if (parsed !== INVALID) return { value: parsed };
     const result = schema["~standard"].validate(value);
     return asPromise(result)?.catch(thrownAsIssue) ?? result as SchemaResult<unknown>;

@@ -1,6 +1,7 @@
 /** The part of the plugin that reads whole shards, and calls sessions in transactions. */
 import type { Sessions } from "../../../core/contracts/sessions.ts";
 import { sessionBranches } from "../../../core/contracts/transactions.ts";
+import { Deadlines } from "../../../core/kit/time.ts";
 import { QueryAdmission } from "../../shared/queries/query_admission.ts";
 import { type ClientDependencies, type OpenClient, shardOpener } from "./data/client.ts";
 import { collectionOf } from "./collection.ts";
@@ -14,12 +15,13 @@ export interface SessionCaller extends Required<Pick<Sessions, "collection">> {
 
 /** Starts the part. */
 export function startCaller(
-  { host, needs, signal, contribute }: SessionsScope,
+  { host, needs, signal, contribute, own }: SessionsScope,
   admission: QueryAdmission,
   answerLocally: ClientDependencies["answerLocally"],
 ): SessionCaller {
   const { services, log } = needs;
-  const open = shardOpener({ ...needs, host, signal, answerLocally });
+  const deadlines = own(new Deadlines(host));
+  const open = shardOpener({ ...needs, host, deadlines, signal, answerLocally });
   contribute(sessionBranches, transactionalSessions({ host, services, log }));
   return {
     open,

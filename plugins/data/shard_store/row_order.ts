@@ -78,7 +78,7 @@ export function* overlay(
   writes: Iterable<Row>,
   isBackward = false,
 ): Generator<LiveRow> {
-  const pending = Iterator.from(writes);
+  const pending: Iterator<Row, undefined> = writes[Symbol.iterator]();
   let write = pending.next().value;
   for (const row of rows) {
     let isReplaced = false;

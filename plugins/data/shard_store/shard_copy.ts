@@ -25,7 +25,7 @@ import type { RowBudget, RowBuffer } from "./memory/row_budget.ts";
 import { bulkBlockOf } from "./replication/bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "./replication/differences.ts";
 import { chunkKinds, Snapshot } from "./replication/snapshot.ts";
-import { type LiveRow, overlay, recordRows, type RowRange } from "./row_order.ts";
+import { type LiveRow, recordRows, type RowRange } from "./row_order.ts";
 
 const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
@@ -208,16 +208,14 @@ export class ShardCopy implements Disposable {
    * @param expected how many rows the caller is likely to take.
    */
   scan(range: RowRange, expected = 16): Generator<LiveRow> {
-    const flushing = this.#flushing?.sorted(range) ?? [];
     const stored = this.#storedIsStale ? [] : this.#stored.scan(range, expected);
-    return overlay(overlay(stored, flushing), this.#dirty.sorted(range));
+    return this.#withUnwritten(stored, range, false);
   }
 
   /** Like `scan`, from the end of the range. */
   scanBackward(range: RowRange): Generator<LiveRow> {
-    const flushing = this.#flushing?.sorted(range).reverse() ?? [];
     const stored = this.#storedIsStale ? [] : this.#stored.scanBackward(range);
-    return overlay(overlay(stored, flushing, true), this.#dirty.sorted(range).reverse(), true);
+    return this.#withUnwritten(stored, range, true);
   }
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
@@ -420,6 +418,15 @@ export class ShardCopy implements Disposable {
 
   #unwritten(key: string): Row | undefined {
     return this.#dirty.get(key) ?? this.#flushing?.get(key);
+  }
+
+  #withUnwritten(
+    stored: Iterable<LiveRow>,
+    range: RowRange,
+    isBackward: boolean,
+  ): Generator<LiveRow> {
+    const older = this.#flushing?.overlay(stored, range, isBackward) ?? stored;
+    return this.#dirty.overlay(older, range, isBackward);
   }
 
   #put(row: Row): void {

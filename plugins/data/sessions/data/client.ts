@@ -17,7 +17,7 @@ import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import { errorReason, statedReason } from "../../../../core/kit/error_reason.ts";
-import { backOff } from "../../../../core/kit/time.ts";
+import { backOff, type Deadlines } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort, orAborted } from "../../../../core/kit/timeout.ts";
 import type {
   HostFacts,
@@ -64,6 +64,7 @@ export interface ClientDependencies {
   /** Answers a request for a shard that this node hosts. */
   readonly answerLocally: (body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array>;
   readonly host: Host;
+  readonly deadlines: Deadlines;
   readonly identity: Identity;
   readonly messenger: Messenger;
   readonly peers: Peers;
@@ -244,6 +245,7 @@ class ShardClient implements TypeShards, IndexHosts {
       }
     };
     const askAll = (shards: readonly number[], failures: number): Promise<unknown> => {
+      if (shards.length === 1) return ask(this.ownerOf(shards[0]), shards, failures);
       const groups = Map.groupBy(shards, (it) => this.ownerOf(it));
       return Promise.all(Array.from(groups, ([node, own]) => ask(node, own, failures)));
     };
@@ -303,7 +305,7 @@ class ShardClient implements TypeShards, IndexHosts {
     const { by, query, signal } = this.#options;
     const ended = new AbortController();
     const end = (why: string): void => ended.abort(new Error(why));
-    using _timer = this.#dependencies.host.after(timeoutMs, () => end("it did not respond"));
+    using _deadline = this.#dependencies.deadlines.add(timeoutMs, () => end("it did not respond"));
     using _caller = signal && onAbort(signal, () => end("aborted"));
     using _watch = this.#routes.onChange(() => {
       if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
@@ -330,14 +332,13 @@ class ShardClient implements TypeShards, IndexHosts {
     options: RequestOptions & { readonly signal: AbortSignal },
   ): Promise<Uint8Array> {
     const { identity: { self }, messenger } = this.#dependencies;
+    const { signal } = options;
     try {
-      return await orAborted(
-        owner === self.id
-          ? this.#dependencies.answerLocally(body, options.signal)
-          : messenger.request(owner, "sessions.data", body, options),
-        options.signal,
-      );
-    } catch (cause) {
+      return owner === self.id
+        ? await orAborted(this.#dependencies.answerLocally(body, signal), signal)
+        : await messenger.request(owner, "sessions.data", body, options);
+    } catch (error) {
+      const cause = signal.aborted ? signal.reason : error;
       if (codeOf(cause) === "too_large") throw cause;
       throw new MycnetError("unavailable", `on "${owner}": ${textOf(cause)}`, { cause });
     }

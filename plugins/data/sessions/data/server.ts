@@ -9,6 +9,7 @@ import type { Databases } from "../../../../core/contracts/store.ts";
 import { codeOf, type ErrorCode, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import type { LiveList } from "../../../../core/kernel/plugin.ts";
 import { type ErrorReason, statedReason } from "../../../../core/kit/error_reason.ts";
+import { parseCompiled } from "../../../../core/kit/parsing.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import type { QueryScheduler, RunQuery } from "../../../shared/queries/query_scheduler.ts";
@@ -137,7 +138,7 @@ async function resultsOf(
   body: Uint8Array,
   signal: AbortSignal,
 ): Promise<unknown[]> {
-  const parsed = requestSchema.parse(decodeViews(body));
+  const parsed = parseCompiled(requestSchema, decodeViews(body));
   const { type, shards, request, operation = "status", input, by, timeoutMs, client } = parsed;
   const isOfHost = isHostsCheck(dependencies, from, parsed);
   if (!isOfHost) authorize(dependencies.policy, from, { ...parsed, operation });

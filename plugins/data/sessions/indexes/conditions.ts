@@ -4,6 +4,7 @@ import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
 import { indexLimits, type IndexRange } from "../../../../core/contracts/session_indexes.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { invalidOption, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
+import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { encodeValue, isIndexValue } from "./encoding.ts";
 import { sizeOfValue, termOf } from "./entries.ts";
@@ -15,6 +16,7 @@ const valueKinds = "a string, number, boolean, bigint or date";
 /** Above the length of any position, with all its characters escaped. */
 const maxPositionLength = 8 * indexLimits.valueBytes;
 const cursorTagLength = 6;
+const cursorTags = new LruCache<string>(1024);
 const bound = {
   expected: `${valueKinds} of at most ${indexLimits.valueBytes} bytes`,
   accepts: (it: unknown) =>
@@ -76,7 +78,11 @@ function intersect(a: PositionRange, b: PositionRange): PositionRange {
 
 /** Returns the cursor of a position. It starts with a tag, since another index has another order. */
 export function cursorOf(signature: string, position: string): string {
-  const tag = hash("sha256", signature, "hex").slice(0, cursorTagLength);
+  let tag = cursorTags.get(signature);
+  if (tag === undefined) {
+    tag = hash("sha256", signature, "hex").slice(0, cursorTagLength);
+    cursorTags.set(signature, tag);
+  }
   return tag + encodeUtf8(position).toBase64({ alphabet: "base64url", omitPadding: true });
 }
 

@@ -20,6 +20,7 @@ const maxDigits = 9_999_999;
 const float = new DataView(new ArrayBuffer(8));
 // deno-lint-ignore no-control-regex -- rows' keys may have neither these nor lone surrogates
 const unsafeCharacter = /[\x00-!\u{d7ff}-\u{dfff}]/gu;
+const escapeStart = /[!\ud7ff]/;
 const escapeSequence = /!(.)|\u{d7ff}([0-9a-f]{4})/gu;
 /** A low character is written as "!" and the character that is so far above it. */
 const lowShift = 0x30;
@@ -55,6 +56,7 @@ export function encodeText(text: string): string {
 
 /** Reverses {@linkcode encodeText}. */
 export function decodeText(encoded: string): string {
+  if (!escapeStart.test(encoded)) return encoded;
   return encoded.replace(escapeSequence, (_, low: string | undefined, high: string) => {
     return String.fromCharCode(
       low === undefined ? parseInt(high, 16) : low.charCodeAt(0) - lowShift,

@@ -115,21 +115,19 @@ export function mergePages(
   pages: readonly HostPage[],
   { isBackward, limit }: Pick<PageInput, "isBackward" | "limit">,
 ): MergedPage {
-  const sorted = pages.flatMap(({ items, hasMore }) =>
-    items.map(([position, session], at) => {
-      return {
-        position,
-        session,
-        order: sortable(position),
-        isLast: hasMore && at === items.length - 1,
-      };
-    })
-  ).sort((a, b) => a.order < b.order === isBackward ? 1 : -1);
-  const known = sorted.findIndex((it) => it.isLast) + 1 || sorted.length;
-  const taken = sorted.slice(0, Math.min(limit, known));
-  const hasMore = taken.length < sorted.length || pages.some((it) => it.hasMore);
-  return {
-    sessions: taken.map((it) => it.session),
-    next: hasMore ? taken.at(-1)!.position : undefined,
-  };
+  const heads = pages.filter((it) => it.items.length > 0).map((page) => ({ page, at: 0 }));
+  const orderOf = ({ page, at }: typeof heads[number]): string => sortable(page.items[at][0]);
+  const sessions: ListedSession[] = [];
+  let last: string | undefined;
+  while (heads.length > 0 && sessions.length < limit) {
+    const head = heads.reduce((a, b) => orderOf(a) < orderOf(b) === isBackward ? b : a);
+    const [position, session] = head.page.items[head.at];
+    sessions.push(session);
+    last = position;
+    head.at++;
+    if (head.at < head.page.items.length) continue;
+    if (head.page.hasMore) break;
+    heads.splice(heads.indexOf(head), 1);
+  }
+  return { sessions, next: heads.length > 0 ? last : undefined };
 }

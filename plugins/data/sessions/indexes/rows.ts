@@ -82,9 +82,16 @@ export const allPositions: PositionRange = ["", "~"];
 /** A query needs a hash for many shards that share their secret, and a claim for several rows. */
 let recentHashes = new Map<string, string>();
 const maxRecentHashes = 1024;
+let lastHash = { secret: "", term: "", hashed: "" };
 
 function hashOf(secret: string, term: string): string {
-  const input = secret + term;
+  if (lastHash.term !== term || lastHash.secret !== secret) {
+    lastHash = { secret, term, hashed: recentHashOf(secret + term) };
+  }
+  return lastHash.hashed;
+}
+
+function recentHashOf(input: string): string {
   const known = recentHashes.get(input);
   if (known !== undefined) return known;
   if (recentHashes.size >= maxRecentHashes) recentHashes = new Map();

@@ -2,6 +2,7 @@
 import { z } from "zod";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { parseCompiled } from "../../../../core/kit/parsing.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type { RunQuery } from "../../../shared/queries/query_scheduler.ts";
 import { convertHere } from "../data/local_conversion.ts";
@@ -56,7 +57,7 @@ const resumeSchema = z.lazy(() => {
 /** The handlers of the requests that only read. */
 export const indexReads: Handlers<keyof IndexReads> = {
   async page({ shared, primaries, from, runQuery }, input) {
-    pageSchema.parse(input);
+    parseCompiled(pageSchema, input);
     return await runQuery(`queries of ${labelOf(shared.type.name, input)}`, async (step) => {
       const watched = input.watch && shared.watchers.register(from, input);
       const page = await readPage(primaries, input, step);

@@ -35,9 +35,25 @@ interface Part {
   readonly within: Projection | "stored";
 }
 
-/** An entry that was found. */
+/** An entry of a page. */
 interface Found {
   readonly primary: Primary;
+  readonly position: string;
+  /** The key of its session, and that of the session's record. */
+  readonly key: string;
+  readonly row: string;
+}
+
+/** The entries of a page. */
+interface FoundPage {
+  readonly found: readonly Found[];
+  readonly hasMore: boolean;
+}
+
+/** A shard's next entry in a merge. */
+interface Head {
+  readonly primary: Primary;
+  readonly rest: Iterator<LiveRow>;
   readonly position: string;
   /** The position as it is compared. */
   readonly order: string;
@@ -89,29 +105,35 @@ function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe
   });
 }
 
-/** Waits until the committed rows have every change of the term that was answered before. */
-async function untilCurrent(
+/** Returns a promise if the committed rows may lack a change of the term that was answered before. */
+function untilCurrent(
   parts: readonly Part[],
   term: string,
   isWatched = false,
-): Promise<void> {
-  const outcomes = parts.flatMap((it) => outcomesOf(it, term));
-  if (outcomes.length > 0) {
-    await raceTimeout(parts[0].primary.type.host, outcomesMs, Promise.all(outcomes), () => {
-      throw new MycnetError(
-        "unavailable",
-        "a prepared transaction that changes the result is undecided",
-        {
-          remedy: "Check `mycnet transactions` for transactions in doubt.",
-        },
-      );
+): Promise<unknown> | undefined {
+  const confirm = () => allPending(parts, (it) => untilConfirmed(it, isWatched));
+  const convert = () => allPending(parts, untilConverted)?.then(confirm) ?? confirm();
+  const outcomes = allPending(parts, (it) => untilDecided(it, term));
+  if (outcomes === undefined) return convert();
+  return raceTimeout(parts[0].primary.type.host, outcomesMs, outcomes, () => {
+    const message = "a prepared transaction that changes the result is undecided";
+    throw new MycnetError("unavailable", message, {
+      remedy: "Check `mycnet transactions` for transactions in doubt.",
     });
-  }
-  const conversions = parts.flatMap(({ primary, index, within }) =>
-    within === "stored" ? [] : primary.indexes.builder.projector.catchUp(index, within) ?? []
-  );
-  if (conversions.length > 0) await Promise.all(conversions);
-  await Promise.all(parts.map((it) => untilConfirmed(it, isWatched)));
+  }).then(convert);
+}
+
+/** Starts a wait for each item. Returns no promise if none has anything to wait for. */
+function allPending<T>(
+  items: readonly T[],
+  start: (item: T) => Promise<unknown> | undefined,
+): Promise<unknown> | undefined {
+  const waits = items.map(start).filter((it) => it !== undefined);
+  return waits.length > 1 ? Promise.all(waits) : waits[0];
+}
+
+function untilConverted({ primary, index, within }: Part): Promise<unknown> | undefined {
+  return within === "stored" ? undefined : primary.indexes.builder.projector.catchUp(index, within);
 }
 
 /**
@@ -129,8 +151,11 @@ function untilConfirmed(
   return needsCommit ? term.answer(null) : term.confirmRead();
 }
 
-/** Returns the outcomes of the prepared transactions that change sessions with a term. */
-function outcomesOf({ primary, index, within }: Part, term: string): Promise<void>[] {
+/** Waits for the outcomes of the prepared transactions that change sessions with a term. */
+function untilDecided(
+  { primary, index, within }: Part,
+  term: string,
+): Promise<unknown> | undefined {
   const { participant, indexes: { own } } = primary;
   const outcomes: Promise<void>[] = [];
   const mayHaveTerm = (value: Uint8Array | undefined): boolean => {
@@ -146,7 +171,7 @@ function outcomesOf({ primary, index, within }: Part, term: string): Promise<voi
       if (mayHaveTerm(row.value) || mayHaveTerm(own.term.peek(row.key))) outcomes.push(outcome);
     }
   }
-  return outcomes;
+  return outcomes.length > 0 ? Promise.all(outcomes) : undefined;
 }
 
 /** @throws `unavailable` if a shard has moved, or its entries no longer count. */
@@ -165,62 +190,58 @@ export async function readPage(
   step: QueryStep,
 ): Promise<HostPage> {
   const parts = primaries.map((it) => partOf(it, input));
+  const confirming = untilCurrent(parts, input.term, input.watch !== undefined);
   // The disk is read while the backups confirm, and again only if a shard has changed meanwhile.
-  const [early] = await Promise.all([
-    prefetchPage(parts, input, step),
-    untilCurrent(parts, input.term, input.watch !== undefined),
-  ]);
+  const reading = prefetchPage(parts, input, step);
+  if (confirming !== undefined) await Promise.all([reading, confirming]);
+  const early = await reading;
   return await step(() => {
     parts.forEach(checkUnchanged);
     const isCurrent = parts.every((it, at) => it.primary.term.copy.applied === early.applied[at]);
-    return pageOf(isCurrent ? early.found : firstEntries(parts, input), input);
+    return pageOf(isCurrent ? early.page : firstEntries(parts, input), input);
   });
 }
 
-function pageOf(found: readonly Found[], input: PageInput): HostPage {
+function pageOf({ found, hasMore }: FoundPage, input: PageInput): HostPage {
   const items: HostPage["items"][number][] = [];
   let bytes = 0;
-  for (const { primary, position } of found) {
-    if (items.length === input.limit || bytes >= pageBytes) break;
-    const session = listedSession(primary, sessionIn(position), input.name);
+  for (const entry of found) {
+    if (bytes >= pageBytes) return { items, hasMore: true };
+    const session = listedSession(entry, input.name);
     bytes += session[1];
-    items.push([position, session]);
+    items.push([entry.position, session]);
   }
-  return { items, hasMore: found.length > items.length };
+  return { items, hasMore };
 }
 
 async function prefetchPage(
   parts: readonly Part[],
   input: PageInput,
   step: QueryStep,
-): Promise<{ found: Found[]; applied: number[] }> {
-  await Promise.all(
-    parts.map((it) => it.primary.term.copy.prefetchGroup(it.range, input.isBackward)),
-  );
-  return await step(async () => {
+): Promise<{ page: FoundPage; applied: number[] }> {
+  await allPending(parts, (it) => it.primary.term.copy.prefetchGroup(it.range, input.isBackward));
+  return await step(() => {
     parts.forEach(checkUnchanged);
-    const found = firstEntries(parts, input);
-    const applied = parts.map((it) => it.primary.term.copy.applied);
-    await Promise.all(
-      found.slice(0, Math.min(input.limit, maxPrefetched)).map((it) => {
-        return it.primary.term.copy.prefetch(recordRow(sessionIn(it.position)));
-      }),
-    );
-    return { found, applied };
+    const page = firstEntries(parts, input);
+    const early = { page, applied: parts.map((it) => it.primary.term.copy.applied) };
+    const first = page.found.slice(0, maxPrefetched);
+    const reading = allPending(first, (it) => it.primary.term.copy.prefetch(it.row));
+    return reading?.then(() => early) ?? early;
   });
 }
 
-/** Merges the entries of the shards, up to one more than a page. */
-function firstEntries(parts: readonly Part[], { isBackward, limit }: PageInput): Found[] {
-  const heads: { entry: Found; rest: Iterator<LiveRow> }[] = [];
+/** Merges the entries of the shards, up to a page. */
+function firstEntries(parts: readonly Part[], { isBackward, limit }: PageInput): FoundPage {
+  // The next entry of the page is the last of the array.
+  const heads: Head[] = [];
   const advance = (primary: Primary, rest: Iterator<LiveRow>): void => {
     const { done, value } = rest.next();
     if (done) return;
     const position = positionOfEntry(value.key);
-    const order = sortable(position);
-    // The next entry of the page is the last of the array.
-    const later = heads.findLastIndex((it) => it.entry.order < order === isBackward);
-    heads.splice(later + 1, 0, { entry: { primary, position, order }, rest });
+    const order = parts.length > 1 ? sortable(position) : position;
+    let at = heads.length;
+    for (; at > 0 && heads[at - 1].order < order !== isBackward; at--) heads[at] = heads[at - 1];
+    heads[at] = { primary, rest, position, order };
   };
   for (const { primary, index, range, within } of parts) {
     const { copy } = primary.term;
@@ -229,16 +250,17 @@ function firstEntries(parts: readonly Part[], { isBackward, limit }: PageInput):
     advance(primary, isPlain ? rows : rows.filter((it) => isVisible(it.value, within)));
   }
   const found: Found[] = [];
-  while (heads.length > 0 && found.length <= limit) {
-    const { entry, rest } = heads.pop()!;
-    found.push(entry);
-    advance(entry.primary, rest);
+  while (heads.length > 0 && found.length < limit) {
+    const { primary, position, rest } = heads.pop()!;
+    const key = sessionIn(position);
+    found.push({ primary, position, key, row: recordRow(key) });
+    advance(primary, rest);
   }
-  return found;
+  return { found, hasMore: heads.length > 0 };
 }
 
-function listedSession({ type, term }: Primary, key: string, name: string): ListedSession {
-  const value = term.copy.peek(recordRow(key));
+function listedSession({ primary: { type, term }, key, row }: Found, name: string): ListedSession {
+  const value = term.copy.peek(row);
   if (value === undefined) {
     const message = `${labelOf(type.name, { name })} has an entry without a session`;
     throw new MycnetError("corrupted", message, {

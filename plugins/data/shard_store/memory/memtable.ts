@@ -1,7 +1,16 @@
 /** The writes of a shard that wait for a flush. */
 import type { Row } from "@mycnet/protocols/sessions";
 import { findInBlock, RowCursor, searchKey } from "../lsm/block.ts";
-import { groupOfRange, groupOfRow, type RowRange, sortable, sortedKeys } from "../row_order.ts";
+import {
+  groupOfRange,
+  groupOfRow,
+  type LiveRow,
+  overlay,
+  type RowRange,
+  sortable,
+  sortedKeys,
+} from "../row_order.ts";
+import { GroupKeys } from "./group_keys.ts";
 import { PackedRows } from "./packed_rows.ts";
 
 /** A block, with the facts that spare a search or its decoding. */
@@ -20,7 +29,7 @@ export class Memtable {
   #blocks: HeldBlock[] = [];
   #blockBytes = 0;
   /** The keys of each group. It exists once a group has been read, so backups never pay for it. */
-  #groups: Map<string, string[]> | undefined;
+  #groups: Map<string, GroupKeys> | undefined;
 
   /** The estimated memory that it takes. */
   get bytes(): number {
@@ -65,9 +74,10 @@ export class Memtable {
     return this.#rows.values();
   }
 
-  /** Returns the writes of a range, in order. */
-  sorted(range: RowRange): Row[] {
-    return sortedKeys(this.#keysAround(range), range).map((it) => this.#rows.get(it)!);
+  /** Applies its writes in a range to older rows, which are in the order of the scan. */
+  overlay(older: Iterable<LiveRow>, range: RowRange, isBackward: boolean): Generator<LiveRow> {
+    const keys = this.#sortedKeys(range);
+    return overlay(older, this.#rowsAt(isBackward ? keys.reverse() : keys), isBackward);
   }
 
   /** Returns the keys of the writes that have a due time, with that time, in no order. */
@@ -98,23 +108,27 @@ export class Memtable {
     }
   }
 
-  /** Returns at least the keys of a range. */
-  #keysAround(range: RowRange): Iterable<string> {
+  *#rowsAt(keys: readonly string[]): Generator<Row> {
+    for (const key of keys) yield this.#rows.get(key)!;
+  }
+
+  #sortedKeys(range: RowRange): string[] {
     const group = groupOfRange(range);
     if (group === undefined) {
       this.decodeBlocks();
-      return this.#rows.keys();
+      return sortedKeys(this.#rows.keys(), range);
     }
     if (this.#groups === undefined) {
       this.#groups = new Map();
       for (const key of this.#rows.keys()) this.#addToGroup(key);
     }
-    return this.#groups.get(group) ?? [];
+    return this.#groups.get(group)?.between(range) ?? [];
   }
 
   #addToGroup(key: string): void {
     const group = groupOfRow(key);
-    if (group !== undefined) this.#groups!.getOrInsert(group, []).push(key);
+    if (group === undefined) return;
+    this.#groups!.getOrInsertComputed(group, () => new GroupKeys()).add(key);
   }
 
   #findInBlocks(key: string): RowCursor | undefined {
