@@ -127,6 +127,12 @@ export function keyProblem(key: unknown): string | undefined {
   return `the session key has ${bytes} bytes; it must have 1 to ${keyBytes}`;
 }
 
+/** Returns why a value is not the name of a partition, or undefined if it is one. */
+export function partitionProblem(name: unknown): string | undefined {
+  const isName = typeof name === "string" && !name.includes("/") && keyProblem(name) === undefined;
+  return isName ? undefined : 'the name must be the part of a key before its first "/"';
+}
+
 /** The session that a call goes to. */
 export interface SessionAddress {
   readonly key: string;

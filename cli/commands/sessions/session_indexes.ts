@@ -20,6 +20,7 @@ export const indexOptions = {
   ...dataOptions,
   order: { type: "string", value: "O", description: "With query: asc (the default) or desc." },
   count: { type: "boolean", description: "With query: only count the sessions." },
+  partition: { type: "string", value: "P", description: "With query: only this partition." },
 } as const;
 
 type Context = CommandContext<typeof indexOptions>;
@@ -36,7 +37,7 @@ export interface IndexCommand {
 export const indexCommands: Readonly<Record<string, IndexCommand>> = {
   "indexes": { options: [], run: describe },
   "query": {
-    options: ["after", "limit", "states", "order", "count"],
+    options: ["after", "limit", "states", "order", "count", "partition"],
     takesIndex: true,
     takesConditions: true,
     run: query,
@@ -188,7 +189,7 @@ async function printCount(context: Context, index: string, where: string): Promi
   }
   const { count } = await ask(context, "GET /api/v1/sessions/:type/indexes/:index/count", {
     params: { type: context.positionals[1], index },
-    query: { where },
+    query: { where, partition: options.partition },
   });
   out.value(out.json ? { count } : count);
   return count;
@@ -196,7 +197,7 @@ async function printCount(context: Context, index: string, where: string): Promi
 
 /** Prints page by page, as tables or as one JSON object for each session. Returns their number. */
 async function printMatches(context: Context, index: string, where: string): Promise<number> {
-  const { io, out, options: { order = "asc", states } } = context;
+  const { io, out, options: { order = "asc", states, partition } } = context;
   if (order !== "asc" && order !== "desc") {
     throw new MycnetError("usage", `--order: expected asc or desc, not ${printableJson(order)}`);
   }
@@ -207,7 +208,7 @@ async function printMatches(context: Context, index: string, where: string): Pro
     const limit = `${Math.min(most - found, indexLimits.pageItems)}`;
     const page = await ask(context, "GET /api/v1/sessions/:type/indexes/:index/sessions", {
       params: { type: context.positionals[1], index },
-      query: { where, order, limit, states, after },
+      query: { where, partition, order, limit, states, after },
     });
     showPage(context, page);
     found += page.sessions.length;

@@ -12,7 +12,7 @@ import {
 } from "../../contracts/sessions.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import { invalidOption, validateStrictly } from "../../kit/options.ts";
-import { checkSessionType, type KeyedClient, keyProblem } from "../../kit/session_call.ts";
+import { checkSessionType, type KeyedClient, partitionProblem } from "../../kit/session_call.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";
 import { type MethodContext, requirePlugin } from "./context.ts";
@@ -72,8 +72,8 @@ function checkPartition(definition: SessionDefinition, name: unknown): void {
   if (!definition.session.partitioned) {
     throw invalidOption("partition", `${definition.name} is not defined with partitioned: true`);
   }
-  if (typeof name === "string" && !name.includes("/") && keyProblem(name) === undefined) return;
-  throw invalidOption("partition", 'the name must be the part of a key before its first "/"');
+  const problem = partitionProblem(name);
+  if (problem !== undefined) throw invalidOption("partition", problem);
 }
 
 function indexQuery(

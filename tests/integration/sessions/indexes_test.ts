@@ -90,6 +90,9 @@ clusterTest("a query takes values of every type, ranges and cursors", async () =
     /None were found.\n.* a number.*owner='"30"'.*30n.\nexit 0/,
   );
   assert.match(await query("ownr=ada"), /no field "ownr".*"owner".*exit 1/s);
+  for (const flags of [[], ["--count"]]) {
+    assert.match(await query("owner=ada", "--partition", "a", ...flags), /without partitions/);
+  }
   assert.match(await query("owner=ada", "--count", "--states"), /with --count.*exit 2/s);
   assert.match(await it.sessions("query", "item"), /expected a type and an index.*exit 2/s);
   assert.match(await it.sessions("check-index", "item", "byOwner", "x"), /expected only.*exit 2/s);

@@ -18,6 +18,7 @@ import {
   ticketOf,
 } from "../../harness/message_counts.ts";
 import { scenario } from "../harness.ts";
+import { byEmail, byOwner, item, Items } from "../indexes/fixture.ts";
 import { once, patient } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
 
@@ -113,4 +114,45 @@ scenario("a partitioned type waits for the upgrade to be finalized", once, async
   await assert.rejects(node.session(ticket, "a/1").open(1), /mycnet upgrade finalize/);
   await node.get(upgrade).finalize();
   await hosted.whenReady();
+});
+
+for (const partitioned of [true, false]) {
+  scenario(`a restore places all data anew for partitioned: ${partitioned}`, once, async (sim) => {
+    const typeOf = (partitioned) => item({ byOwner, byEmail }, { partitioned });
+    const keys = ["a", "a/1", "a/2", "a/3", "b/1", "b/2/x"];
+    const items = await Items.start(sim, "a", typeOf(!partitioned));
+    const create = (key) =>
+      items.session(key).set({ email: key, rank: 0 }, { idempotencyKey: "i" });
+    for (const key of keys) {
+      await create(key);
+      await items.set(key, { rank: 1 });
+      await items.session(key).setLater({ fields: { owner: "ada" }, after: 10_000 });
+    }
+    const file = await items.backUp();
+    await items.hosts.pop().stop();
+    items.definition = typeOf(partitioned);
+    items.hosts.push(await items.add("b", "sclerotia"));
+    await sim.run(2000);
+    await items.restore(file);
+    await sim.run(10_000);
+    for (const key of keys) {
+      await create(key);
+      assert.deepEqual(await items.session(key).get(), { email: key, rank: 1, owner: "ada" });
+      await assert.rejects(items.set("c/1", { email: key }), { code: "unique_violation" });
+    }
+    assert.deepEqual(await items.keys("byOwner", { owner: "ada" }), keys);
+    assert.deepEqual(await items.check("byEmail"), []);
+  });
+}
+
+scenario("an operator queries one partition", once, async (sim) => {
+  const items = await Items.start(sim, "a", item({ byOwner }, { partitioned: true, shards: 2 }));
+  for (const key of ["a/1", "a/2", "b/1", "c/1", "d/1"]) {
+    await items.set(key, { owner: 1, rank: 1 });
+  }
+  const ask = (route, partition) =>
+    items.admin("GET", `/byOwner/${route}?where={"owner":1}&partition=${partition}`);
+  assert.deepEqual(await ask("count", "a"), { count: 2 });
+  assert.deepEqual(keysOf((await ask("sessions", "a")).sessions), ["a/1", "a/2"]);
+  await assert.rejects(ask("count", "a/"), /before its first/);
 });

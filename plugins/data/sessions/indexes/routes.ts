@@ -6,6 +6,7 @@ import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { isPlain } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
+import { partitionProblem } from "../../../../core/kit/session_call.ts";
 import type { ShardsOptions, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
@@ -39,10 +40,12 @@ const where = () =>
   z.string().default("{}").describe(
     'The conditions as JSON, such as {"owner":"ada","openedAt":{"gte":{"$date":"2026-01-01T00:00:00Z"}}}.',
   );
-const countQuery = z.lazy(() => z.strictObject({ where: where() }));
+const partition = () => z.string().optional().describe("Only the sessions of this partition.");
+const countQuery = z.lazy(() => z.strictObject({ where: where(), partition: partition() }));
 const pageQuery = z.lazy(() =>
   z.strictObject({
     where: where(),
+    partition: partition(),
     order: z.enum(["asc", "desc"]).default("asc"),
     after: z.string().optional(),
     limit: z.coerce.number().int().min(1).max(indexLimits.pageItems).default(defaultLimit),
@@ -71,7 +74,7 @@ export function indexRoutes({ host, log, open }: RouteDependencies) {
       query: pageQuery,
       async handler(input): Promise<IndexPageView> {
         const hosts = await hostsFor(input);
-        const entries = await entriesOfQuery(hosts, input.params.index, input.query.where);
+        const entries = await entriesOfQuery(hosts, input.params.index, input.query);
         const { sessions, next } = await queryPage(hosts, pageInputOf(entries, input.query), false);
         const hasStates = input.query.states === "true";
         return {
@@ -86,8 +89,9 @@ export function indexRoutes({ host, log, open }: RouteDependencies) {
       query: countQuery,
       async handler(input) {
         const hosts = await hostsFor(input);
-        const entries = await entriesOfQuery(hosts, input.params.index, input.query.where);
-        const answers = await hosts.askHosts(hosts.all, "count", () => entries);
+        const entries = await entriesOfQuery(hosts, input.params.index, input.query);
+        const shards = hosts.shardsOf(entries.partition);
+        const answers = await hosts.askHosts(shards, "count", () => entries);
         return { count: answers.reduce((sum, it) => sum + it.result, 0) };
       },
     }),
@@ -124,11 +128,13 @@ function operatorOf(log: ReplicationLog, hosts: IndexHosts & TypeShards): IndexO
 async function entriesOfQuery(
   hosts: IndexHosts,
   name: string,
-  where: string,
+  { where, partition }: z.output<typeof countQuery>,
 ): Promise<EntriesInput> {
+  const problem = partition === undefined ? undefined : partitionProblem(partition);
+  if (problem !== undefined) throw new MycnetError("invalid_argument", `partition: ${problem}`);
   const conditions = parseConditions(where);
   const spec = await findIndex(hosts, name, Object.keys(conditions));
-  return { ...entriesFor(hosts.type, spec, conditions), ...asStored };
+  return { ...entriesFor(hosts.type, spec, conditions), ...asStored, partition };
 }
 
 function parseConditions(text: string): object {
