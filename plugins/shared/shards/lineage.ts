@@ -4,6 +4,7 @@
  * The lineage itself says so, because every release passes it on unchanged. Release 4 would drop a
  * new field from the shard's record.
  */
+import { hash } from "node:crypto";
 
 /** The highest random id, and so the highest lineage of a first history. */
 const maxRandomId = 2 ** 52;
@@ -16,4 +17,10 @@ export function lineageAfterLoss(randomId: number): number {
 /** True if a history has started from the remains of an earlier one. */
 export function followsLoss(lineage: number | undefined): boolean {
   return lineage !== undefined && lineage > maxRandomId;
+}
+
+/** Names the losses that the histories of a log's shards follow. It is empty if there was none. */
+export function lossesOf(lineages: readonly (number | undefined)[]): string {
+  const losses = lineages.filter(followsLoss);
+  return losses.length === 0 ? "" : hash("sha256", losses.join(), "base64url").slice(0, 16);
 }

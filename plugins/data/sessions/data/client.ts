@@ -27,6 +27,7 @@ import type {
   ShardsOptions,
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
+import { lossesOf } from "../../../shared/shards/lineage.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type {
   ConvertedState,
@@ -135,6 +136,10 @@ class ShardClient implements TypeShards, IndexHosts {
 
   get all(): readonly number[] {
     return shardNumbers.slice(0, this.#count);
+  }
+
+  get losses(): string {
+    return lossesOf(this.all.map((it) => this.#routes.term?.(it)?.lineage));
   }
 
   shardOf(key: string): number {

@@ -51,6 +51,10 @@ export interface ShardIndex extends RowSpace {
   readonly awaitsMigration: boolean;
   /** True once all shards have stored their claims of the terms that hash to this one. */
   readonly hasAllClaims: boolean;
+  /** The `lossesOf` all shards when that round ended. A later loss may bring back released terms. */
+  readonly claimedLosses?: string;
+  /** For a unique index: the highest state version of any shard, if that is above the spec's. */
+  readonly undeclaredVersion?: number;
   /** The id of its latest projection. */
   readonly lastProjection?: number;
   /** The latest state versions whose `migrate` was seen to change indexed values. */
@@ -146,6 +150,11 @@ export class Catalog {
     const { convertedAt = [] } = index;
     if (convertedAt.includes(stateVersion)) return;
     this.update(index, { convertedAt: [...convertedAt, stateVersion].slice(-maxProjections) });
+  }
+
+  /** Records that some shard may have sessions of a state version. */
+  noteVersion(index: ShardIndex, stateVersion: number): void {
+    if (stateVersion > knownVersion(index)) this.update(index, { undeclaredVersion: stateVersion });
   }
 
   /** Adds a level's projection, if it needs one. At the limit, the oldest of other code goes. */
@@ -249,6 +258,13 @@ export class Catalog {
     this.#stored = stored;
     this.active = this.isVoid ? [] : stored.indexes.filter((it) => !it.isDropping);
   }
+}
+
+/** Returns the highest state version that a shard's part of an index has heard of. */
+export function knownVersion(
+  { spec, undeclaredVersion = 1 }: Pick<ShardIndex, "spec" | "undeclaredVersion">,
+): number {
+  return Math.max(spec.stateVersion, undeclaredVersion);
 }
 
 /** Returns only the level of a spec or a projection. */

@@ -6,7 +6,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import type { ShardIndex } from "./catalog.ts";
+import { knownVersion, type ShardIndex } from "./catalog.ts";
 import { declaredEqual, isSameLevel, needsProjection } from "./projections.ts";
 import type { ClaimInput, Stamp } from "./requests.ts";
 import { termRow, writeOf } from "./rows.ts";
@@ -31,9 +31,9 @@ export async function claimantsOf(
  * hold for the terms of converted states, and older code must learn that newer states exist.
  */
 export function claimsCover(own: ShardIndexes, index: ShardIndex, level: StateLevel): boolean {
-  // Code that has renamed the field declares another index, which reaches every shard.
-  const declared = own.catalog.active.map((it) => it.spec.stateVersion);
-  const newest = Math.max(own.type.stateVersion, own.newestVersion(index), ...declared);
+  // Code that has renamed the field declares another index or none. Every shard hears of both.
+  const known = own.catalog.active.map(knownVersion);
+  const newest = Math.max(own.type.stateVersion, own.newestVersion(index), ...known);
   if (newest > level.stateVersion || !isSameLevel(level, index.spec)) return false;
   return !needsProjection(level) ||
     (index.projections !== undefined && declaredEqual(index, level) === "stored");

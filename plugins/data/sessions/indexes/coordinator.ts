@@ -8,6 +8,8 @@
  * does before a migration.
  */
 import { hash } from "node:crypto";
+import { lossesOf } from "../../../shared/shards/lineage.ts";
+import { knownVersion } from "./catalog.ts";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
 import { type IndexSpec, mergeSpecs } from "./spec.ts";
 
@@ -56,10 +58,22 @@ export async function coordinate(
       parts.every((it) => mergeSpecs(it.spec, spec) === it.spec);
     if (isDropping && own.length === 0) await dropIndex(hosts, signature);
     else if (isDropping || !isEverywhere) specs.push(spec);
-    else if (spec.unique && !await advanceRound(hosts, parts)) isDone = false;
+    else if (spec.unique) {
+      await spreadVersion(hosts, parts);
+      if (!await advanceRound(hosts, parts)) isDone = false;
+    }
   }
   if (specs.length > 0) await hosts.askHosts(hosts.all, "install", () => ({ specs }));
   return isDone && specs.length === 0;
+}
+
+/** Tells the shards of newer code that does not declare the index, and so may claim no terms. */
+async function spreadVersion(hosts: IndexHosts, parts: readonly ShardIndexStatus[]): Promise<void> {
+  const able = parts.filter((it) => it.newestVersion !== undefined);
+  const stateVersion = Math.max(...able.map((it) => it.newestVersion!));
+  const late = able.filter((it) => knownVersion(it) < stateVersion).map((it) => it.shard);
+  const input = { signature: parts[0].spec.signature, stateVersion };
+  if (late.length > 0) await hosts.askHosts(late, "noteVersion", () => input);
 }
 
 /** Returns true if all shards have all their claims. */
@@ -73,7 +87,8 @@ async function advanceRound(
   if (late.length === 0 && parts.every((it) => it.hasAllClaims)) return true;
   if (late.length > 0) await hosts.askHosts(late, "startRound", () => input);
   else if (parts.every((it) => it.claimedRound === round)) {
-    await hosts.askHosts(hosts.all, "endRound", () => input);
+    const losses = lossesOf(parts.map((it) => it.lineage));
+    await hosts.askHosts(hosts.all, "endRound", () => ({ ...input, losses }));
   }
   return false;
 }

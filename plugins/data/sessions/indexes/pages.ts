@@ -29,11 +29,12 @@ export async function queryPage(
     return await readShards(hosts, hosts.shardsOf(partition), input);
   }
   const home = [hosts.shardOfTerm(term), term] as const;
+  const level = { stateVersion, defaulted, unchangedSince };
   const [claimants] = await askAboutTerms(
     hosts,
     "claimants",
     [home],
-    (terms) => ({ signature, terms, level: { stateVersion, defaulted, unchangedSince } }),
+    (terms) => ({ signature, terms, level, losses: hosts.losses }),
   );
   if (claimants === "none") return { sessions: [], next: undefined };
   const page = await readShards(hosts, claimants ?? [], { ...input, isProbe: true });

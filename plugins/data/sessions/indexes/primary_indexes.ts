@@ -74,8 +74,11 @@ export class PrimaryIndexes {
     const isIncomplete = catalog.all.some((it) =>
       it.isDropping || (it.spec.unique && !it.hasAllClaims)
     );
+    const isNewer = catalog.active.some(({ spec }) =>
+      spec.unique && spec.stateVersion < type.stateVersion
+    );
     // A loss may have taken the catalog, which only the other shards can tell.
     const mayHaveLostCatalog = !catalog.exists && followsLoss(term.primary.lineage);
-    if (isIncomplete || mayHaveLostCatalog) this.#shared.coordinate();
+    if (isIncomplete || isNewer || mayHaveLostCatalog) this.#shared.coordinate();
   }
 }

@@ -96,7 +96,7 @@ export interface ClaimInput {
   readonly stamp: Stamp;
   readonly terms: readonly ShardTerm[];
   readonly isRelease: boolean;
-  /** The index's state version on that shard. */
+  /** The index's state version on that shard. For a release, that of its host if it is higher. */
   readonly stateVersion: number;
   /** True if the answer has to name every other shard that may have the terms. */
   readonly needsAll: boolean;
@@ -119,6 +119,9 @@ export type Holding = "free" | "busy" | "taken";
 /** One shard's part of an index, without its secret. */
 export interface ShardIndexStatus extends Omit<ShardIndex, "secret" | "position" | "projections"> {
   readonly shard: number;
+  /** Since release 6: its history, and the highest state version of its sessions and its host. */
+  readonly lineage?: number | undefined;
+  readonly newestVersion?: number;
   /** True if the shard's host declares it. */
   readonly isDeclared: boolean;
   /** Why it does not answer queries yet. */
@@ -178,10 +181,11 @@ export interface IndexReads {
   resume(input: { watches: readonly ResumedWatch[] }): { instance: string; changed: number[] };
   /**
    * Returns the shards that may have each unique term, or null if that is not known yet.
-   * @param input with a `level`, the result is `"none"` if it is certain that no session has a term.
+   * @param input with a `level` and the caller's `IndexHosts.losses`, the result is `"none"` if it is
+   * certain that no session has a term.
    */
   claimants(
-    input: { signature: string; terms: readonly ShardTerm[]; level?: StateLevel },
+    input: { signature: string; terms: readonly ShardTerm[]; level?: StateLevel; losses?: string },
   ): (number[] | null | "none")[];
   /** Names one shard. */
   check(input: { signature: string; after: string }): CheckStep;
@@ -202,7 +206,9 @@ export interface IndexWrites {
   /** Has the shards store all their claims again. @param ids the `partId` of each shard. */
   startRound(input: { signature: string; ids: readonly string[] }): void;
   /** Tells the shards that all have finished that round. */
-  endRound(input: { signature: string; ids: readonly string[] }): void;
+  endRound(input: { signature: string; ids: readonly string[]; losses?: string }): void;
+  /** Since release 6. See `Catalog.noteVersion`. */
+  noteVersion(input: { signature: string; stateVersion: number }): void;
   /** Returns the shards that had claimed each term before. */
   claim(input: ClaimInput): number[][];
   holds(input: { signature: string; terms: readonly ShardTerm[]; claimant: Claimant }): Holding[];
@@ -224,6 +230,8 @@ export interface IndexHosts extends Pick<TypeShards, "shardOf" | "shardsOf"> {
   readonly type: string;
   /** The numbers of all shards. */
   readonly all: readonly number[];
+  /** The `lossesOf` all shards, as far as this node knows. */
+  readonly losses: string;
   /** Returns the shard of a session's key, or the one that stores the claims of a term. */
   shardOfTerm(term: string): number;
   /**

@@ -84,7 +84,7 @@ export const indexReads: Handlers<keyof IndexReads> = {
     });
   },
 
-  claimants: ({ primaries }, { signature, terms, level }) =>
+  claimants: ({ shared, primaries }, { signature, terms, level, losses }) =>
     forEachShard(primaries, terms, async (primary, terms): Promise<IndexResult<"claimants">> => {
       const index = indexOn(primary, signature);
       if (!index.hasAllClaims) return terms.map(() => null);
@@ -96,7 +96,10 @@ export const indexReads: Handlers<keyof IndexReads> = {
         return found;
       }
       await primary.term.confirmRead();
-      return terms.map(() => "none" as const);
+      // Either node may be the first to hear of a loss.
+      const isIntact = losses === (index.claimedLosses ?? "") &&
+        losses === (await shared.open({})).losses;
+      return isIntact ? terms.map(() => "none" as const) : found;
     }),
 
   async check({ shared, primaries: [primary] }, { signature, after }) {
@@ -153,14 +156,23 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
       primary.participant.dropUnprepared("a unique index is being built");
     }),
 
-  endRound: ({ primaries }, { signature, ids }) =>
+  endRound: ({ primaries }, { signature, ids, losses }) =>
     change(primaries, (primary) => {
       const index = indexOn(primary, signature);
       const isOwnRound = index.round === roundOf(ids) &&
         ids[primary.term.primary.shard] === partId(index);
       if (index.hasAllClaims || !isOwnRound) return;
-      primary.indexes.own.catalog.update(index, { hasAllClaims: true });
+      primary.indexes.own.catalog.update(index, {
+        hasAllClaims: true,
+        ...losses && { claimedLosses: losses },
+      });
     }),
+
+  noteVersion: ({ primaries }, { signature, stateVersion }) =>
+    change(
+      primaries,
+      (it) => it.indexes.own.catalog.noteVersion(indexOn(it, signature), stateVersion),
+    ),
 
   claim: ({ primaries }, input) =>
     forEachShard(primaries, input.terms, async (primary, terms) => {
@@ -174,6 +186,8 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
           `${labelOf(primary.type.name, index.spec)} is being built`,
         );
       }
+      // A rename releases terms, and may do so before the coordinator has spread its version.
+      if (input.isRelease) primary.indexes.own.catalog.noteVersion(index, input.stateVersion);
       return await primary.term.answer(
         await changeClaims(primary.indexes.own, index, terms, input),
       );

@@ -24,6 +24,8 @@ export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexSt
     return {
       ...known,
       shard: term.primary.shard,
+      lineage: term.primary.lineage,
+      newestVersion: Math.max(type.stateVersion, indexes.own.newestVersion(index)),
       isDeclared: specsOf(type.definition).some((it) => it.signature === index.spec.signature),
       waitsFor: obstacle?.reason,
       remedy: obstacle?.remedy,

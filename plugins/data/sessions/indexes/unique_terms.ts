@@ -206,10 +206,11 @@ export class UniqueTerms {
   /** Releases terms that this shard did not have at the time of `stamp`. */
   async release(
     hosts: IndexHosts,
-    { signature, stateVersion }: IndexSpec,
+    { signature, stateVersion: declared }: IndexSpec,
     terms: readonly string[],
     stamp: Stamp,
   ): Promise<void> {
+    const stateVersion = Math.max(declared, this.#indexes.type.stateVersion);
     const from = this.#indexes.term.primary.shard;
     const input = { signature, stateVersion, from, stamp, isRelease: true, needsAll: false };
     const homes = terms.map((it) => [hosts.shardOfTerm(it), it] as const);
