@@ -4,7 +4,8 @@
  *     deno run -A bench/client_start.ts [--starts 10] [--json]
  *
  * Each release runs from its sources, and bundled as in the npm package. Module caches are warm.
- * Memory is the resident size at the answer, less that of an empty program.
+ * Memory is the resident size at the answer, less that of an empty program. The floor is what Deno
+ * and the libraries cost, beside the previous release's whole start from sources.
  */
 import { pathToFileURL } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";
@@ -18,6 +19,7 @@ import { alternate, median, medianRatio } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 const programPath = "bench/programs/first_call.ts";
+const floorPath = "bench/programs/start_floor.ts";
 
 interface Ready {
   readonly address: string;
@@ -29,6 +31,7 @@ interface Ready {
 interface Client {
   readonly root: string;
   readonly path: string;
+  readonly flags?: readonly string[];
 }
 
 async function runDeno(args: readonly string[], cwd: string): Promise<string> {
@@ -43,14 +46,18 @@ async function bundled({ root, path }: Client, folder: string): Promise<Client> 
   return { root, path: `${folder}/first_call.js` };
 }
 
-async function run({ root, path }: Client, argument: object): Promise<Ready & { ms: number }> {
+async function run(
+  { root, path, flags: extra = [] }: Client,
+  argument: object,
+): Promise<Ready & { ms: number }> {
   const sinceMs = performance.now();
-  const flags = ["--config", `${root}deno.json`];
+  const flags = ["--config", `${root}deno.json`, ...extra];
   await using client = await Program.start<Ready>(pathToFileURL(path), argument, flags);
   return { ...client.ready, ms: performance.now() - sinceMs };
 }
 
-async function loadedLines(client: Client, argument: object): Promise<number> {
+/** Returns the number of source lines that a client has loaded at its first answer. */
+export async function loadedLines(client: Client, argument: object): Promise<number> {
   const { modules } = await run(client, { ...argument, listsModules: true });
   return modules.filter((it) => it.startsWith(pathToFileURL(client.root).href))
     .reduce((sum, it) => sum + Deno.readTextFileSync(new URL(it)).split("\n").length, 0);
@@ -88,6 +95,11 @@ export async function benchClientStart({ starts }: BenchOptions): Promise<Report
   const forms = {
     "from sources": [ours, before],
     "bundled": [await bundled(ours, `${folder.path}/a`), await bundled(before, `${folder.path}/b`)],
+    "both with lazy dynamic imports": [ours, before].map((it) => ({
+      ...it,
+      flags: ["--unstable-lazy-dynamic-imports"],
+    })),
+    "floor: no mycnet code runs": [{ ...ours, path: rootPath + floorPath }, before],
   };
   for (const [form, [a, b]] of Object.entries(forms)) {
     const sides = { ours: () => run(a, argument), before: () => run(b, argument) };

@@ -31,7 +31,7 @@ import type { maintenanceRoutes } from "./operations/admin/maintenance/node_main
 import type { rollingRestartRoutes } from "./operations/admin/maintenance/rolling_restart_routes.ts";
 import type { pageRoutes } from "./operations/admin/pages.ts";
 import type { routes } from "./operations/admin/routes.ts";
-import type { failoverRoutes } from "./operations/failovers/plugin.ts";
+import type { failoverRoutes } from "./operations/failovers/server.ts";
 import type { partitionRoutes } from "./operations/faults/partition.ts";
 import type { upgradeRoutes } from "./operations/upgrade/plugin.ts";
 import type { sporeRoutes } from "./spores/plugin.ts";

@@ -7,6 +7,7 @@
  * A new built-in plugin's name starts with `mycnet.`, because a user's plugin may have any other.
  */
 import type { BuiltIns } from "../core/kernel/plugins_config.ts";
+import { seedTlsRandom } from "../core/kernel/real_host.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
 import { contractAdapter } from "./adapters/adapter.ts";
 import { balancersOf, defaultsFor, standalone } from "./defaults.ts";
@@ -14,7 +15,15 @@ import { prepare } from "./prepare.ts";
 import { serveForProgram } from "./communication/services/program_service.ts";
 import { withReadiness } from "./communication/services/when_ready.ts";
 import { settingsPlugin } from "./cluster/settings/plugin.ts";
+import { lazyModule } from "./shared/node/lazy_module.ts";
 import { warnOfUnfinishedWork } from "./shared/node/unfinished_work.ts";
+
+// Each `import()` costs milliseconds, so plugins that usually run together are imported together.
+const base = lazyModule(async () => {
+  const [, plugins] = await Promise.all([seedTlsRandom(), import("./base_plugins.ts")]);
+  return plugins;
+});
+const state = lazyModule(() => import("./state_plugins.ts"));
 
 /** The standard plugins that can be switched off. */
 const optional: readonly string[] = [
@@ -31,43 +40,43 @@ const standard: BuiltIns = {
   "mycnet.locks": () => import("./data/locks/plugin.ts"),
   "mycnet.cron": () => import("./data/cron/plugin.ts"),
   "mycnet.stores": () => import("./data/stores/plugin.ts"),
-  "mycnet.suspects": () => import("./cluster/suspects/plugin.ts"),
+  "mycnet.suspects": async () => (await base()).suspects,
   "mycnet.rolling-restart": () =>
     import("./operations/admin/maintenance/rolling_restart_plugin.ts"),
-  "identity": () => import("./cluster/identity/plugin.ts"),
-  "policy": () => import("./cluster/identity/policy.ts"),
-  "databases": () => import("./cluster/storage/databases.ts"),
-  "certificates": () => import("./cluster/identity/renewal/plugin.ts"),
-  "removal": () => import("./cluster/identity/removal.ts"),
-  "peers": () => import("./cluster/peers/plugin.ts"),
-  "delivery": () => import("./communication/messaging/delivery/plugin.ts"),
-  "messenger": () => import("./communication/messaging/messenger/plugin.ts"),
-  "spores": () => import("./spores/plugin.ts"),
-  "latent": () => import("./spores/latent.ts"),
-  "services": () => import("./communication/services/plugin.ts"),
-  "upkeep": () => import("./operations/admin/maintenance/plugin.ts"),
-  "views": () => import("./operations/admin/views/plugin.ts"),
+  "identity": async () => (await base()).identity,
+  "policy": async () => (await base()).policy,
+  "databases": async () => (await base()).databases,
+  "certificates": async () => (await base()).certificates,
+  "removal": async () => (await base()).removal,
+  "peers": async () => (await base()).peers,
+  "delivery": async () => (await base()).delivery,
+  "messenger": async () => (await base()).messenger,
+  "spores": async () => (await base()).spores,
+  "latent": async () => (await base()).latent,
+  "services": async () => (await base()).services,
+  "upkeep": async () => (await base()).upkeep,
+  "views": async () => (await base()).views,
   "bulk": () => import("./communication/bulk/transfer/plugin.ts"),
 };
 
 /** Every built-in plugin, by name. */
 export const builtIns: BuiltIns = {
   ...standard,
-  "admin": () => import("./operations/admin/plugin.ts"),
+  "admin": async () => (await base()).admin,
   "memory": () => import("./transports/memory.ts"),
   "tcp": () => import("./transports/tcp.ts"),
-  "tls": () => import("./transports/tls.ts"),
+  "tls": async () => (await base()).tls,
   "quic": () => import("./transports/quic.ts"),
   "relay": () => import("./transports/relay.ts"),
   "sockets": () => import("./transports/sockets.ts"),
-  "file": () => import("./cluster/storage/file.ts"),
+  "file": async () => (await state()).file,
   "swim": () => import("./cluster/membership/swim.ts"),
-  "static": () => import("./discovery/static.ts"),
+  "static": async () => (await base()).staticSeeds,
   "dns": () => import("./discovery/dns.ts"),
   "etcd": () => import("./discovery/etcd.ts"),
   "consul": () => import("./discovery/consul.ts"),
   "kubernetes": () => import("./discovery/kubernetes.ts"),
-  "adaptive": () => import("./balancers/adaptive.ts"),
+  "adaptive": async () => (await base()).adaptive,
   "adaptive_bandwidth": () => import("./balancers/adaptive_bandwidth.ts"),
   "consistent_hash": () => import("./balancers/consistent_hash.ts"),
   "latency": () => import("./balancers/latency.ts"),
@@ -75,36 +84,36 @@ export const builtIns: BuiltIns = {
   "load": () => import("./balancers/load.ts"),
   "locality": () => import("./balancers/locality.ts"),
   "operation": () => import("./balancers/operation.ts"),
-  "round_robin": () => import("./balancers/round_robin.ts"),
+  "round_robin": async () => (await base()).roundRobin,
   "sticky": () => import("./balancers/sticky.ts"),
   "weighted": () => import("./balancers/weighted.ts"),
   "mycnet.learned": () => import("./balancers/learned/plugin.ts"),
-  "raft": () => import("./cluster/coordination/raft.ts"),
+  "raft": async () => (await state()).raft,
   "etcd-coordination": () => import("./cluster/coordination/etcd.ts"),
-  "sessions": () => import("./data/sessions/plugin.ts"),
-  "mycnet.upgrade": () => import("./operations/upgrade/plugin.ts"),
-  "mycnet.queues": () => import("./data/queues/plugin.ts"),
-  "mycnet.workflows": () => import("./data/workflows/plugin.ts"),
-  "mycnet.backups": () => import("./data/backups/plugin.ts"),
-  "failovers": () => import("./operations/failovers/plugin.ts"),
+  "sessions": async () => (await state()).sessions,
+  "mycnet.upgrade": async () => (await state()).upgrade,
+  "mycnet.queues": async () => (await state()).queues,
+  "mycnet.workflows": async () => (await state()).workflows,
+  "mycnet.backups": async () => (await state()).backups,
+  "failovers": async () => (await state()).failovers,
   "primary": () => import("./spores/primary.ts"),
   "seed": () => import("./spores/seed.ts"),
   "memory-exchange": () => import("./memory/exchange.ts"),
   "replication": () => import("./memory/replication.ts"),
-  "replication-log": () => import("./data/replication_log/plugin.ts"),
+  "replication-log": async () => (await state()).replicationLog,
   "files": () => import("./communication/bulk/files.ts"),
   "vm": () => import("./memory/machines/vm.ts"),
-  "invitations": () => import("./cluster/identity/invitations.ts"),
+  "invitations": async () => (await base()).invitations,
   "kubernetes-join": () => import("./cluster/identity/kubernetes.ts"),
   "volume-join": () => import("./cluster/identity/volume.ts"),
-  "http-gateway": () => import("./communication/gateways/http.ts"),
+  "http-gateway": async () => (await base()).httpGateway,
   "graphql": () => import("./communication/gateways/graphql.ts"),
   "public-gateway": () => import("./communication/gateways/public.ts"),
-  "prometheus": () => import("./operations/metrics/prometheus.ts"),
+  "prometheus": async () => (await base()).prometheus,
   "probes": () => import("./operations/probes/plugin.ts"),
   "partition": () => import("./operations/faults/partition.ts"),
-  "transactions": () => import("./data/transactions/plugin.ts"),
-  "tracing": () => import("./operations/tracing/opentelemetry.ts"),
+  "transactions": async () => (await state()).transactions,
+  "tracing": async () => (await base()).tracing,
 };
 
 /** The plugin catalog that the entry points pass to core. */

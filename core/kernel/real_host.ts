@@ -286,3 +286,11 @@ export function importModule(specifier: string): Promise<unknown> {
     throw error;
   });
 }
+
+/**
+ * Seeds the TLS library's random generator on another thread, by generating a key. Otherwise the
+ * first handshake of a process blocks the event loop for about 50 ms.
+ */
+export async function seedTlsRandom(): Promise<void> {
+  await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, false, ["sign"]);
+}

@@ -58,6 +58,7 @@ const collectionMethods: MethodKinds<SessionCollection> = {
 };
 
 const callerModule = lazyModule(() => import("./caller.ts"));
+const readingModule = lazyModule(() => import("./indexes/reading.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
@@ -87,7 +88,8 @@ const plugin: Plugin<Sessions> = definePlugin({
       (it) => it.startServer(scope, open),
       () => startAll(needs.commitParts),
     );
-    const indexes = new IndexClient({ host, log, open, admission, signal });
+    const reading = await deferOnClient(scope, identity.self, readingModule, (it) => it);
+    const indexes = new IndexClient({ reading, host, log, open, admission, signal });
     contribute(sessionShards, open);
     contribute(
       engineHosts,

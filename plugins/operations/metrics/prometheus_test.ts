@@ -11,7 +11,6 @@ import {
 import type { Entry } from "../../../core/kernel/plan.ts";
 import { capability, definePlugin } from "../../../core/kernel/plugin.ts";
 import { freePort } from "../../../tests/harness/ports.ts";
-import prometheus from "./prometheus.ts";
 import {
   categoryFamilies,
   categoryName,
@@ -19,7 +18,8 @@ import {
   type ReadyFamily,
   renderText,
   textType,
-} from "./prometheus.ts";
+} from "./exposition.ts";
+import prometheus from "./prometheus.ts";
 
 const scrape = "a-token-of-the-scraper-alone";
 

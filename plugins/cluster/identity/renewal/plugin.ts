@@ -15,6 +15,7 @@ import { type HealthReport, healthSources } from "../../../../core/contracts/tel
 import { duration, liveConfig } from "../../../../core/kernel/config.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
+import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { checkDatabaseFormat } from "../../../shared/storage/formats.ts";
 import { clusterPaths, nodePaths } from "../../../shared/storage/state_files.ts";
 import { enrolmentRecords } from "../enrolment/slots.ts";
@@ -22,7 +23,6 @@ import { usualNodeLife } from "../intermediate.ts";
 import { NodeIssuer } from "./issuer.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
 import { answerRenewal, type Renewal, Renewer } from "./renewal.ts";
-import { SoleIssuer } from "./sole_issuer.ts";
 import type { NoQuery, RouteType } from "../../../shared/http/route_types.ts";
 
 const certificatesPath = "/api/v1/network/certificates";
@@ -57,6 +57,8 @@ const config = z.strictObject({
   ),
 });
 
+const soleIssuerModule = lazyModule(() => import("./sole_issuer.ts"));
+
 /** The certificates plugin. It is always present. */
 const plugin: Plugin<Issuer> = definePlugin({
   name: "certificates",
@@ -65,7 +67,7 @@ const plugin: Plugin<Issuer> = definePlugin({
   provides: issuer,
   needs: { settings, identity, databases, peers, messenger, services: live(services) },
   config: config.meta({ "x-remote": ["nodeLife", "clientLife", "renew"] }),
-  setup(scope): Issuer {
+  async setup(scope): Promise<Issuer> {
     const { host, own, contribute } = scope;
     const { settings: { stateDir, id }, identity, databases, peers, messenger } = scope.needs;
     const config = liveConfig(scope);
@@ -99,6 +101,7 @@ const plugin: Plugin<Issuer> = definePlugin({
       contribute(healthSources, () => renewalReport(renewal, host.wallTime()));
     }
     if (identity.self.type === "sclerotia") {
+      const { SoleIssuer } = await soleIssuerModule();
       const sole = own(new SoleIssuer({ host, issuer, messenger, peers, signal: scope.signal }));
       contribute(holders, sole);
       contribute(healthSources, () => sole.health());

@@ -24,16 +24,15 @@ import {
 } from "../../../../core/kit/options.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { abortedError, anySignal, onAbort } from "../../../../core/kit/timeout.ts";
+import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import {
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
 } from "../../../shared/queries/query_admission.ts";
-import { entryOf } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
-import { LiveQueries } from "./live_queries.ts";
-import { queryPage } from "./pages.ts";
+import type { LiveQueries } from "./live_queries.ts";
+import type * as Reading from "./reading.ts";
 import type { EntriesInput, IndexHosts, OpenIndexHosts, PageInput } from "./requests.ts";
 import { labelOf, specsOf } from "./spec.ts";
 
@@ -60,6 +59,7 @@ export interface IndexClientDependencies {
   readonly host: Host;
   readonly log: ReplicationLog;
   readonly open: OpenIndexHosts;
+  readonly reading: DeferredPart<typeof Reading>;
   readonly admission: QueryAdmission;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
@@ -100,6 +100,8 @@ export class IndexClient {
     const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
       const input = pageInputOf(entries, options);
       return await this.#run(definition, `queries of ${label}`, options, async (hosts) => {
+        const { reading } = this.#dependencies;
+        const { entryOf, inVersion, queryPage } = reading.current ?? await reading.get();
         const { sessions: stored, next } = await queryPage(hosts, input, spec.unique);
         const sessions = await inVersion(hosts, spec.stateVersion, stored);
         return {
@@ -172,9 +174,9 @@ export class IndexClient {
     { timeout, signal }: SessionQueryOptions,
   ): AsyncIterableIterator<SessionEntry<unknown>[]> {
     const timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
-    const { signal: stopped } = this.#dependencies;
+    const { signal: stopped, reading } = this.#dependencies;
     const ended = new AbortController();
-    const pages = this.#liveQueriesOf(definition.name).follow(input, timeoutMs, ended.signal);
+    const pages = this.#follow(definition.name, input, timeoutMs, ended.signal);
     const listeners = new DisposableStack();
     const end = (reason?: unknown): Promise<void> => {
       ended.abort(reason);
@@ -193,15 +195,21 @@ export class IndexClient {
         if (signal?.aborted) throw abortedError(signal);
         ended.signal.throwIfAborted();
         const { done, value } = await pages.next();
-        return done ? { done } : { value: value.map((it) => entryOf(definition, it)) };
+        return done
+          ? { done }
+          : { value: value.map((it) => reading.current!.entryOf(definition, it)) };
       },
       close: () => end(),
     });
   }
 
-  #liveQueriesOf(type: string): LiveQueries {
-    const { host, log, open } = this.#dependencies;
-    return this.#live.getOrInsertComputed(type, () => {
+  async *#follow(
+    type: string,
+    ...query: Parameters<LiveQueries["follow"]>
+  ): ReturnType<LiveQueries["follow"]> {
+    const { host, log, open, reading } = this.#dependencies;
+    const { LiveQueries } = reading.current ?? await reading.get();
+    const live = this.#live.getOrInsertComputed(type, () => {
       return new LiveQueries({
         host,
         type,
@@ -209,6 +217,7 @@ export class IndexClient {
         routes: () => log.routes(type),
       });
     });
+    yield* live.follow(...query);
   }
 }
 

@@ -1,0 +1,24 @@
+/** The required plugins and the defaults of every node, as one import. */
+export * as suspects from "./cluster/suspects/plugin.ts";
+export * as identity from "./cluster/identity/plugin.ts";
+export * as policy from "./cluster/identity/policy.ts";
+export * as databases from "./cluster/storage/databases.ts";
+export * as certificates from "./cluster/identity/renewal/plugin.ts";
+export * as removal from "./cluster/identity/removal.ts";
+export * as peers from "./cluster/peers/plugin.ts";
+export * as delivery from "./communication/messaging/delivery/plugin.ts";
+export * as messenger from "./communication/messaging/messenger/plugin.ts";
+export * as spores from "./spores/plugin.ts";
+export * as latent from "./spores/latent.ts";
+export * as services from "./communication/services/plugin.ts";
+export * as upkeep from "./operations/admin/maintenance/plugin.ts";
+export * as views from "./operations/admin/views/plugin.ts";
+export * as tls from "./transports/tls.ts";
+export * as staticSeeds from "./discovery/static.ts";
+export * as adaptive from "./balancers/adaptive.ts";
+export * as roundRobin from "./balancers/round_robin.ts";
+export * as admin from "./operations/admin/plugin.ts";
+export * as invitations from "./cluster/identity/invitations.ts";
+export * as httpGateway from "./communication/gateways/http.ts";
+export * as prometheus from "./operations/metrics/prometheus.ts";
+export * as tracing from "./operations/tracing/opentelemetry.ts";
