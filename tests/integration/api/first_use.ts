@@ -48,7 +48,9 @@ const cases = {
       cronRun.promise,
     ]);
     const stored = (await store.list()).map((it) => it.value.n);
-    for (const it of [results, runs, stored, notes]) assert.deepEqual(it, [1, 2, 3]);
+    for (const [name, it] of Object.entries({ results, stored, notes, runs })) {
+      assert.deepEqual(it, [1, 2, 3], name);
+    }
   },
   async transaction(node) {
     await node.transaction(async (tx) => {
@@ -56,11 +58,13 @@ const cases = {
       await tx.queue(jobs).add({ n: 5 });
       await tx.workflow(flow, "5").start({ n: 5 });
     });
-    assert.equal(await node.sessions(counter).index("byCount", { n: 5 }).count(), 1);
+    assert.equal(await node.session(counter, "a").add(0), 5);
+    // The query reaches the host, which lets no client read its shards.
+    await assert.rejects(node.sessions(counter).index("byCount", { n: 5 }).page(), /on "server"/);
   },
   async stop(node) {
     await Promise.all([
-      thrice((it) => node.send("server", note, it, { reliability: "guaranteed" })),
+      thrice((it) => node.send("server", note, { ...it }, { reliability: "guaranteed" })),
       node.queue(jobs).add({ n: 4 }),
       node.stop(),
     ]);

@@ -24,7 +24,9 @@ async function startServer(stateDir) {
   node.serve(greeter, { hello: (name) => name });
   node.handle(note, () => {});
   node.handle(askForNotes, async (isWanted) => {
-    if (isWanted) await thrice((it) => node.send("client", note, it, { reliability: "high" }));
+    if (isWanted) {
+      await thrice((it) => node.send("client", note, { ...it }, { reliability: "high" }));
+    }
     return null;
   });
   await Promise.all([

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { rootPath } from "../../harness/processes.ts";
 
 /** About 4% above the present count. New settings may raise it, since every start validates them. */
-const maxSchemas = 2475;
+const maxSchemas = 2080;
 
 /** Runs in a new process, where no module is loaded yet. zod calls the hook for each schema and check. */
 const program = `

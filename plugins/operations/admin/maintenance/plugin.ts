@@ -34,14 +34,18 @@ import { healthSources, metricsSources } from "../../../../core/contracts/teleme
 import { anySignal } from "../../../../core/kit/timeout.ts";
 import { coordination } from "../../../../core/contracts/coordination.ts";
 import { holders } from "../../../../core/contracts/holders.ts";
+import type { NodeMaintenance } from "./node_maintenance.ts";
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
 
-const methods: MethodKinds<Maintenance> = {
+const methods: MethodKinds<Omit<NodeMaintenance, "rollingRestarts" | "answer">> = {
   nodes: "promise",
   report: "promise",
   drain: "promise",
   restart: "promise",
+  leave: "promise",
+  requestLeave: "promise",
+  cancelLeave: "promise",
   hold: "promise",
 };
 
