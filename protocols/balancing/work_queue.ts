@@ -67,6 +67,8 @@ interface ClientQueue<T> extends Share {
   oldest: WorkItem<T> | undefined;
   newest: WorkItem<T> | undefined;
   newestFirst: boolean;
+  /** The items that run before the others, oldest first. */
+  expedited: Set<WorkItem<T>> | undefined;
 }
 
 /**
@@ -103,12 +105,19 @@ export class WorkQueue<T> {
     return waiting;
   }
 
+  /** Lets a queued item run before its client's ordinary items. */
+  expedite(item: WorkItem<T>): void {
+    item.line.expedited ??= new Set();
+    item.line.expedited.add(item);
+  }
+
   /** Dequeues the next item; undefined if the queue is empty. */
   next(): WorkItem<T> | undefined {
     if (this.#size === 0) return undefined;
     const caller = nextShare(this.#lanes[this.#turns.next(this.#waits)]!);
     const line = nextShare(caller.lines);
-    const waiting = line.newestFirst ? line.newest! : line.oldest!;
+    const expedited = line.expedited?.values().next().value;
+    const waiting = expedited ?? (line.newestFirst ? line.newest! : line.oldest!);
     this.remove(waiting);
     return waiting;
   }
@@ -134,6 +143,7 @@ export class WorkQueue<T> {
     const { line, before, after } = waiting;
     if (!waiting.waits) return;
     waiting.waits = false;
+    line.expedited?.delete(waiting);
     if (before === undefined) line.oldest = after;
     else before.after = after;
     if (after === undefined) line.newest = before;
@@ -174,6 +184,7 @@ function lineOf<T>(caller: CallerQueue<T>, client: string, lane: number): Client
       oldest: undefined,
       newest: undefined,
       newestFirst: false,
+      expedited: undefined,
     };
     lines.set(name, line);
   }

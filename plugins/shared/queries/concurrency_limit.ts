@@ -44,6 +44,9 @@ export class ConcurrencyLimit {
   /** Records work that has started, and then failed because of overload. */
   recordOverload(concurrency: number): void {
     this.#lowerTo(concurrency / 2);
+    // A kind that was busy from its start has queueing in its base, so the limit would rise again.
+    // A base that is too low is corrected at the lowest limit.
+    this.#baseMs /= 2;
   }
 
   #lowerTo(limit: number): void {

@@ -33,6 +33,8 @@ export interface QueryRequest {
   /** The gateway's client for whom it asks. */
   readonly client?: string | undefined;
   readonly priority?: Priority | undefined;
+  /** True for a later page, whose refusal would waste the earlier ones. */
+  readonly isContinued?: boolean;
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
 }
@@ -63,8 +65,8 @@ export function ownQuery(
   isContinued = false,
 ): QueryRequest {
   const call = currentCall();
-  const priority = isContinued ? "critical" : call?.priority;
-  return { kind, caller: "", client: call?.metadata.client, priority, timeoutMs, signal };
+  const client = call?.metadata.client;
+  return { kind, caller: "", client, priority: call?.priority, isContinued, timeoutMs, signal };
 }
 
 /** Returns the error for a query that overload has kept from starting or finishing. */
@@ -121,6 +123,7 @@ export class QueryAdmission {
     const sinceMs = this.#host.now();
     const turn = Promise.withResolvers<void>();
     const place = waiting.add(turn.resolve, caller, priority, client);
+    if (request.isContinued) waiting.expedite(place);
     const limitMs = Math.ceil(timeoutMs / 2);
     using _timer = this.#host.after(limitMs, () => {
       waiting.expire(place);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { ConcurrencyLimit } from "./concurrency_limit.ts";
-import { maxWaiting, QueryAdmission } from "./query_admission.ts";
+import { maxWaiting, ownQuery, QueryAdmission } from "./query_admission.ts";
 
 Deno.test("queueing lowers the limit for a while, and distance does not", () => {
   const limit = new ConcurrencyLimit();
@@ -13,6 +13,21 @@ Deno.test("queueing lowers the limit for a while, and distance does not", () => 
   assert.equal(limit.value, 50);
   for (let at = 0; at < full; at++) limit.recordSuccess(limit.value, 600, 1000);
   assert.equal(limit.value, full);
+});
+
+Deno.test("queueing in the first answers does not keep the limit high", () => {
+  const limit = new ConcurrencyLimit();
+  const tookMs = (concurrency) => 10 * concurrency;
+  limit.recordSuccess(64, tookMs(64), 1000);
+  let wasted = 0;
+  for (let at = 0; at < 2000; at++) {
+    if (tookMs(limit.value) <= 500) limit.recordSuccess(limit.value, tookMs(limit.value), 1000);
+    else {
+      limit.recordOverload(limit.value);
+      wasted++;
+    }
+  }
+  assert.ok(wasted < 10, `${wasted}`);
 });
 
 Deno.test("answers from near shards do not keep those from distant ones waiting", () => {
@@ -38,4 +53,21 @@ Deno.test("a caller's waiting queries are bounded, and stalled ones free their s
   const quiet = admission.run({ ...request, caller: "quiet" }, () => Promise.resolve(1));
   for (const check of stallChecks.slice(0, 2)) check();
   assert.equal(await quiet, 1);
+});
+
+Deno.test("a client begins no listing while its later pages wait, but another does", async () => {
+  const timer = () => ({ [Symbol.dispose]() {} });
+  const admission = new QueryAdmission({ now: () => 0, after: timer, every: timer });
+  const first = ownQuery("listings", 1000);
+  await assert.rejects(admission.run(first, () => Promise.reject({ code: "overloaded" })));
+  const later = ownQuery("listings", 1000, undefined, true);
+  const quiet = { ...first, client: "quiet" };
+  const order = [];
+  await Promise.all(
+    [later, later, first, ...Array(20).fill(later), quiet].map((it) =>
+      admission.run(it, () => Promise.resolve(order.push(it)))
+    ),
+  );
+  assert.equal(order.at(-1), first);
+  assert.ok(order.indexOf(quiet) < 6);
 });
