@@ -6,7 +6,7 @@
  * Three hosts and a client are processes. The capacity is measured first, with a fixed number of
  * requests under way. Then the client makes three times as many for three times `--seconds`, each
  * with a timeout of a second. The first third of that time, in which queues fill, is not counted.
- * Meanwhile a second client makes ten updates a second. It takes about three minutes by default.
+ * Meanwhile a second client makes ten updates a second. It takes about four minutes by default.
  */
 import { startOurs } from "./coordination.ts";
 import type { BenchOptions, RequestKind } from "./lib/options.ts";
@@ -17,6 +17,8 @@ import type { Offer, Outcomes } from "./programs/overload.ts";
 
 const program = new URL("./programs/overload.ts", import.meta.url);
 const loadFactor = 3;
+/** The start of a run has a fixed timeout, and may wait for 15 s. Its queues take so long to fill, in ms. */
+const startsFillMs = 25_000;
 
 /** Measures a cluster with too much to do. */
 export async function benchOverload(options: BenchOptions): Promise<Report> {
@@ -63,7 +65,8 @@ async function measure(
     client.ask<number>("capacity", { kind, ms }),
     updates(0, ms),
   ]);
-  const offer: Offer = { kind, perSecond: loadFactor * capacity, skippedMs: ms, countedMs: 2 * ms };
+  const skippedMs = kind === "workflows" ? startsFillMs : ms;
+  const offer: Offer = { kind, perSecond: loadFactor * capacity, skippedMs, countedMs: 2 * ms };
   const [flood, quiet] = await Promise.all([
     client.ask<Outcomes>("offer", offer),
     updates(offer.skippedMs, offer.countedMs),

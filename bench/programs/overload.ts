@@ -22,7 +22,12 @@ const sessions = 10_000;
 const timeoutMs = 1000;
 const patientMs = 60_000;
 /** How many requests are under way while the capacity is measured, if not 64. */
-const inFlight: Partial<Record<RequestKind, number>> = { busyKey: 8, counts: 8, listings: 8 };
+const inFlight: Partial<Record<RequestKind, number>> = {
+  busyKey: 8,
+  counts: 8,
+  listings: 8,
+  workflows: 256,
+};
 
 const plain = { input: z.void(), output: z.void() };
 const compute = defineService("compute", { version: 1, methods: { run: plain } });
@@ -35,7 +40,9 @@ const ticket = defineSession("ticket", {
 });
 /** It has no workers. */
 const prints = defineQueue("prints", { version: 1, input: z.null() });
-const checkout = defineWorkflow("checkout", { version: 1, input: z.null(), output: z.void() });
+const checkoutOf = (input: z.ZodNull) =>
+  defineWorkflow("checkout", { version: 1, input, output: z.void() });
+const checkout = checkoutOf(z.null());
 
 /** Requests at a steady rate. */
 export interface Offer {
@@ -74,7 +81,8 @@ function host(node: Node): void {
     },
     read: work,
   });
-  node.host(checkout, (_, run) => run.step("work", work));
+  // A start is answered before its steps run, so the work is in the check of its input.
+  node.host(checkoutOf(z.null().superRefine(work)), (_, run) => run.step("work", () => {}));
 }
 
 function requestsOf(node: Node): Record<RequestKind, Request> {
