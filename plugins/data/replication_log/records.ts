@@ -348,14 +348,17 @@ export class LogRecords implements LogRoutes {
     return Math.max(record?.version ?? 0, this.recovery) + 1;
   }
 
-  /** Registers a host, or without `place` removes it. */
+  /** Registers a host, or without `place` removes it. @param others are updated in the same commit. */
   async setHost(
     node: string,
     place: Omit<ShardHost, "node"> | undefined,
     signal: AbortSignal,
+    others: readonly ShardHost[] = [],
   ): Promise<void> {
-    const value = place && encode(defined(place));
-    const writes = [{ table, key: `${this.name}/@${node}`, value }];
+    const writeOf = (node: string, place: Omit<ShardHost, "node"> | undefined) => (
+      { table, key: `${this.name}/@${node}`, value: place && encode(defined(place)) }
+    );
+    const writes = [writeOf(node, place), ...others.map(({ node, ...it }) => writeOf(node, it))];
     // It is written in any format. The comparison only tells the Raft leader that this node is new.
     const compared = [{ ...formatRecord, revision: 0 }];
     await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });

@@ -56,16 +56,17 @@ export class LogWorld {
     const { voters = "", config = {}, racks = {} } = this.options;
     const isFull = voters === "" || voters.includes(name);
     const seeds = [...Object.keys(this.nodes), name].map((it) => `${it}:7000`);
-    const start = simulatedNode({
-      node: {
-        type: isFull ? "sclerotia" : "rhizomorph",
-        rack: racks[name],
-        ...this.options.placeOf?.(name),
-      },
-      plugins: { "static": { seeds }, "raft": true, "file": {}, "replication-log": config },
-    });
+    const starter = () =>
+      simulatedNode({
+        node: {
+          type: isFull ? "sclerotia" : "rhizomorph",
+          rack: racks[name],
+          ...this.options.placeOf?.(name),
+        },
+        plugins: { "static": { seeds }, "raft": true, "file": {}, "replication-log": config },
+      });
     return this.nodes[name] = await this.sim.node(name, async (host, context) => {
-      const node = await start(host, context);
+      const node = await starter()(host, context);
       if (voters.includes(name)) return node;
       const definition = { name: "numbers", shards: this.shards, ...this.options.definition };
       node.with(replicationLog, (it) => {

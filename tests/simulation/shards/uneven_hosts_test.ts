@@ -1,6 +1,7 @@
 // Hosts that are slower than the others, share a machine or lack a label.
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
@@ -79,6 +80,33 @@ scenario("machines and missing labels move shards only once finalized", once, as
   assert.ok((await members(world)).every((it) => new Set(it.map(machineOf)).size === 3));
   assert.equal(health(world, "a").status, "healthy");
   assert.match((await world.status()).advice.join(), /missing on "f"/);
+});
+
+scenario("a reboot moves no copy, and a node that moves renames no other", once, async (sim) => {
+  const boots = { a: 1, b: 2, c: 3, d: 4, e: 4 };
+  const bootIdOf = (name: string) => `00000000-0000-4000-8000-00000000000${boots[name]}`;
+  const world = await LogWorld.start(sim, "abcde", {
+    definition: { shards: 12 },
+    placeOf: (it) => ({ machine: bootIdOf(it) }),
+  });
+  const before = await members(world);
+  const boot = async (name: string, id: number) => {
+    boots[name] = id;
+    await world.nodes[name].start();
+    await sim.run(6000);
+  };
+  for (const name of "de") world.nodes[name].crash();
+  for (const name of "de") {
+    await boot(name, 5);
+    const added = (await members(world)).flatMap((nodes, shard) =>
+      nodes.filter((it) => !before[shard].includes(it))
+    );
+    assert.deepEqual(added, []);
+  }
+  world.nodes.e.crash();
+  await boot("e", 6);
+  const { hosts } = world.nodes.a.value.get(replicationLog).routes("numbers");
+  for (const { node, machine } of hosts) assert.equal(machine, bootIdOf(node));
 });
 
 scenario("the status says when a log has too few shards for its hosts", once, async (sim) => {

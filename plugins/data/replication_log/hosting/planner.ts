@@ -156,9 +156,8 @@ export class Planner {
     });
     this.#plannedHosts = works ? records.hosts : undefined;
     if (!works) return;
-    if (this.#registration.isListed) {
-      if (isTick) this.#registration.removeGoneHost(stateOf);
-    } else if (this.#offer.intent === "up") this.#registration.addSelf();
+    if (this.#offer.intent === "up") this.#registration.addSelf();
+    if (isTick && this.#registration.isListed) this.#registration.removeGoneHost(stateOf);
   }
 
   /** Gives every shard a step if an input that they share has changed. */

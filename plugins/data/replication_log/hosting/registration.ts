@@ -1,5 +1,6 @@
 /** Keeps the list of a log's hosts in its records up to date. */
-import type { HostState } from "@mycnet/protocols/replication";
+import { coordinationLimits } from "@mycnet/protocols/coordination";
+import type { HostState, ShardHost } from "@mycnet/protocols/replication";
 import { raceTimeout } from "../../../../core/kernel/host.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
@@ -11,12 +12,15 @@ const registerMs = 300;
 const maxRegisterMs = 3000;
 /** The time that the watch gets to show a change, in ms. */
 const watchDelayMs = 1000;
+/** The form of Linux's boot id, which names a machine by default. */
+const bootId = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
 /** This node's changes to the list, one at a time. */
 export class Registration {
   readonly #log: LogContext;
   readonly #hosts: HostStates;
   #isChanging = false;
+  #wasListed = false;
 
   constructor(log: LogContext, hosts: HostStates) {
     this.#log = log;
@@ -41,11 +45,14 @@ export class Registration {
     return channel.possibleHosts().some(isMissing) ? waitMs : 0;
   }
 
-  /** Adds this node to the hosts, or updates its place. */
+  /** Adds this node to the hosts, or updates its place, unless it is listed. */
   addSelf(): void {
-    if (this.#isChanging) return;
+    const { isListed } = this;
+    this.#wasListed ||= isListed;
+    if (isListed || this.#isChanging) return;
+    const others = this.#wasListed ? [] : this.#rebootedNeighbours();
     const { node, ...place } = this.#log.dependencies.self;
-    this.#pauseDuring(this.#log.records.setHost(node, place, this.#log.signal));
+    this.#pauseDuring(this.#log.records.setHost(node, place, this.#log.signal, others));
   }
 
   /** Removes this node from the hosts. It never rejects. */
@@ -66,6 +73,19 @@ export class Registration {
       .filter((it) => !(this.#hosts.isOutdated(it) && dependencies.channel.isLinked(it)))
       .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it));
     if (gone !== undefined) this.#pauseDuring(records.setHost(gone, undefined, signal));
+  }
+
+  /**
+   * Returns the hosts that shared this node's previous boot id, with the present one. If each renamed
+   * only itself, the machine would count as two until the last is back, and copies would move.
+   * If this node has in fact moved to another machine, the others correct their own entries.
+   */
+  #rebootedNeighbours(): ShardHost[] {
+    const { records: { hosts }, dependencies: { self: { node, machine = "" } } } = this.#log;
+    const previous = hosts.find((it) => it.node === node)?.machine ?? "";
+    if (previous === machine || !bootId.test(previous) || !bootId.test(machine)) return [];
+    const neighbours = hosts.filter((it) => it.node !== node && it.machine === previous);
+    return neighbours.slice(0, coordinationLimits.items - 1).map((it) => ({ ...it, machine }));
   }
 
   #pauseDuring(change: Promise<void>): void {
