@@ -14,6 +14,7 @@ interface Settings {
 /** The settings in one hello. */
 interface Terms {
   readonly datacenter: string | undefined;
+  readonly machine: string | undefined;
   readonly profiles: ProfileOverrides;
 }
 
@@ -28,8 +29,8 @@ export class LinkTerms {
 
   /** Call this when a link starts its handshake. */
   record(link: Link): void {
-    const { self: { datacenter }, profiles } = this.#settings;
-    this.#terms.set(link, { datacenter, profiles });
+    const { self: { datacenter, machine }, profiles } = this.#settings;
+    this.#terms.set(link, { datacenter, machine, profiles });
   }
 
   /** Drains a link that is outdated. The next one is dialled as after any goodbye. */
@@ -52,6 +53,8 @@ export class LinkTerms {
     const hasOtherWan = isRemote && !isDeepStrictEqual(before.profiles.wan, profiles.wan);
     if (hasOtherWan || before.datacenter !== self.datacenter) {
       void link.goodbye("recycled", "the datacenter or the WAN profile has changed", false);
+    } else if (before.machine !== self.machine) {
+      void link.goodbye("recycled", "the machine has changed", false);
     }
   }
 }

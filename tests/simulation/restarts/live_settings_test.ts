@@ -75,6 +75,13 @@ scenario("peers see a changed datacenter, and use the WAN profile", once, async 
   assert.equal(linkOf(a, "b").info.profile.wanted.name, "wan");
 });
 
+scenario("peers see a changed machine", once, async (sim) => {
+  const [a, b] = await start(sim);
+  await b.reconfigure({ node: { datacenter: "east", machine: "box-7" } });
+  await sim.run(5000);
+  assert.equal(a.get(peers).get("b").machine, "box-7");
+});
+
 scenario("the Raft group follows a changed number of voters", once, async (sim) => {
   const nodes = await start(sim, { voters: 1 });
   await reload(sim, nodes, { plugins: { raft: { voters: 3 } } });
