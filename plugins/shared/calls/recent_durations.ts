@@ -45,18 +45,20 @@ export class RecentDurations {
    * Decides whether work has enough time left to start.
    * @param waitedMs how long it has waited, if that is known.
    */
-  admit(kind: string, leftMs: number, nowMs: number, waitedMs = 0): boolean {
+  admit(kind: string, leftMs: number, nowMs: number, waitedMs?: number): boolean {
     const usualMs = this.#recent(kind, nowMs)?.usualMs ?? 0;
+    if (waitedMs !== undefined && isOtherWork(usualMs, leftMs, waitedMs)) return true;
     // Under lasting overload all work starts with just the margin, which any pause would exceed.
     const isOverloaded = nowMs - this.#refusedAtMs < expiryMs;
-    const marginMs = Math.min(maxMarginMs, Math.max(usualMs, isOverloaded ? waitedMs / 3 : 0));
+    const pauseMs = isOverloaded ? (waitedMs ?? 0) / 3 : 0;
+    const marginMs = Math.min(maxMarginMs, Math.max(usualMs, pauseMs));
     if (usualMs === 0 || leftMs >= usualMs + marginMs) return true;
     this.#refusedAtMs = nowMs;
     return false;
   }
 
   /** Like `admit`, but returns the error for a call to a busy key that may not start. */
-  refusal(kind: string, leftMs: number, nowMs: number, waitedMs = 0): CallError | undefined {
+  refusal(kind: string, leftMs: number, nowMs: number, waitedMs?: number): CallError | undefined {
     if (this.admit(kind, leftMs, nowMs, waitedMs)) return undefined;
     const { usualMs } = this.#recent(kind, nowMs)!;
     const message =
@@ -70,4 +72,13 @@ export class RecentDurations {
     const samples = this.#samples.get(kind);
     return samples !== undefined && nowMs - samples.endedAtMs < expiryMs ? samples : undefined;
   }
+}
+
+/**
+ * True if the estimate exceeds the whole timeout, so that it stems from slower inputs than the caller
+ * expects. Such work may wait for half of its time, like any call.
+ */
+function isOtherWork(usualMs: number, leftMs: number, waitedMs: number): boolean {
+  // A very short timeout is more likely the rest of one that was spent in another queue.
+  return usualMs > waitedMs + leftMs && leftMs > Math.max(waitedMs, maxMarginMs);
 }

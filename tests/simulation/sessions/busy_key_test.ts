@@ -67,6 +67,15 @@ scenario("a slow key refuses no work for other keys", once, async (sim) => {
   }
 });
 
+scenario("slow inputs do not get a key's fast calls refused", once, async (sim) => {
+  const { nodes } = await start(sim, "abc");
+  for (const callers of [nodes, Array(4).fill(nodes[0])]) {
+    const sessions = callers.map((it) => it.session(counter, "k"));
+    await Promise.all(sessions.map((it) => it.add(2000, { timeout: "20s" })));
+    await Promise.all(sessions.map((it) => it.add(20, options)));
+  }
+});
+
 scenario("one late commit does not make a key look slow", once, async (sim) => {
   const add = { ...methods.add, outsideEffects: false };
   const pure = defineSession("pure", { version: 1, shards: 1, state: z.int(), methods: { add } });
