@@ -1,5 +1,6 @@
 // Partitioned types, and the queries that ask one shard.
 import assert from "node:assert/strict";
+import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
@@ -9,6 +10,7 @@ import {
   formatRecord,
   upgrade,
 } from "../../../plugins/shared/node/cluster_format.ts";
+import { defineSession } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import {
   hostTickets,
@@ -79,6 +81,40 @@ scenario("queries of a partition take few messages, and follow a failover", once
   await node.get(services).call("ticket", "open", 12, { ...patient, key: "acme/3" });
   assert.deepEqual(keysOf((await next).value), ["acme/2", "acme/1", "acme/3"]);
   await pages.return();
+});
+
+scenario("a shard that is down delays no live query of another partition", once, async (sim) => {
+  const plugins = { "replication-log": { copies: 1 } };
+  const type = defineSession("ticket", {
+    version: 1,
+    shards: 4,
+    partitioned: true,
+    state: z.object({ isOpen: z.boolean() }),
+    methods: { open: { input: z.int(), output: z.void() } },
+    indexes: { byState: { on: ["isOpen"] } },
+  });
+  const program = (node) =>
+    node.host(type, {
+      create: () => ({ isOpen: false }),
+      open: (_, { state }) => void (state.isOpen = true),
+    });
+  const cluster = await ProgramCluster.start(sim, "abcde", program, "de", plugins);
+  await cluster.node("a").sessions(type).count();
+  const partitionOn = (owner) =>
+    [..."klmnopqrstuvwxyz"].find((it) => cluster.ownerOf("ticket", `${it}/1`) === owner);
+  const watch = (partition) =>
+    cluster.node("a").sessions(type).partition(partition).index("byState", open).watch();
+  const other = partitionOn("d");
+  const watches = [watch(other), watch(partitionOn("e"))];
+  for (const pages of watches) await pages.next();
+  cluster.nodes.get("e").crash();
+  await sim.run(3000);
+  cluster.nodes.get("d").crash();
+  await cluster.nodes.get("d").start();
+  await fill(cluster.node("a"), [`${other}/1`], type);
+  const page = await Promise.race([watches[0].next(), sim.run(3000)]);
+  assert.deepEqual(keysOf(page.value), [`${other}/1`]);
+  for (const pages of watches) await pages.return();
 });
 
 scenario("a type is partitioned by a restore, and not by a deploy", once, async (sim) => {

@@ -58,12 +58,17 @@ interface VersionedPage {
   readonly stored: MergedPage;
 }
 
+/** What a query reads: the shard of its partition, or all shards. */
+type Source = number | "all";
+
 interface LiveQuery {
   readonly id: number;
   readonly name: string;
   readonly input: PageInput;
   readonly changed: Condition;
   readonly ended: AbortController;
+  /** Undefined until its first read. */
+  source: Source | undefined;
   /** Rises whenever the page may have changed. */
   version: number;
   reads: number;
@@ -96,9 +101,8 @@ export class LiveQueries {
   readonly #feeds = new Map<string, Feed>();
   /** By signature and a partition's shard, so that one which does not answer delays no other. */
   readonly #turns = new Map<string, Semaphore>();
-  /** The shards whose primaries may not know the queries. */
-  readonly #unwatched = new Set<number>();
-  #isResuming = false;
+  /** For each source that is being resumed: the shards whose primaries may not know its queries. */
+  readonly #unwatched = new Map<Source, Set<number>>();
   #lastId = 0;
   #readers = 0;
   #placement: Disposable | undefined;
@@ -155,6 +159,7 @@ export class LiveQueries {
       input,
       changed: new Condition(),
       ended: new AbortController(),
+      source: undefined,
       version: 0,
       reads: 0,
       readers: 0,
@@ -233,11 +238,12 @@ export class LiveQueries {
     const hosts = await this.#dependencies.open({ signal: query.ended.signal, isOnce: true });
     query.ended.signal.throwIfAborted();
     this.#placement ??= this.#followPlacement(hosts.all);
-    const { id, version } = query;
+    const { id, version, input: { partition } } = query;
+    query.source = partition === undefined ? "all" : hosts.shardOf(partition);
     const read = ++query.reads;
     const feeds = new Map<readonly number[], Feed>();
     const answers = await hosts.askHosts(
-      hosts.shardsOf(query.input.partition),
+      hosts.shardsOf(partition),
       "page",
       (shards, node) => {
         const feed = this.#feedOf(node, shards);
@@ -264,41 +270,49 @@ export class LiveQueries {
     });
   }
 
-  /** Has the primaries of some shards watch all queries again. */
-  #resume(shards: Iterable<number>): void {
-    for (const shard of shards) this.#unwatched.add(shard);
-    if (!this.#isResuming) void withoutCallContext(() => this.#resumeAll());
+  /**
+   * Has the primaries of some shards watch their queries again. Each source is resumed by itself, so
+   * a shard that is down delays only the queries that read it.
+   */
+  #resume(shards: readonly number[]): void {
+    if (shards.length === 0) return;
+    const sources = new Set(this.#byId.values().map((it) => it.source));
+    if (sources.has("all")) this.#markUnwatched("all", shards);
+    for (const shard of shards.filter((it) => sources.has(it))) this.#markUnwatched(shard, [shard]);
   }
 
-  async #resumeAll(): Promise<void> {
-    this.#isResuming = true;
-    while (this.#unwatched.size > 0) {
-      const shards = [...this.#unwatched];
-      this.#unwatched.clear();
+  #markUnwatched(source: Source, shards: readonly number[]): void {
+    const isResuming = this.#unwatched.has(source);
+    const unwatched = this.#unwatched.getOrInsert(source, new Set());
+    for (const shard of shards) unwatched.add(shard);
+    if (!isResuming) void withoutCallContext(() => this.#resumeSource(source, unwatched));
+  }
+
+  async #resumeSource(source: Source, unwatched: Set<number>): Promise<void> {
+    while (unwatched.size > 0) {
+      const shards = [...unwatched];
+      unwatched.clear();
+      const queries = [...this.#byId.values()].filter((it) => it.source === source);
       // The pages that change most are the most likely to have changed during the move.
-      const queries = [...this.#byId.values()].sort((a, b) => b.reads - a.reads);
+      queries.sort((a, b) => b.reads - a.reads);
       const batches = Map.groupBy(queries, (_, at) => Math.floor(at / resumedWatches)).values();
       await forEachConcurrently(batches, concurrentResumes, (batch) =>
         // A host of release 5 does not know the request. The reads report any other error.
         this.#resumeBatch(shards, batch).catch(() => this.#markChanged(batch.map((it) => it.id))));
     }
-    this.#isResuming = false;
+    this.#unwatched.delete(source);
   }
 
-  async #resumeBatch(moved: readonly number[], queries: readonly LiveQuery[]): Promise<void> {
+  async #resumeBatch(moved: readonly number[], batch: readonly LiveQuery[]): Promise<void> {
     const hosts = await this.#dependencies.open({});
-    const isOn = (shards: readonly number[], { input: { partition } }: LiveQuery): boolean =>
-      partition === undefined || shards.includes(hosts.shardOf(partition));
-    const batch = queries.filter((it) => isOn(moved, it));
     const isCurrent = (it: LiveQuery): boolean => it.page?.version === it.version;
     // A read that is under way may have asked the previous primary.
     this.#markChanged(batch.filter((it) => !isCurrent(it)).map((it) => it.id));
     const current = batch.filter(isCurrent);
     if (current.length === 0) return;
     const feeds = new Map<readonly number[], Feed>();
-    const needed = moved.filter((shard) => current.some((it) => isOn([shard], it)));
-    const answers = await hosts.askHosts(needed, "resume", (shards, node) => {
-      const open = current.filter((it) => it.readers > 0 && isOn(shards, it));
+    const answers = await hosts.askHosts(moved, "resume", (shards, node) => {
+      const open = current.filter((it) => it.readers > 0);
       if (open.length === 0) throw new MycnetError("cancelled", "the live queries have ended");
       const feed = this.#feedOf(node, shards);
       feeds.set(shards, feed);
@@ -358,7 +372,7 @@ export class LiveQueries {
     if (feed.closed.signal.aborted) return;
     feed.closed.abort();
     this.#feeds.delete(feed.node);
-    this.#resume(feed.shards);
+    this.#resume([...feed.shards]);
     // Otherwise the host forgets the feed when it is no longer polled.
     withoutCallContext(() => this.#sendEnd(feed)).catch(() => {});
   }
