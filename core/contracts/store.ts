@@ -205,6 +205,8 @@ export interface Databases {
   freeBytes?(): number | undefined;
   /** Returns how much of the free space is kept from growing data, in bytes. Default 0. */
   reserveBytes?(): number;
+  /** True if an existing folder is on the databases' disk, so that the reserve applies to it. */
+  sharesDisk?(folder: string): boolean;
   /** True if the database file exists. */
   exists(name: string): boolean;
   /** Renames a closed database, and replaces any that has the new name. */

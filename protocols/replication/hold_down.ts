@@ -33,6 +33,11 @@ export class HoldDown {
     this.#start(nowMs, "its disk is slow");
   }
 
+  /** The host's copies would use the last free space of its disk. */
+  handleFullDisk(nowMs: number): void {
+    this.#start(nowMs, "its disk is nearly full");
+  }
+
   /** The host's copies have been much slower than the other copies of their shards for a while. */
   handleSlowCopy(nowMs: number): void {
     this.#start(nowMs, "it is much slower than they are, so check its disk, CPU and network");

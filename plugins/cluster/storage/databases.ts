@@ -140,6 +140,15 @@ class FolderDatabases implements Databases {
     return this.configuredReserveBytes ?? defaultReserveBytes(this.#diskBytes ?? 0);
   }
 
+  sharesDisk(folder: string): boolean {
+    if (this.unavailable !== undefined) return false;
+    try {
+      return Deno.statSync(folder).dev === Deno.statSync(this.#folder).dev;
+    } catch {
+      return false;
+    }
+  }
+
   open(name: string): OpenedDatabase {
     return this.#open(name, "EXCLUSIVE");
   }

@@ -17,6 +17,7 @@ import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { bulk } from "../../../core/contracts/bulk.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
 import { privatePaths, settings } from "../../../core/contracts/node.ts";
+import { databases } from "../../../core/contracts/store.ts";
 import { duration } from "../../../core/kernel/config.ts";
 import {
   type Capability,
@@ -65,7 +66,7 @@ const config = z.strictObject({
 
 type Config = z.output<typeof config>;
 
-const needs = { settings, messenger, bulk, privates: live(privatePaths) };
+const needs = { settings, messenger, bulk, disks: live(databases), privates: live(privatePaths) };
 
 /** The scope of this plugin, for its parts. */
 export type FilesScope = Scope<Config, typeof needs>;

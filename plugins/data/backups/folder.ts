@@ -8,13 +8,15 @@ import {
   syncFolder,
   writeFileAtomic,
 } from "../../shared/storage/state_files.ts";
+import type { Databases } from "../../../core/contracts/store.ts";
+import { besideReserve, diskOf } from "../../shared/storage/disk_reserve.ts";
 import type { Destination } from "./destination.ts";
 
 const suffix = "partial";
 const temporaryEnding = `.${suffix}.tmp`;
 
 /** Returns the destination for a folder, which is created when it is needed. */
-export function folderDestination(folder: string): Destination {
+export function folderDestination(folder: string, disks: Iterable<Databases> = []): Destination {
   const names = async () => (await entriesIn(folder)).map((it) => it.name);
   const remove = (name: string) => Deno.remove(join(folder, name)).catch(ignoreNotFound);
   return {
@@ -29,7 +31,8 @@ export function folderDestination(folder: string): Destination {
     async save(name, parts) {
       const path = join(folder, name);
       await Deno.mkdir(folder, { recursive: true, mode: folderMode });
-      await writeFileAtomic(path, ReadableStream.from(parts), privateMode, suffix);
+      const fitting = besideReserve(diskOf(disks, folder), parts, "the backup");
+      await writeFileAtomic(path, ReadableStream.from(fitting), privateMode, suffix);
       await syncFolder(folder);
       return path;
     },

@@ -38,6 +38,7 @@ import { sessionShards } from "../../shared/backup/shard_requests.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { databases } from "../../../core/contracts/store.ts";
 import { OpenedStores } from "./opened_stores.ts";
 
 const takeRules: OptionRules<BackupOptions> = {
@@ -95,6 +96,7 @@ const needs = {
   engine: coordination,
   logs: live(replicationLog),
   shards: live(sessionShards),
+  disks: live(databases),
   audits: live(auditLogs),
   commitParts: live(commitParts),
   receivers: live(outboxReceivers),

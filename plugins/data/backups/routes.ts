@@ -8,6 +8,7 @@ import { uploadOf } from "../../shared/http/body.ts";
 import { eventResponse } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../shared/http/router.ts";
+import { diskOf } from "../../shared/storage/disk_reserve.ts";
 import { restoreBackup, unpause } from "./restore.ts";
 import { checkSelection } from "./restore_plan.ts";
 import { type BackupDependencies, checkFullNode } from "./run.ts";
@@ -138,7 +139,8 @@ async function restore(
     signal: cancelled.signal,
     onProgress: (done: number, total: number) => void (progress = { done, total }),
   };
-  const spool = await Spool.of(readParts(uploadOf(request), "the file"), identity.dir);
+  const disk = identity.dir === undefined ? undefined : diskOf(dependencies.disks, identity.dir);
+  const spool = await Spool.of(readParts(uploadOf(request), "the file"), identity.dir, disk);
   const result = restoreBackup(dependencies, () => spool.read(), options)
     .finally(() => spool[Symbol.asyncDispose]());
   result.catch(() => {}); // The client may have gone.

@@ -19,6 +19,7 @@ import {
 } from "../../shared/backup/shard_requests.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
+import type { Databases } from "../../../core/contracts/store.ts";
 import type { OpenedStores } from "./opened_stores.ts";
 import { isRetired } from "./retired_types.ts";
 
@@ -39,6 +40,7 @@ export interface BackupDependencies {
   readonly spores: Spores;
   readonly logs: LiveList<ReplicationLog>;
   readonly shards: LiveList<OpenShards>;
+  readonly disks: LiveList<Databases>;
   readonly audits: LiveList<AuditSink>;
   readonly receivers: LiveList<OutboxReceiver>;
   readonly comparisons: LiveList<() => RestoreComparison>;

@@ -53,7 +53,7 @@ export async function startSchedule(
     config: s3,
     baseDir,
     provider: needs.credentials,
-  });
+  }, dependencies.disks);
   const schedule = { ...config, destination };
   const scheduled = own(new ScheduledBackups(dependencies, needs.cron, schedule));
   if (!isS3Url(folder)) contribute(privatePaths, resolve(baseDir, folder));
@@ -65,8 +65,9 @@ async function openDestination(
   folder: string,
   cluster: string,
   options: Omit<S3Options, "env">,
+  disks: BackupDependencies["disks"],
 ): Promise<Destination> {
-  if (!isS3Url(folder)) return folderDestination(resolve(options.baseDir, folder));
+  if (!isS3Url(folder)) return folderDestination(resolve(options.baseDir, folder), disks);
   const { bucketDestination } = await import("./bucket.ts");
   return await bucketDestination(parseS3Url(folder), cluster, {
     ...options,

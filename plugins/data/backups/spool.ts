@@ -3,6 +3,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { FilePart } from "../../shared/backup/file.ts";
 import { writeAll } from "../../shared/storage/state_files.ts";
+import { type Disk, WriteAllowance } from "../../shared/storage/disk_reserve.ts";
 
 const chunkBytes = 1024 * 1024;
 
@@ -11,6 +12,7 @@ export class Spool implements AsyncDisposable {
   /** Resolves once all parts are written. Rejects if the upload or the disk fails. */
   readonly filled: Promise<void>;
   readonly #reader: Deno.FsFile;
+  readonly #allowance: WriteAllowance;
   #writtenBytes = 0;
   #isFilled = false;
   /** Settles when there is more to read, or when the upload ends. */
@@ -21,7 +23,9 @@ export class Spool implements AsyncDisposable {
     writer: Deno.FsFile,
     parts: AsyncIterable<FilePart>,
     dir: string | undefined,
+    disk: Disk | undefined,
   ) {
+    this.#allowance = new WriteAllowance(disk);
     this.#reader = reader;
     this.filled = this.#fill(writer, parts, dir);
     this.filled.catch(() => {}); // Readers get the error too.
@@ -30,8 +34,13 @@ export class Spool implements AsyncDisposable {
   /**
    * Starts to copy the parts.
    * @param dir the node's folder. Default: the system's temporary folder.
+   * @param disk the disk of that folder, if it has a reserve.
    */
-  static async of(parts: AsyncIterable<FilePart>, dir: string | undefined): Promise<Spool> {
+  static async of(
+    parts: AsyncIterable<FilePart>,
+    dir: string | undefined,
+    disk?: Disk,
+  ): Promise<Spool> {
     const fail = failureIn(dir);
     using opened = new DisposableStack();
     const path = await Deno.makeTempFile({ dir, prefix: "restore-" }).catch(fail);
@@ -39,7 +48,7 @@ export class Spool implements AsyncDisposable {
     const writer = opened.use(await Deno.open(path, { write: true }).catch(fail));
     await Deno.remove(path);
     opened.move();
-    return new Spool(reader, writer, parts, dir);
+    return new Spool(reader, writer, parts, dir, disk);
   }
 
   /** Reads the file from its start, and waits for the parts that have not arrived. */
@@ -71,6 +80,8 @@ export class Spool implements AsyncDisposable {
   ): Promise<void> {
     try {
       for await (const { bytes } of parts) {
+        const refusal = this.#allowance.take(bytes.length, "a temporary copy of the file");
+        if (refusal !== undefined) throw refusal;
         await writeAll(writer, bytes).catch(failureIn(dir));
         this.#writtenBytes += bytes.length;
         this.#changed.resolve();

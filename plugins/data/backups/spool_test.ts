@@ -28,3 +28,9 @@ Deno.test("a reader gets the error of a broken upload, not the end of the file",
   await assert.rejects(Array.fromAsync(spool.read()), /broken off/);
   await assert.rejects(spool.filled, /broken off/);
 });
+
+Deno.test("a spool does not use the reserve", async () => {
+  const disk = { freeBytes: () => 102, reserveBytes: () => 100 };
+  await using spool = await Spool.of(ReadableStream.from([part(1, 2, 3)]), undefined, disk);
+  await assert.rejects(spool.filled, { details: { reason: "disk_short" } });
+});

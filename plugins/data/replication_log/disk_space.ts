@@ -17,9 +17,9 @@ export function diskShortage(log: LogContext, shard: Shard): string | undefined 
   const datacenters = new Set(
     log.records.hosts.filter((it) => others.includes(it.node)).map((it) => it.datacenter),
   );
-  if (others.length >= config.minCopies && datacenters.size >= config.minDatacenters) {
-    return undefined;
-  }
+  // A host whose disk goes on filling deletes its copy, which must leave two.
+  const required = Math.max(2, config.minCopies);
+  if (others.length >= required && datacenters.size >= config.minDatacenters) return undefined;
   return `free disk space is below the reserve on ${short.map((it) => `"${it}"`).join(", ")}`;
 }
 

@@ -15,7 +15,7 @@ import type { Policy } from "../../../core/contracts/identity.ts";
 import { dialUnanswered, peerDown, type PeerLink, peerUp } from "../../../core/contracts/peers.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { baseFormat } from "../../shared/node/cluster_format.ts";
-import { type Disk, spareBytes } from "../../shared/storage/disk_reserve.ts";
+import { type Disk, isNearlyFull, spareBytes } from "../../shared/storage/disk_reserve.ts";
 import type { Channel } from "./channel.ts";
 import { type LogConfig, sharedFormat } from "./config.ts";
 import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
@@ -86,6 +86,7 @@ export class HostMonitor implements Disposable {
   #tickMs: number;
   readonly #status: OwnStatus;
   readonly #schedule: PingSchedule;
+  #isNearlyFull = false;
   #isAnnouncing = false;
 
   constructor(dependencies: MonitorDependencies) {
@@ -164,6 +165,11 @@ export class HostMonitor implements Disposable {
     return this.#status.isDiskShort;
   }
 
+  /** True if this node had used more than half of its reserve at the last tick. */
+  get isOwnDiskNearlyFull(): boolean {
+    return this.#isNearlyFull;
+  }
+
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
     const it = this.#tracked.get(node);
@@ -196,6 +202,7 @@ export class HostMonitor implements Disposable {
     const stalledMs = Math.max(0, nowMs - this.#tickMs - 2 * periodMs);
     this.#tickMs = nowMs;
     if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
+    this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(this.#dependencies.disk);
     const overdueMs = (rareTicks + 2) * periodMs;
     const asked: [string, Tracked][] = [];
     for (const [node, it] of this.#tracked) {

@@ -150,6 +150,12 @@ export class LogHost implements HostedLog, LogContext {
     return this.#offer.holdDown.reason;
   }
 
+  get isOutOfRoom(): boolean {
+    const { monitor, storage } = this.dependencies;
+    const isHeldDown = this.#offer.holdDown.reason !== undefined;
+    return isHeldDown && storage !== undefined && monitor.isOwnDiskNearlyFull;
+  }
+
   /** The registered hosts that answer, but do not host the log now. */
   get hostsWithoutLog(): string[] {
     const { monitor } = this.dependencies;

@@ -19,6 +19,8 @@ export interface PlacementContext {
   readonly definition: CompleteDefinition;
   readonly records: LogRecords;
   readonly replicator: Replicator;
+  /** True while this node is held down, and its disk is nearly full. */
+  readonly isOutOfRoom: boolean;
   /** Aborts when this node stops hosting the log. */
   readonly signal: AbortSignal;
   /** Set in a drain: the time at which its shards move, whatever their work. */

@@ -93,7 +93,11 @@ export class ShardPlacer {
     this.shard = shard;
     this.recovery = new ShardRecovery(context, shard);
     this.verifier = new ShardVerifier(context, shard);
-    this.health = new ShardHealth(shard, context.host.now());
+    this.health = new ShardHealth(
+      shard,
+      context.host.now(),
+      (it) => context.replicator.isDiskShort(it),
+    );
     this.#dropWait = new DropWait(context, shard);
     this.moveWait = new MoveWait(context, shard);
   }
@@ -260,13 +264,7 @@ export class ShardPlacer {
     const { shard } = this;
     const { copy } = shard;
     const own = record.members.find((it) => it.node === view.self);
-    if (own === undefined) {
-      this.isShort = wantedHosts(view).includes(view.self);
-      const isSurplus = copy.id !== 0 && !this.isShort && record.members.length >= view.copies &&
-        view.stateOf(view.self) === "up";
-      if (!isSurplus || waited("discard") < discardAfterMs) return undefined;
-      return () => shard.discard().then(() => true);
-    }
+    if (own === undefined) return this.#planAsOutsider(view, record, waited);
     if (own.copy !== copy.id || own.lost) return this.#markCopy(view);
     const wanted = wantedHosts(view);
     const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
@@ -297,6 +295,24 @@ export class ShardPlacer {
       this.#tend(view, shard.leader!, waited);
     }
     return this.#planAsPrimary(view, record, shard.leader!, waited);
+  }
+
+  /** Deletes a copy that is not in sync, if it is surplus or this node has no room for it. */
+  #planAsOutsider(view: PlacementView, record: ShardRecord, waited: (what: string) => number) {
+    const { shard } = this;
+    const { replicator, isOutOfRoom } = this.#context;
+    this.isShort = wantedHosts(view).includes(view.self);
+    const isSurplus = shard.copy.id !== 0 && !this.isShort &&
+      record.members.length >= view.copies &&
+      view.stateOf(view.self) === "up";
+    const isEvicted = isOutOfRoom && !shard.isEmpty &&
+      !needsCopy({ ...view, minCopies: Math.max(2, view.minCopies) }, record);
+    if (!isSurplus && !isEvicted) return undefined;
+    if (waited("discard") < discardAfterMs) return undefined;
+    return () => {
+      replicator.snapshots.forget(shard);
+      return shard.discard().then(() => true);
+    };
   }
 
   /** Tells the others whether this node still has the copy that the record names. */

@@ -35,6 +35,7 @@ export class ShardHealth {
   /** Since when the shard has waited for its first record, in monotonic ms. */
   unplacedSinceMs: number | undefined;
   readonly #shard: Shard;
+  readonly #isDiskShort: (node: string) => boolean;
   #slowdown: { node: string; readonly sinceMs: number; lastMs: number } | undefined;
   #stalledSinceMs: number | undefined;
   #shortSinceMs: number | undefined;
@@ -42,7 +43,8 @@ export class ShardHealth {
   #waitingAt: number | undefined;
 
   /** A shard counts as short of copies from `nowMs` until its members have been heard. */
-  constructor(shard: Shard, nowMs: number) {
+  constructor(shard: Shard, nowMs: number, isDiskShort: (node: string) => boolean) {
+    this.#isDiskShort = isDiskShort;
     this.#shard = shard;
     this.#shortSinceMs = nowMs;
   }
@@ -69,8 +71,18 @@ export class ShardHealth {
     else if (!running.some((it) => view.stateOf(it) === "unknown")) this.#shortSinceMs = undefined;
     this.lastingLack = !this.lacksCopies || nowMs - this.#shortSinceMs! < shortAfterMs
       ? undefined
-      : `it has ${running.length} of ${expected} in sync; ` + lackRemedy(view, running);
+      : `it has ${running.length} of ${expected} in sync; ` + this.#lackRemedy(view, running);
     this.lastingSlowdown = this.#reviewSlowdown(record, nowMs);
+  }
+
+  #lackRemedy(view: PlacementView, running: readonly string[]): string {
+    const others = view.ranked.map((it) => it.node).filter((it) => !running.includes(it));
+    const next = others.find((it) => view.stateOf(it) === "up" && !this.#isDiskShort(it));
+    if (next !== undefined) return `"${next}" has not caught up yet`;
+    const short = others.find((it) => isRunning(view.stateOf(it)) && this.#isDiskShort(it));
+    return short === undefined
+      ? "start another host, or lower plugins.replication-log.copies"
+      : `a copy waits for disk space on "${short}"; make room there, or add a host`;
   }
 
   #reviewSlowdown(record: ShardRecord, nowMs: number): string | undefined {
@@ -115,15 +127,6 @@ export class ShardHealth {
 
 function runningMembers(view: PlacementView, { members }: ShardRecord): string[] {
   return members.filter((it) => !it.lost && isRunning(view.stateOf(it.node))).map((it) => it.node);
-}
-
-function lackRemedy(view: PlacementView, running: readonly string[]): string {
-  const next = view.ranked.find(({ node }) =>
-    !running.includes(node) && view.stateOf(node) === "up"
-  );
-  return next === undefined
-    ? "start another host, or lower plugins.replication-log.copies"
-    : `"${next.node}" has not caught up yet`;
 }
 
 /** Describes a shard whose running copies are too few, or in too few datacenters, to commit. */

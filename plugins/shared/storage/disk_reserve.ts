@@ -10,6 +10,8 @@ const mebibyte = 1024 * 1024;
 const minReserveBytes = 64 * mebibyte;
 /** What a node has in flight does not grow with its disk, and a large disk may well be 99% used. */
 const maxReserveBytes = 512 * mebibyte;
+/** The most that one writer adds between two measurements. */
+const unmeasuredBytes = mebibyte / 4;
 
 /** The part of `Databases` that measures the disk. */
 export type Disk = Pick<Databases, "freeBytes" | "reserveBytes">;
@@ -30,6 +32,38 @@ export function isNearReserve(disk: Disk | undefined): boolean {
   return spareBytes(disk) < (disk?.reserveBytes?.() ?? 0);
 }
 
+/** True if more than half of the reserve is used. The rest is needed to delete anything. */
+export function isNearlyFull(disk: Disk | undefined): boolean {
+  return spareBytes(disk) < -(disk?.reserveBytes?.() ?? 0) / 2;
+}
+
+/** Returns the databases' disk, if a folder is on it. Other disks have no reserve. */
+export function diskOf([databases]: Iterable<Databases>, folder: string): Disk | undefined {
+  return databases?.sharesDisk?.(folder) ? databases : undefined;
+}
+
+/** Keeps a series of writes out of the reserve, without measuring the disk for each. */
+export class WriteAllowance {
+  readonly #disk: Disk | undefined;
+  #leftBytes = 0;
+
+  constructor(disk: Disk | undefined) {
+    this.#disk = disk;
+  }
+
+  /** Counts a write, or returns the error if it does not fit. @param what names it there. */
+  take(bytes: number, what: string): CallError | undefined {
+    if (bytes > this.#leftBytes) {
+      this.#leftBytes = Math.min(spareBytes(this.#disk), bytes + unmeasuredBytes);
+    }
+    if (bytes > this.#leftBytes) {
+      return diskRefusal(`${what} does not fit beside this node's reserve of free disk space`);
+    }
+    this.#leftBytes -= bytes;
+    return undefined;
+  }
+}
+
 /** Returns the error for work that would use the reserve. */
 export function diskRefusal(message: string): CallError {
   return new CallError("unavailable", message, {
@@ -41,4 +75,18 @@ export function diskRefusal(message: string): CallError {
 /** Formats a size for a message. */
 export function megabytes(bytes: number): string {
   return `${Math.ceil(bytes / 1e6)} MB`;
+}
+
+/** Passes on the chunks of a file for as long as they fit beside the reserve. @throws `unavailable`. */
+export async function* besideReserve(
+  disk: Disk | undefined,
+  chunks: AsyncIterable<Uint8Array>,
+  what: string,
+): AsyncGenerator<Uint8Array> {
+  const allowance = new WriteAllowance(disk);
+  for await (const chunk of chunks) {
+    const refusal = allowance.take(chunk.length, what);
+    if (refusal !== undefined) throw refusal;
+    yield chunk;
+  }
 }

@@ -25,9 +25,9 @@ scenario("sessions stop growing once too few copies have room", once, async (sim
   const backups = world.hosts.filter((it) => it !== world.ownerOf("a"));
   await setFree(sim, world.hosts, 700e6);
   assert.match(reasonsOf(backups[0]), /close to the reserve/);
-  await setFree(sim, [backups[0]], 1e8);
+  await setFree(sim, [backups[0]], 4e8);
   for (const key of "ab") await world.run(key, pad(50_000));
-  await setFree(sim, backups, 1e8);
+  await setFree(sim, backups, 4e8);
   assert.match(reasonsOf(backups[1]), /below the reserve/);
   for (let round = 0; round < 30; round++) {
     await assert.rejects(world.run("c", pad(40_000)), isRefusal);
@@ -123,6 +123,8 @@ scenario("a further copy waits for room on its host", once, async (sim) => {
     (await world.caller.value.get(replicationLog).status())[0].shards[0].copies.length;
   await sim.run(20_000);
   assert.equal(await copies(), 2);
+  await sim.run(10_000);
+  assert.match(reasonsOf(world.hosts[0]), /waits for disk space on "c"/);
   await world.run("a", pad(50_000));
   await setFree(sim, world.hosts, 1e10);
   await assertHeals(sim, world.hosts);

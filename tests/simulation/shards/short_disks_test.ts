@@ -61,7 +61,23 @@ scenario("a slow host returns if the shards cannot grow without it", once, async
   world.nodes.z.disk.delayMs = 300;
   await sim.run(25_000);
   assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
-  world.nodes.x.disk.freeBytes = 1e8;
+  world.nodes.x.disk.freeBytes = 4e8;
   await sim.run(15_000);
   assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
+});
+
+scenario("a nearly full host deletes its copies, and takes them again later", once, async (sim) => {
+  const world = await LogWorld.start(sim, "xyz");
+  await world.appendToAll();
+  world.nodes.z.disk.freeBytes = 1e8;
+  await world.appendToAll();
+  await sim.run(2000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
+  await sim.run(70_000);
+  await world.appendToAll();
+  assert.deepEqual(world.values.get("z").flat(), []);
+  world.nodes.z.disk.freeBytes = 1e10;
+  await sim.run(5000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
+  await world.assertIntact();
 });

@@ -12,11 +12,13 @@
  * - Stale parts are removed when a file is next written to their folder.
  */
 import type { Hash } from "node:crypto";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import type { IncomingBulk } from "../../../../core/contracts/bulk.ts";
+import type { Databases } from "../../../../core/contracts/store.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { errorFields, type Host } from "../../../../core/kernel/host.ts";
 import { lstatIfExists, syncFolder } from "../../../shared/storage/state_files.ts";
+import { diskOf, WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
 import {
   diskError,
   type Folder,
@@ -44,6 +46,8 @@ const usualMode = 0o644;
 export interface ReceiverSetup {
   readonly host: Pick<Host, "now" | "wallTime" | "log">;
   readonly folder: Folder;
+  /** The databases whose reserve of free space is kept. */
+  readonly disks?: Iterable<Databases>;
   /** The largest accepted file. */
   readonly maxBytes: number;
   /** How long an unfinished transfer is kept. */
@@ -179,6 +183,7 @@ export class Receiver {
     let { hash, bytes } = await this.#hashOf(part);
     // Hashing can be slow, and a listener added after an abort is never called.
     stop.throwIfAborted();
+    const allowance = new WriteAllowance(diskOf(this.#setup.disks ?? [], dirname(part.at)));
     // Reuses one buffer: see plugins/communication/bulk/transfer/incoming_transfer.ts.
     const reader = transfer.accept(part.size).getReader({ mode: "byob" });
     let buffer = new Uint8Array(pieceBytes);
@@ -191,6 +196,9 @@ export class Receiver {
         stop.throwIfAborted();
         if (done) return;
         this.#checkSize(bytes + value.length);
+        const refusal = allowance.take(value.length, JSON.stringify(path));
+        // The code of a full disk, which a sender does not retry.
+        if (refusal !== undefined) throw new MycnetError("too_large", refusal.message);
         for (let rest = value; rest.length > 0;) rest = rest.subarray(await part.file.write(rest));
         hash.update(value);
         bytes += value.length;

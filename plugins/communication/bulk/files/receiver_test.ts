@@ -125,3 +125,31 @@ Deno.test("a folder is not made over a link or in place of a file", async () => 
     assert.deepEqual(names(dir), ["dangling", "file", "link"]);
   });
 });
+
+Deno.test("a file stops at the reserve of its own disk, and resumes later", async () => {
+  const content = new Uint8Array(2_000_000);
+  const dir = await Deno.makeTempDir();
+  try {
+    const writtenBytes = () => Deno.statSync(partOf(dir, path, transfer)).size;
+    const disk = {
+      freeBytes: () => 3e6 - writtenBytes(),
+      reserveBytes: () => 2e6,
+      sharesDisk: () => true,
+    };
+    const folder = await Folder.open(dir);
+    const receiver = new Receiver({
+      host: createHost(),
+      folder,
+      disks: [disk],
+      maxBytes: 1e9,
+      partTtlMs: 1e9,
+    });
+    await assert.rejects(receiver.put(bringing(content, true)), /reserve of free disk space/);
+    assert.ok(writtenBytes() <= 1e6);
+    disk.sharesDisk = () => false;
+    await receiver.put(bringing(content, true));
+    assert.equal(writtenBytes(), content.length);
+  } finally {
+    await Deno.remove(dir, { recursive: true });
+  }
+});

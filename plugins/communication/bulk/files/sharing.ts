@@ -51,7 +51,7 @@ export async function shareFolder(scope: FilesScope, root: string): Promise<File
   const own = new PrivateFiles(() => needs.privates, () => host.now());
   const folder = await Folder.open(resolve(needs.settings.baseDir, root), own);
   const { maxBytes, partTtl } = config;
-  const receiver = new Receiver({ host, folder, maxBytes, partTtlMs: partTtl });
+  const receiver = new Receiver({ host, folder, disks: needs.disks, maxBytes, partTtlMs: partTtl });
   const sender = new Sender({ host, folder, bulk, signal });
   const making = new FolderMaker(folder);
   const listing = new FolderReader(folder);

@@ -120,14 +120,18 @@ export class DeadLetters {
   }
 
   /**
-   * Stores a dead letter in the current transaction. Returns false if the quota is full or the
-   * write fails.
+   * Stores a dead letter in the current transaction. Returns false if the quota or the disk has
+   * no room, or the write fails.
    */
   add(message: DeadMessage): boolean {
     const { store, host } = this.#setup;
     const { node, lane, type, fields, body, from, reason } = message;
     const holder = holderOf(node, from !== undefined);
     const cost = body.length + overheadBytes;
+    // An outgoing letter takes the place that it had in the outbox.
+    if (from !== undefined && store.allowance.take(cost, "a dead letter") !== undefined) {
+      return false;
+    }
     if (!this.#shares.take(holder, cost)) return false;
     this.count++;
     const error = textOf(message.error).slice(0, maxError);

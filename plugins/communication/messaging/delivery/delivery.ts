@@ -351,6 +351,8 @@ export class NodeDelivery implements Delivery, Disposable {
       }
     }
     if (options.signal?.aborted) return Promise.reject(abortedError(options.signal));
+    const refusal = options.priority === "critical" ? undefined : store.takeSpace(length);
+    if (refusal !== undefined) return Promise.reject(refusal);
     if (!this.#outboxCapacity.has(store, node, length)) {
       if (options.wait === false || !this.#outboxCapacity.mayWait(length)) {
         const waiting = `${store.rows.of(node)} messages (${store.bytes.of(node)} bytes)`;

@@ -308,3 +308,19 @@ Deno.test("a message that is sent in a transaction that fails is not kept, and i
   await net.host.until(() => outbox(b) === 0);
   await end(net, a, b, c);
 });
+
+Deno.test("below the reserve, messages flow but do not pile up", async () => {
+  const net = new FakeNet();
+  const a = new DeliveryNode(net, "a");
+  const b = new DeliveryNode(net, "b");
+  a.node.hint("b", "b");
+  Object.assign(a.databases, { freeBytes: () => 1e6, reserveBytes: () => 2e6 });
+  const send = () => a.send("b", "x".repeat(100_000), "guaranteed");
+  for (const expected of [2, 4]) {
+    const accepted = Promise.all([send(), send()]);
+    await assert.rejects(send(), { details: { reason: "disk_short" } });
+    await outcome(net, accepted);
+    await net.host.until(() => outbox(a) === 0);
+    assert.equal(b.arrived.length, expected);
+  }
+});

@@ -27,6 +27,7 @@ import { checkFormat } from "../../../shared/storage/formats.ts";
 import { remedyFor } from "../../../shared/storage/sqlite_errors.ts";
 import { type CommitCallback, GroupCommit } from "../../../shared/storage/group_commit.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import { WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
 import { fileName, type OutboxConfig } from "./config.ts";
 import {
   contentColumns,
@@ -49,6 +50,10 @@ const clockAgeMs = 60_000;
 const maxClosedMs = 86_400_000;
 /** The inbox table is trimmed after this many new senders. */
 const trimAfter = 1000;
+/** An outbox of this size may use the disk's reserve, so messages flow while they are delivered. */
+const smallOutboxBytes = 256 * 1024;
+/** About what a row takes beside its body. */
+const rowBytes = 128;
 
 /** A message in the outbox. */
 export interface OutboxMessage extends Contents {
@@ -82,6 +87,8 @@ export class DeliveryStore implements Disposable {
   /** The error of the last transaction; undefined if it succeeded. */
   problem: MycnetError | undefined;
   readonly columns: MessageColumns;
+  /** Keeps the outbox and the dead letters out of the reserve of free space. */
+  readonly allowance: WriteAllowance;
   readonly #host: Host;
   readonly #freed: () => void;
   readonly #opened: OpenedDatabase;
@@ -111,6 +118,7 @@ export class DeliveryStore implements Disposable {
     this.bytes = new FairShareQuota(limits.bytes);
     this.#host = host;
     this.#freed = freed;
+    this.allowance = new WriteAllowance(databases);
     this.commits = new GroupCommit(host, {
       begin: () => this.#begin(),
       commit: () => this.#commit(),
@@ -173,6 +181,14 @@ export class DeliveryStore implements Disposable {
       first: number;
       next: number;
     }[];
+  }
+
+  /** Counts a new message against the free space, or returns the error if it does not fit. */
+  takeSpace(bodyBytes: number): MycnetError | undefined {
+    const bytes = bodyBytes + rowBytes;
+    const outboxBytes = this.bytes.total + this.rows.total * rowBytes;
+    if (outboxBytes + bytes <= smallOutboxBytes) return undefined;
+    return this.allowance.take(bytes, "a further guaranteed message");
   }
 
   /** Returns the next sequence number for a node and lane. */

@@ -1,8 +1,8 @@
 /** The disks of all hosts fill up to their reserves, one after the other, and are then enlarged. */
 import type { LifeEvent } from "../event.ts";
 
-/** Close to the reserve, and within it. */
-const stages = [700e6, 100e6];
+/** Close to the reserve, within it, and nearly full. */
+const stages = [700e6, 400e6, 100e6];
 
 export const fillingDisk: LifeEvent = {
   kind: "fault",
