@@ -30,6 +30,7 @@ export type {
 export type { Authorize, GatewayRequest } from "./core/contracts/authorize.ts";
 export type { AuthenticatedClient } from "./core/contracts/gateway.ts";
 export type {
+  DeleteSessionOptions,
   HostSessionOptions,
   IndexedSessions,
   IndexPage,
@@ -56,6 +57,18 @@ export type {
   SessionTimer,
   SubscribeInput,
 } from "./core/contracts/sessions.ts";
+export type {
+  ChangeCause,
+  ChangeHandler,
+  FollowContext,
+  FollowOptions,
+  HistoryEntry,
+  RevertOptions,
+  SessionChange,
+  SessionHistory,
+  UndoOptions,
+  UndoReport,
+} from "./core/contracts/session_history.ts";
 export type {
   IndexConditions,
   IndexDefinition,

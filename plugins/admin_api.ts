@@ -17,6 +17,7 @@ import type { logRoutes } from "./data/replication_log/reports.ts";
 import type { lossRoutes } from "./data/sessions/data/losses.ts";
 import type { dataRoutes } from "./data/sessions/data_access.ts";
 import type { dropRoutes } from "./data/sessions/drop.ts";
+import type { historyRoutes } from "./data/sessions/history/routes.ts";
 import type { sessionRoutes } from "./data/sessions/host/telemetry.ts";
 import type { indexRoutes } from "./data/sessions/indexes/routes.ts";
 import type { migrationRoutes } from "./data/sessions/schema/routes.ts";
@@ -65,6 +66,7 @@ type PluginRoute =
     | typeof maintenanceRoutes
     | typeof membershipRoutes
     | typeof memoryRoutes
+    | typeof historyRoutes
     | typeof migrationRoutes
     | typeof pageRoutes
     | typeof partitionRoutes

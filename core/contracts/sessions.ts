@@ -6,7 +6,9 @@
  */
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
+import type { Leadership } from "./locks.ts";
 import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
+import type { Consumer, SessionHistory } from "./session_history.ts";
 import type { RunSender, WorkflowDefinition } from "./workflow_definitions.ts";
 import type { LogDefinition } from "./replication_log.ts";
 import type {
@@ -77,6 +79,8 @@ export interface SessionParts<
   readonly events?: V;
   /** Deletes a session that has had no call for this long: `"30d"` or milliseconds. */
   readonly expireAfter?: number | string;
+  /** Keeps each change for this long, for `history`, `undo` and `node.follow`: `"7d"` or milliseconds. */
+  readonly history?: number | string;
   /** The indexes that find sessions by the values in their state. */
   readonly indexes?: I;
 }
@@ -174,7 +178,13 @@ export interface SessionContext<State, M extends SessionMethods, Event> extends 
   /** Cancels a timer, if it exists. */
   clearTimer(name: string): void;
   /** Deletes the session with its timers and events when the handler returns. */
-  delete(): void;
+  delete(options?: DeleteSessionOptions): void;
+}
+
+/** Options of {@linkcode SessionContext.delete}. */
+export interface DeleteSessionOptions {
+  /** Also erases the session's history, so that the deletion cannot be undone. */
+  readonly eraseHistory?: boolean | undefined;
 }
 
 /** The part of a handler's context that starts and signals runs of workflows. */
@@ -317,11 +327,11 @@ export interface IndexedSessions<State = unknown, Indexes extends SessionIndexes
 export type SessionPartition<State = unknown, Indexes extends SessionIndexes = SessionIndexes> =
   Pick<IndexedSessions<State, Indexes>, "list" | "count" | "index">;
 
-/** All sessions of one type, with its indexes and partitions. */
+/** All sessions of one type, with its indexes, partitions and history. */
 export interface PartitionedSessions<
   State = unknown,
   Indexes extends SessionIndexes = SessionIndexes,
-> extends IndexedSessions<State, Indexes> {
+> extends IndexedSessions<State, Indexes>, SessionHistory<State> {
   /**
    * Returns the sessions whose keys start with `name` and a slash.
    * @throws `invalid_argument` unless the type has `partitioned: true`, or if `name` has a slash.
@@ -358,6 +368,10 @@ export interface Sessions {
     conditions: object,
     partition?: string,
   ): IndexQuery;
+  /** Returns the history of a type. */
+  historyOf?(definition: SessionDefinition): Promise<SessionHistory>;
+  /** Runs a consumer of a type's change feed until the leadership ends. */
+  follow?(definition: SessionDefinition, consumer: Consumer, leadership: Leadership): Promise<void>;
 }
 
 /** The capability token of {@linkcode Sessions}. */

@@ -21,6 +21,7 @@ const partRules: OptionRules<AnyParts> = {
   state: option.delegated,
   events: option.delegated,
   expireAfter: option.delegated,
+  history: option.delegated,
   indexes: option.object,
   stateVersion: {
     expected: "an integer of at least 1",
@@ -80,6 +81,7 @@ export function defineSession<
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);
   if (session.expireAfter !== undefined) parseDuration(session.expireAfter, `${name}: expireAfter`);
+  if (session.history !== undefined) checkHistory(name, session.history);
   if (session.indexes !== undefined) checkIndexes(name, parts as AnyParts);
   for (const [method, declared] of Object.entries(methods)) {
     const problem = reserved.includes(method)
@@ -95,6 +97,12 @@ export function defineSession<
     ? own
     : { ...own, subscribe: subscribeMethod(session.events) };
   return Object.freeze({ ...service, methods: all, session: Object.freeze(session) });
+}
+
+function checkHistory(name: string, history: number | string): void {
+  if (parseDuration(history, `${name}: history`) >= 60_000) return;
+  const message = `${name}: history must be at least "1m", not ${JSON.stringify(history)}`;
+  throw new MycnetError("invalid_argument", message, { remedy: 'Write a duration such as "7d".' });
 }
 
 /** Describes a method's option that is set, but not to a boolean. */

@@ -30,6 +30,7 @@ import {
   services,
   type Serving,
 } from "../contracts/services.ts";
+import type { ChangeHandler, FollowOptions } from "../contracts/session_history.ts";
 import type {
   HostSessionOptions,
   SessionClient,
@@ -73,7 +74,7 @@ import { MycnetError } from "../kernel/errors.ts";
 import type { Host } from "../kernel/host.ts";
 import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
 import type { Capability } from "../kernel/plugin.ts";
-import type { Schema } from "../kernel/schema.ts";
+import type { Schema, SchemaOutput } from "../kernel/schema.ts";
 import type { ReloadOptions } from "../kernel/reload_guard.ts";
 import type { ReaderOptions } from "../kit/bounded_queue.ts";
 import { bindSession, type KeyedClient } from "../kit/session_call.ts";
@@ -85,12 +86,11 @@ import type { PluginCatalog } from "./catalog.ts";
 import type { MycnetConfig } from "./config/options.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
-import { requireEnabled } from "./methods/context.ts";
+import { type MethodContext, requireEnabled } from "./methods/context.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
 import { NodeLifecycle } from "./lifecycle.ts";
-import type { MethodContext } from "./methods/context.ts";
 import {
   acquireLock,
   checkStoreArguments,
@@ -101,7 +101,12 @@ import {
 } from "./methods/coordination.ts";
 import { queueClient, startWorker } from "./methods/queues.ts";
 import { serveService, serviceClient } from "./methods/services.ts";
-import { hostSessionType, sessionCollection, sessionTypeClient } from "./methods/sessions.ts";
+import {
+  followSessions,
+  hostSessionType,
+  sessionCollection,
+  sessionTypeClient,
+} from "./methods/sessions.ts";
 import { hostWorkflow, runClient, runCollection } from "./methods/workflows.ts";
 
 /** Options of {@linkcode Node.serve}. */
@@ -505,6 +510,31 @@ export class Node extends NodeMessages implements AsyncDisposable {
    */
   sessions<D extends SessionDefinition>(definition: D): SessionsOf<D> {
     return sessionCollection(this.#context, definition);
+  }
+
+  /**
+   * Delivers the existing sessions of a type, and then each change, until disposed. Delivery is at
+   * least once, and in order for each key. Of all nodes that use the same name, one runs the handler.
+   *
+   * @example
+   * ```ts
+   * import type { Node, SessionDefinition } from "@mycnet/runtime";
+   *
+   * function logChanges(node: Node, ticket: SessionDefinition) {
+   *   return node.follow(ticket, "log", (changes) => {
+   *     for (const { key, state } of changes) console.log(key, state ?? "deleted");
+   *   });
+   * }
+   * ```
+   * @throws `invalid_argument` unless the type is defined with `history`.
+   */
+  follow<D extends SessionDefinition>(
+    definition: D,
+    name: string,
+    handler: ChangeHandler<SchemaOutput<D["session"]["state"]>>,
+    options: FollowOptions = {},
+  ): AsyncDisposable {
+    return followSessions(this.#context, definition, name, handler, options);
   }
 
   /**

@@ -1,6 +1,11 @@
 /** The methods of `Node` that host, call and list sessions. */
 import { replicationLog } from "../../contracts/replication_log.ts";
 import type { Serving } from "../../contracts/services.ts";
+import type {
+  ChangeHandler,
+  FollowOptions,
+  SessionHistory,
+} from "../../contracts/session_history.ts";
 import {
   type HostSessionOptions,
   type IndexQuery,
@@ -11,11 +16,13 @@ import {
   type SessionsOf,
 } from "../../contracts/sessions.ts";
 import { MycnetError } from "../../kernel/errors.ts";
-import { invalidOption, validateStrictly } from "../../kit/options.ts";
+import { invalidOption, option, validateStrictly } from "../../kit/options.ts";
 import { checkSessionType, type KeyedClient, partitionProblem } from "../../kit/session_call.ts";
+import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";
 import { type MethodContext, requirePlugin } from "./context.ts";
+import { standForElection } from "./coordination.ts";
 
 /** Implements `node.host` for a session type. */
 export function hostSessionType(
@@ -60,11 +67,60 @@ export function sessionCollection<D extends SessionDefinition>(
   });
   return {
     ...sessionsIn(),
+    ...sessionHistory(context, definition),
     bytes: async (options) => await current().bytes(options),
     partition(name) {
       checkPartition(definition, name);
       return sessionsIn(name);
     },
+  };
+}
+
+/** Implements `node.follow`. */
+export function followSessions<State>(
+  context: MethodContext,
+  definition: SessionDefinition,
+  name: string,
+  handler: ChangeHandler<State>,
+  options: FollowOptions,
+): AsyncDisposable {
+  checkSessionType("node.follow", definition);
+  const hasHistory = definition.session.history !== undefined;
+  checkArgument(
+    hasHistory,
+    "follow",
+    `define ${definition.name} with a history, such as history: "7d"`,
+  );
+  const isName = typeof name === "string" && /^[\w.-]{1,80}$/.test(name);
+  checkArgument(isName, "follow", 'the name must be 1 to 80 letters, digits, "_", "." or "-"');
+  checkArgument(typeof handler === "function", "follow", "the handler must be a function");
+  validateStrictly<FollowOptions>("node.follow", options, { onListed: option.function });
+  requirePlugin(context, "node.follow", sessions, "sessions");
+  context.program.relyOn(sessions, "change feeds");
+  const consumer = { ...options, name, handler: handler as ChangeHandler<unknown> };
+  return standForElection(
+    context,
+    `follow/${definition.name}/${name}`,
+    (leadership) =>
+      context.node.get(sessions).follow?.(definition, consumer, leadership) ?? needsBuiltIn(),
+  );
+}
+
+function sessionHistory<State>(
+  { node }: MethodContext,
+  definition: SessionDefinition,
+): SessionHistory<State> {
+  const current = (): Promise<SessionHistory<State>> =>
+    (node.get(sessions).historyOf?.(definition) ?? needsBuiltIn()) as Promise<
+      SessionHistory<State>
+    >;
+  return {
+    async *history(key, options) {
+      yield* (await current()).history(key, options);
+    },
+    undo: async (id, options) => await (await current()).undo(id, options),
+    revert: async (key, position, options) =>
+      await (await current()).revert(key, position, options),
   };
 }
 

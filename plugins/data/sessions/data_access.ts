@@ -30,6 +30,9 @@ export function dataHandler(dependencies: ServerDependencies): MessageHandler {
 }
 
 const keyQuery = z.lazy(() => z.strictObject({ key: z.string() }));
+const deleteQuery = z.lazy(() =>
+  z.strictObject({ key: z.string(), eraseHistory: z.enum(["true", "false"]).optional() })
+);
 const keysQuery = z.lazy(() =>
   z.strictObject({
     prefix: z.string().default(""),
@@ -82,8 +85,11 @@ export function dataRoutes(open: OpenShards, newId: () => string) {
     }),
     typedRoute("DELETE", `${path}/:type/session`, {
       summary: "Deletes a session with its timers and events.",
-      query: keyQuery,
-      handler: async (input) => deleteOne(await shardsFor(input), input.query.key, newId()),
+      query: deleteQuery,
+      async handler(input) {
+        const { key, eraseHistory } = input.query;
+        await deleteOne(await shardsFor(input), key, newId(), eraseHistory === "true");
+      },
     }),
   ]);
 }

@@ -7,11 +7,7 @@ import { nodeControl, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
-import {
-  type SessionCollection,
-  type Sessions,
-  sessions,
-} from "../../../core/contracts/sessions.ts";
+import { type SessionCollection, type Sessions, sessions } from "../../../core/contracts/sessions.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
@@ -60,6 +56,7 @@ const collectionMethods: MethodKinds<SessionCollection> = {
 const callerModule = lazyModule(() => import("./caller.ts"));
 const readingModule = lazyModule(() => import("./indexes/reading.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
+const historyModule = lazyModule(() => import("./history/client.ts"));
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
 const plugin: Plugin<Sessions> = definePlugin({
@@ -90,6 +87,7 @@ const plugin: Plugin<Sessions> = definePlugin({
     );
     const reading = await deferOnClient(scope, identity.self, readingModule, (it) => it);
     const indexes = new IndexClient({ reading, host, log, open, admission, signal });
+const histories = await deferOnClient(scope, identity.self, historyModule, (it) => it.startHistoryClient(scope, open));
     contribute(sessionShards, open);
     contribute(
       engineHosts,
@@ -107,6 +105,8 @@ const plugin: Plugin<Sessions> = definePlugin({
           hosting.host(definition, handlers as AnyHandlers, options)
         );
       },
+      historyOf: async (definition) => await (await histories.get()).historyOf(definition),
+      follow: async (...args) => await (await histories.get()).follow(...args),
       session: sessionClients(services),
       collection: (definition, partition) =>
         deferMethods(caller, collectionMethods, (it) => it.collection(definition, partition)),

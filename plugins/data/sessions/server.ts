@@ -15,6 +15,8 @@ import { lossRoutes } from "./data/losses.ts";
 import { answer } from "./data/server.ts";
 import { dataHandler, dataRoutes } from "./data_access.ts";
 import { dropRoutes } from "./drop.ts";
+import { historyRoutes } from "./history/routes.ts";
+import { lagMetric } from "./history/type_history.ts";
 import { SessionHost } from "./host/session_host.ts";
 import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
 import { indexRoutes } from "./indexes/routes.ts";
@@ -62,6 +64,8 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
   contribute(adminRoutes, dataRoutes(open, () => host.id()));
   contribute(adminRoutes, indexRoutes({ host, log, open }));
   contribute(adminRoutes, migrationRoutes(host, log, open));
+  contribute(adminRoutes, historyRoutes(host, log, open));
+  contribute(metricFamilies, lagMetric(() => hosting.histories));
   contribute(adminRoutes, lossRoutes(open));
   contribute(adminRoutes, dropRoutes(access));
   if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));

@@ -1,6 +1,7 @@
 /** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import type { HistoryRequests } from "../shards/history_requests.ts";
 import type { MigrationCounts } from "../views/migration_views.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "./blocks.ts";
 
@@ -78,6 +79,7 @@ export interface HostFacts {
   readonly reserveBytes?: number | undefined;
   /** The number of shards that it leads and that no restore has closed. */
   readonly openShards: number;
+  readonly declaresHistory?: boolean;
   /** The signatures of the indexes that it declares. */
   readonly indexes?: readonly string[];
 }
@@ -100,7 +102,7 @@ export interface ShardLoss extends Omit<LossReport, "state"> {
 }
 
 /** The requests, by name. */
-export interface ShardRequests {
+export interface ShardRequests extends HistoryRequests {
   isEmpty(input: null): boolean;
   /** True if the rows are those of a `ShardEngine`. */
   hasEngine(input: null): boolean;
@@ -117,6 +119,7 @@ export interface ShardRequests {
       image?: SessionImage;
       results?: readonly ResultImage[];
       overwrite: boolean;
+      eraseHistory?: boolean;
     },
   ): boolean;
   /** Has a session's parked timers run again, and returns their names. */

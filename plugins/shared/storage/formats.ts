@@ -32,6 +32,7 @@ export const formatVersions = {
   "transaction record": 2,
   "prepared sessions": 1,
   "session indexes": 2,
+  "session history": 1,
   "encrypted data": 1,
   "routing rules": 1,
   "guarded names": 1,

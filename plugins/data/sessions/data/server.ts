@@ -13,6 +13,7 @@ import { parseCompiled } from "../../../../core/kit/parsing.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import type { QueryScheduler, RunQuery } from "../../../shared/queries/query_scheduler.ts";
+import { historyReads, historyWrites } from "../history/shard_requests.ts";
 import type { HostedType } from "../host/hosted_type.ts";
 import type { SessionHost } from "../host/session_host.ts";
 import type { IndexRequests, IndexWrites } from "../indexes/requests.ts";
@@ -38,6 +39,8 @@ const handlers: ShardHandlers<keyof ShardRequests> = {
   ...shardBackup,
   ...shardRestore,
   ...shardMigration,
+  ...historyReads,
+  ...historyWrites,
   lossReport: ({ term, repair }) => term.answer(repair.report()),
 };
 
@@ -101,6 +104,12 @@ const audited: Partial<
   retryTimers: ["write", "retried parked timers"],
   migrate: ["write", "migrated sessions"],
   clear: ["write", "restored a backup"],
+  history: ["read", "read a session's history"],
+  claimConsumer: ["read", "followed changes"],
+  undo: ["write", "undid changes"],
+  revert: ["write", "reverted a session"],
+  dropHistory: ["write", "dropped a history"],
+  dropConsumer: ["write", "dropped a consumer"],
   page: ["read", "queried an index"],
   count: ["read", "queried an index"],
   resume: ["read", "queried an index"],
@@ -150,7 +159,7 @@ async function resultsOf(
     return [{ ...hosted.facts, freeBytes, reserveBytes } satisfies HostFacts];
   }
   const primaries = shards.map((it) => hosted.primaryAt(it));
-  const isDryRun = request === "migrate" && input?.dryRun === true;
+  const isDryRun = (request === "migrate" || request === "undo") && input?.dryRun === true;
   const noted = isDryRun ? audited.list : audited[request === "index" ? operation : request];
   if (noted !== undefined && !isOfHost) {
     const [act, reason] = noted;
@@ -169,7 +178,9 @@ async function resultsOf(
     return [await handler(target, input as never)];
   }
   return await Promise.all(
-    primaries.map(async (it) => await handlers[request](it, input as never, runQuery)),
+    primaries.map(async (it) =>
+      await handlers[request](it, input as never, runQuery, by ?? from.id)
+    ),
   );
 }
 
@@ -197,8 +208,10 @@ function authorize(
   if (request === "index" && isWrite(operation!) && !isOpen) {
     return policy.demand(from, "serve", type);
   }
+  if (request === "keepHistory") return policy.demand(from, "serve", type);
   policy.demand(from, "read", "sessions");
-  const isRead = request === "index" || (request in shardReads && shards.length === 1);
+  const isShardRead = request in shardReads || request in historyReads;
+  const isRead = request === "index" || (isShardRead && shards.length === 1);
   if (from.type === "sclerotia" || isRead) return;
   const reason = `"${from.id}" is a ${from.type}, which may only read sessions`;
   const remedy = "Send the request from a full node (sclerotia).";

@@ -12,6 +12,8 @@ export type ShardHandlers<Names extends keyof ShardRequests> = {
     primary: Primary,
     input: InputOf<R>,
     runQuery: RunQuery,
+    /** The admin token or the node that asks. */
+    by: string,
   ) => Eventual<ResultOf<R>>;
 };
 

@@ -13,7 +13,6 @@ import {
 } from "@mycnet/protocols/sessions";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import { destinationOfRow, outboxRowsAfter, outboxRowsOf } from "../host/outbox/outbox_rows.ts";
 import { restoreRow, type RestoreState } from "../host/restore_state.ts";
@@ -25,9 +24,8 @@ import { eventRows, resultRows } from "../host/row_keys.ts";
 import { addSession, resultRow } from "./images.ts";
 import { recordsAfter } from "./shard_reads.ts";
 import { checkServing, type ShardHandlers } from "./shard_handlers.ts";
+import { busy, lockKey, lockWaitMs } from "./state_writer.ts";
 
-/** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
-const lockWaitMs = 5000;
 /** How long the outcome of `replace` is kept for retries, in ms. */
 const receiptMs = 10 * 60_000;
 /** The rows of idempotency results around those of the empty key, which are undelivered messages. */
@@ -47,7 +45,12 @@ type Names = "replace" | "retryTimers" | "scan" | "close" | "clear" | "load" | "
 
 /** The requests that change sessions. */
 export const shardRestore: ShardHandlers<Names> = {
-  async replace(primary, { id, key, image: given, results, overwrite }) {
+  async replace(
+    primary,
+    { id, key, image: given, results, overwrite, eraseHistory },
+    _runQuery,
+    by,
+  ) {
     const { type, term, subscriptions } = primary;
     if (primary.engine !== undefined) throw rowsAreLinked(type.name);
     const image = given && await indexable(primary, given);
@@ -57,7 +60,7 @@ export const shardRestore: ShardHandlers<Names> = {
     if (earlier instanceof Uint8Array) return await term.answer(decode(earlier) as boolean);
     const record = term.recordOf(key);
     const existed = record !== undefined;
-    if (existed ? overwrite : image !== undefined) {
+    if (existed ? overwrite : image !== undefined || eraseHistory) {
       using _claims = image && await admitImage(primary, image, record);
       checkServing(primary);
       const rows: Row[] = [];
@@ -67,7 +70,9 @@ export const shardRestore: ShardHandlers<Names> = {
       const [expires, result] = [time + receiptMs, encode(existed)];
       const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
       const last = [...new Map(rows.map((it) => [it.key, it])).values()];
-      term.append({ time, rows: last, receipt, onCommit: () => subscriptions.end(key) });
+      const name = image ? "restore" : "delete";
+      const cause = { kind: "operator", name, id, by, erased: eraseHistory ? [key] : [] } as const;
+      term.append({ time, rows: last, receipt, onCommit: () => subscriptions.end(key) }, cause);
       if (results !== undefined) await replaceResults(primary, key, results);
     }
     return await term.answer(existed);
@@ -258,24 +263,10 @@ function superseded(): MycnetError {
   });
 }
 
-function busy(what: string): CallError {
-  const message = `${what} is held by a handler, or by a transaction (\`mycnet transactions\`)`;
-  return new CallError("unavailable", message);
-}
-
 async function untilIdle({ term, participant }: Primary): Promise<void> {
   if (term.restore.phase !== "open") participant.dropUnprepared("the shard is being restored");
   await term.beforeDeadline(term.locks.idle(), lockWaitMs, () => busy("a session"));
   await term.answer(null);
-}
-
-async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
-  const release = (): void => term.locks.release(key);
-  const turn = term.locks.acquire(key);
-  if (turn !== undefined) {
-    await term.beforeDeadline(turn, lockWaitMs, () => (turn.then(release), busy("the session")));
-  }
-  return { [Symbol.dispose]: release };
 }
 
 /** Deletes some rows of the outbox. Returns false if only those for `keptReceivers` are left. */

@@ -20,19 +20,20 @@ export async function inVersion(
   stateVersion: number,
   sessions: readonly ListedSession[],
 ): Promise<readonly ListedSession[]> {
-  const converted = new Map<string, Uint8Array>();
+  // By stored state, since a history has several for one key.
+  const converted = new Map<Uint8Array | undefined, Uint8Array>();
   for (const states of batchesOf(sessions, stateVersion)) {
     const results = await hosts.convert({ stateVersion, states });
-    for (const [at, { key }] of states.entries()) {
+    for (const [at, { key, state }] of states.entries()) {
       const result = results[at];
       if (typeof result === "string") throw cannotMigrate(hosts.type, key, result);
-      converted.set(key, result.state);
+      converted.set(state, result.state);
     }
   }
   if (converted.size === 0) return sessions;
   return sessions.map((session) => {
-    const [key, bytes, changedAt, timers] = session;
-    const state = converted.get(key);
+    const [key, bytes, changedAt, timers, , stored] = session;
+    const state = converted.get(stored);
     return state === undefined ? session : [key, bytes, changedAt, timers, stateVersion, state];
   });
 }

@@ -63,13 +63,19 @@ export async function detailsOf(shards: TypeShards, key: string): Promise<Sessio
 }
 
 /** Deletes one session, as `context.delete()` would. @throws `not_found`. */
-export async function deleteOne(shards: TypeShards, key: string, id: string): Promise<void> {
+export async function deleteOne(
+  shards: TypeShards,
+  key: string,
+  id: string,
+  eraseHistory = false,
+): Promise<void> {
   const existed = await shards.ask(await findShard(shards, key), "replace", {
     id,
     key,
     overwrite: true,
+    eraseHistory,
   });
-  if (!existed) throw noSession(shards, key);
+  if (!existed && !eraseHistory) throw noSession(shards, key);
 }
 
 /** Has a session's parked timers run again, and returns their names. */

@@ -26,9 +26,11 @@ interface Account {
 export class GrowthLimit {
   readonly #type: string;
   readonly #primary: ShardPrimary;
+  readonly #keepsHistory: () => boolean;
   #account: Account | undefined;
 
-  constructor(type: string, primary: ShardPrimary) {
+  constructor(type: string, primary: ShardPrimary, keepsHistory: () => boolean) {
+    this.#keepsHistory = keepsHistory;
     this.#type = type;
     this.#primary = primary;
   }
@@ -49,9 +51,10 @@ export class GrowthLimit {
     const account = this.#currentAccount();
     if (account === undefined) return;
     const { key, method, call, effects, transaction } = invocation;
+    const freedBytes = (row: string): number => this.#keepsHistory() ? 0 : sizeOf(row, read(row));
     const bytes = effects.deleted
-      ? -sizeOf(recordRow(key), read(recordRow(key)))
-      : rows.reduce((sum, it) => sum + sizeOf(it.key, it.value) - sizeOf(it.key, read(it.key)), 0);
+      ? -freedBytes(recordRow(key))
+      : rows.reduce((sum, it) => sum + sizeOf(it.key, it.value) - freedBytes(it.key), 0);
     // A transaction may still abort, and then it has freed nothing.
     if (bytes < 0 && transaction !== undefined) return;
     if (bytes > Math.max(0, account.creditBytes) && call.priority !== "critical") {

@@ -11,6 +11,7 @@ import { CutRows } from "../../shard_store/cuts/cut_rows.ts";
 import { bulkBlockOf } from "../../shard_store/replication/bulk_entry.ts";
 import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
 import type { ShardCopy } from "../../shard_store/shard_copy.ts";
+import { ShardHistory } from "../history/shard_history.ts";
 import { type IndexDependencies, PrimaryIndexes } from "../indexes/primary_indexes.ts";
 import {
   ShardParticipant,
@@ -57,6 +58,7 @@ export interface Primary extends Pick<ShardDependencies, "type" | "isRunning"> {
   readonly engine: EngineRunner | undefined;
   readonly repair: ShardRepair;
   readonly indexes: PrimaryIndexes;
+  readonly history: ShardHistory;
 }
 
 /** A copy of a shard, which is a backup unless it has a `primary`. */
@@ -126,6 +128,7 @@ export class HostedShard implements ShardState {
     const subscriptions = new Subscriptions(type.host, type.name, term);
     const outbox = new Outbox(type, term);
     const indexes = new PrimaryIndexes(type, term, this.#dependencies.indexes, () => participant);
+    const history = new ShardHistory(type, term);
     const calls = new Calls(type, term, subscriptions, counters, outbox, indexes.admission);
     const participant: ShardParticipant = new ShardParticipant({
       ...this.#dependencies,
@@ -158,7 +161,7 @@ export class HostedShard implements ShardState {
       indexes,
     };
     const repair = new ShardRepair({ type, ...parts }, definition?.repair);
-    const primary = this.primary = { type, isRunning, repair, ...parts };
+    const primary = this.primary = { type, isRunning, repair, history, ...parts };
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
     }, { once: true });

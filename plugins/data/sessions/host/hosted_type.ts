@@ -31,6 +31,7 @@ import { DecryptedRows } from "../../shard_store/database/decrypted_rows.ts";
 import { encryptAll } from "../../shard_store/database/encryption.ts";
 import type { RowBudget } from "../../shard_store/memory/row_budget.ts";
 import { ShardCopy } from "../../shard_store/shard_copy.ts";
+import { TypeHistory } from "../history/type_history.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { plaintextProblem, TypeIndexes } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
@@ -80,6 +81,7 @@ export interface TypeStatistics extends Readonly<Counters> {
 /** Hosts a session type until disposed. */
 export class HostedType implements AsyncDisposable {
   readonly indexes: TypeIndexes;
+  readonly history: TypeHistory;
   /** Undefined if no schema of the application describes states that this node holds. */
   readonly schemaCheck: DeployCheck | undefined;
   readonly #type: SessionType;
@@ -111,6 +113,11 @@ export class HostedType implements AsyncDisposable {
     this.#clock = new CachedClock(host);
     this.#isEncrypted = node.isEncrypted;
     this.indexes = new TypeIndexes(type, (options) => node.openIndexHosts(name, options));
+    this.history = new TypeHistory(
+      type,
+      node.openShards,
+      () => this.#shards.flatMap((it) => it?.primary?.history ?? []),
+    );
     this.#dependencies = {
       type,
       indexes: this.indexes,
@@ -152,15 +159,16 @@ export class HostedType implements AsyncDisposable {
       void this.#served[Symbol.asyncDispose]();
       throw error;
     }
-    this.#formatWatch = this.#routes.onChange(() => this.#startIndexes());
-    this.#startIndexes();
+    this.#formatWatch = this.#routes.onChange(() => this.#adoptFormat());
+    this.#adoptFormat();
     const isOfRuntime = engine !== undefined || name.startsWith("mycnet.");
     const needsCheck = !isOfRuntime && node.log.hosts?.(name);
     this.schemaCheck = needsCheck ? new DeployCheck(type, node) : undefined;
   }
 
-  /** Indexes wait for an upgrade to be finalized. */
-  #startIndexes(): void {
+  /** Indexes and histories wait for an upgrade to be finalized. */
+  #adoptFormat(): void {
+    this.history.startIfDue();
     if (this.indexes.startIfDue()) this.#shards.forEach((it) => it?.primary?.indexes.resume());
   }
 
@@ -200,6 +208,7 @@ export class HostedType implements AsyncDisposable {
       ...schemaOf(this.#type),
       hasMismatch: this.schemaCheck?.hasMismatch ?? false,
       openShards: open.length,
+      declaresHistory: this.#type.definition.session.history !== undefined,
       indexes: this.indexes.declared.map((it) => it.signature),
     };
   }
@@ -254,6 +263,7 @@ export class HostedType implements AsyncDisposable {
     this.#isStopping = true;
     this.schemaCheck?.[Symbol.dispose]();
     this.#formatWatch[Symbol.dispose]();
+    using _history = this.history;
     using _indexes = this.indexes;
     using _deadlines = this.#dependencies.deadlines;
     await using _served = this.#served;

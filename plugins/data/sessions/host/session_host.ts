@@ -25,6 +25,7 @@ import { MemoryFile } from "../../shard_store/database/memory_file.ts";
 import { Shrinker } from "../../shard_store/database/shrinker.ts";
 import { StoredRows } from "../../shard_store/database/stored_rows.ts";
 import { RowBudget } from "../../shard_store/memory/row_budget.ts";
+import type { TypeHistory } from "../history/type_history.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { checkEncryptable } from "../indexes/type_indexes.ts";
 import type { TransactionDependencies } from "../participant/shard_participant.ts";
@@ -92,6 +93,11 @@ export class SessionHost implements AsyncDisposable {
   /** True if a type that the program does not host now is retired, rather than about to return. */
   get isSettled(): boolean {
     return !this.#closed && this.#node.isReady() && this.#node.host.now() >= this.#settlesAtMs;
+  }
+
+  /** The histories of the hosted types. */
+  get histories(): TypeHistory[] {
+    return Array.from(this.#hosted.keys(), (it) => it.history);
   }
 
   /** The schema checks that a rolling restart waits for. */
@@ -211,7 +217,9 @@ export class SessionHost implements AsyncDisposable {
         `${unavailable}; run \`mycnet init\``;
       return { status: "degraded", reason };
     }
-    const reason = this.#hosted.keys().map((it) => it.indexWarning).find(Boolean);
+    const reason = this.#hosted.keys().map((it) => it.indexWarning ?? it.history.warning).find(
+      Boolean,
+    );
     return reason ? { status: "degraded", reason, allowsDeploy: true } : { status: "healthy" };
   }
 

@@ -301,7 +301,7 @@ export class SessionType {
     const before = stored instanceof Uint8Array ? stored : record!.state;
     const timers = record?.timers;
     const hasEffects = (effects.events ?? effects.sent) !== undefined ||
-      (effects.deleted && record !== undefined) ||
+      (effects.deleted && record !== undefined) || effects.erasesHistory ||
       (timers === undefined ? effects.timers.length > 0 : effects.timers !== timers);
     const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
     // Storing them keeps a computed default, such as a random id, as the handler has seen it.

@@ -36,6 +36,7 @@ import {
 import { type LiveRow, overlay, type RowRange, sortedKeys } from "../../shard_store/row_order.ts";
 import type { ShardCopy } from "../../shard_store/shard_copy.ts";
 import { WriteHooks } from "../../shard_store/write_hooks.ts";
+import type { Cause } from "../history/causes.ts";
 import { KeyLocks } from "./calls/key_locks.ts";
 import { RunningHandlers } from "./calls/running_handlers.ts";
 import { GrowthLimit } from "./growth_limit.ts";
@@ -67,7 +68,9 @@ export class Term implements PrimaryTerm {
   restore: RestoreState;
   /** True after an accepted loss, until the rows are consistent again. Nothing is served then. */
   needsRepair: boolean;
-  readonly hooks: WriteHooks = new WriteHooks();
+  readonly hooks: WriteHooks<Cause> = new WriteHooks();
+  /** True if changes are recorded in a history, which needs their causes. */
+  keepsHistory = false;
   readonly #type: string;
   readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
@@ -87,7 +90,7 @@ export class Term implements PrimaryTerm {
     const repair = followsLoss(primary.lineage) ? readRepairState(this.read) : undefined;
     const isRepaired = repair?.isDone && repair.lineage === primary.lineage;
     this.needsRepair = followsLoss(primary.lineage) && !isRepaired;
-    this.growth = new GrowthLimit(type.name, primary);
+    this.growth = new GrowthLimit(type.name, primary, () => this.keepsHistory);
     this.locks = new KeyLocks(type.name);
     this.handlers = new RunningHandlers(type.host, deadlines);
     primary.signal.addEventListener("abort", () => this.close(), { once: true });
@@ -164,8 +167,8 @@ export class Term implements PrimaryTerm {
   }
 
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
-  append(given: PendingChange): void {
-    const change = this.hooks.run(given);
+  append(given: PendingChange, cause?: Cause): void {
+    const change = this.hooks.run(given, cause);
     const { receipt } = change;
     const bytes = sizeOf(change);
     this.#checkRoom(change, bytes);

@@ -12,6 +12,7 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
 import type { RowRange } from "../../shard_store/row_order.ts";
+import type { Cause } from "../history/causes.ts";
 import type { Term } from "../host/term.ts";
 
 const headerRow = "t";
@@ -37,10 +38,12 @@ export interface PreparedWork {
   readonly notices: readonly Notice[];
   /** Set if this is a decision to commit, whose changes are applied: the other participants. */
   readonly others?: readonly string[] | undefined;
+  /** Set if the shard keeps a history. */
+  readonly cause?: Cause | undefined;
 }
 
 type StoredRow = [key: string, value: Uint8Array | null, due: number];
-type StoredWork = [string, string, string, string[], StoredRow[], Notice[], string[]?];
+type StoredWork = [string, string, string, string[], StoredRow[], Notice[], string[]?, Cause?];
 
 /** The prepared transactions of one term. Writes throw as `Term.append`, and change nothing then. */
 export class PreparedStore {
@@ -110,10 +113,11 @@ export class PreparedStore {
     decision: PreparedWork | undefined,
     receipt: Receipt,
     onCommit: () => void,
+    cause?: Cause,
   ): void {
     const change = { time: this.#host.wallTime(), rows: this.#applicable(rows), receipt, onCommit };
-    if (decision === undefined) return this.#term.append(change);
-    this.#add(decision, change);
+    if (decision === undefined) return this.#term.append(change, cause);
+    this.#add(decision, change, cause);
     this.decisions.set(decision.id, decision);
   }
 
@@ -141,15 +145,16 @@ export class PreparedStore {
   }
 
   /** Applies prepared work and frees its slot, in one entry. */
-  commit({ id, xid, rows }: PreparedWork, onCommit: (() => void) | undefined): void {
+  commit(work: PreparedWork, onCommit: (() => void) | undefined): void {
+    const { id, xid, rows, cause = { kind: "transaction", id } } = work;
     // No restore can lose the decision of a shard, so its commits need no evidence.
-    if (hasDecider(xid)) return this.#finish([id], this.#applicable(rows), onCommit);
+    if (hasDecider(xid)) return this.#finish([id], this.#applicable(rows), onCommit, cause);
     const writes = [
       ...this.#applicable(rows),
       { key: commitRow(this.#commits), value: encode(id), due: 0 },
       header(this.#slotCount, this.#commits + 1),
     ];
-    this.#finish([id], writes, onCommit);
+    this.#finish([id], writes, onCommit, cause);
     this.#commits++;
   }
 
@@ -178,19 +183,24 @@ export class PreparedStore {
     return header(slots, hasCommits ? rememberedCommits : 0).value;
   }
 
-  #add(work: PreparedWork, change: PendingChange & { readonly rows: Row[] }): void {
+  #add(work: PreparedWork, change: PendingChange & { readonly rows: Row[] }, cause?: Cause): void {
     const slot = this.#free.at(-1) ?? this.#slotCount;
     change.rows.push({ key: slotRow(slot), value: encodeWork(work), due: 0 });
     if (slot === this.#slotCount) change.rows.push(header(slot + 1, this.#commits));
-    this.#term.append(change);
+    this.#term.append(change, cause);
     if (this.#free.pop() === undefined) this.#slotCount++;
     this.#slots.set(work.id, slot);
   }
 
-  #finish(ids: readonly string[], rows: Row[], onCommit: (() => void) | undefined): void {
+  #finish(
+    ids: readonly string[],
+    rows: Row[],
+    onCommit: (() => void) | undefined,
+    cause?: Cause,
+  ): void {
     const slots = ids.map((id) => this.#slots.get(id)!);
     for (const slot of slots) rows.push({ key: slotRow(slot), value: undefined, due: 0 });
-    this.#term.append({ time: this.#host.wallTime(), rows, onCommit });
+    this.#term.append({ time: this.#host.wallTime(), rows, onCommit }, cause);
     for (const id of ids) this.#slots.delete(id);
     this.#free.push(...slots);
   }
@@ -207,17 +217,19 @@ export class PreparedStore {
 }
 
 function encodeWork(
-  { id, xid, coordinator, keys, rows, notices, others }: PreparedWork,
+  { id, xid, coordinator, keys, rows, notices, others, cause }: PreparedWork,
 ): Uint8Array {
   const stored = rows.map(({ key, value, due }): StoredRow => [key, value ?? null, due]);
-  return encode([id, xid, coordinator, keys, stored, notices, ...others ? [others] : []]);
+  const fields = [id, xid, coordinator, keys, stored, notices];
+  if (cause !== undefined) return encode([...fields, others, cause]);
+  return encode(others === undefined ? fields : [...fields, others]);
 }
 
 /** Decodes the row of a slot. */
 export function decodeWork(value: Uint8Array): PreparedWork {
-  const [id, xid, coordinator, keys, stored, notices, others] = decode(value) as StoredWork;
+  const [id, xid, coordinator, keys, stored, notices, others, cause] = decode(value) as StoredWork;
   const rows = stored.map(([key, value, due]) => ({ key, value: value ?? undefined, due }));
-  return { id, xid, coordinator, keys, rows, notices, others };
+  return { id, xid, coordinator, keys, rows, notices, others, cause };
 }
 
 function header(slots: number, commits: number): Row {

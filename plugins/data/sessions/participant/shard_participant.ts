@@ -24,6 +24,8 @@ import { CallError } from "../../../../core/kit/failure.ts";
 import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import type { Deadline, Deadlines } from "../../../../core/kit/time.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
+import { type Cause, causeOfTransaction } from "../history/causes.ts";
+import { maxHistoryBytes } from "../history/rows.ts";
 import { type Calls, receiptOf } from "../host/calls/calls.ts";
 import { checkLimit, Effects } from "../host/calls/draft.ts";
 import {
@@ -92,6 +94,7 @@ interface Branch {
   readonly rows: Map<string, Row>;
   readonly notices: Notice[];
   bytes: number;
+  cause?: Cause | undefined;
   /** The number of the latest call. */
   number: number;
   succeeded: number;
@@ -350,11 +353,15 @@ export class ShardParticipant {
     let { bytes } = branch;
     for (const row of rows) bytes += sizeOf(row) - sizeOf(branch.rows.get(row.key));
     bytes += indexes.bytesOfWrites(rows, read);
+    if (term.keepsHistory) bytes += maxHistoryBytes(rows, branch.rows, term.read);
     if (hasNotice) bytes += events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
     checkLimit(`the transaction's changes to ${this.#name}`, bytes, maxBranchBytes, "bytes");
     // An engine's accepted work goes on, and its new work was checked on arrival.
     if (engine === undefined) term.growth.charge(invocation, rows, read);
     branch.bytes = bytes;
+    if (term.keepsHistory && outcome.state !== undefined) {
+      branch.cause = causeOfTransaction(invocation, branch.cause);
+    }
     for (const row of rows) branch.rows.set(row.key, row);
     if (hasNotice) branch.notices.push([key, lastEvent, events, deleted]);
   }
@@ -378,9 +385,9 @@ export class ShardParticipant {
     }
     if (branch === undefined) throw branchLost("an older one needed them, or the shard has moved");
     this.#checkCalls(branch, header);
-    const { coordinator, notices } = branch;
+    const { coordinator, notices, cause } = branch;
     const keys = this.#locks.keysOf(id);
-    const work = { id, xid, coordinator, keys, rows: [...branch.rows.values()], notices };
+    const work = { id, xid, coordinator, keys, rows: [...branch.rows.values()], notices, cause };
     this.#store.prepare(work);
     this.#locks.prepare(id);
     this.#addPrepared(work);
@@ -428,7 +435,8 @@ export class ShardParticipant {
       decision = { id, xid, coordinator, keys: [], rows: [], notices: [], others };
     }
     const receipt = receiptOf(context, committed, type.host.wallTime());
-    this.#store.decide([...rows.values()], decision, receipt, () => this.#notify(notices));
+    const { cause = { kind: "transaction", id } } = branch;
+    this.#store.decide([...rows.values()], decision, receipt, () => this.#notify(notices), cause);
     if (rows.size > 0) counters.changes++;
   }
 

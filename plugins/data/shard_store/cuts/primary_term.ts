@@ -10,7 +10,7 @@ export interface PrimaryTerm {
   readonly primary: ShardPrimary;
   /** The committed rows. */
   readonly copy: ShardCopy;
-  readonly hooks: WriteHooks;
+  readonly hooks: Pick<WriteHooks, "saveForCut">;
   /** False once the shard is about to move or the term has ended. */
   readonly isOpen: boolean;
   /** The keys of the rows that have an uncommitted change. */

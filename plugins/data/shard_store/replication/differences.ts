@@ -29,7 +29,8 @@ const anchorBytes = 32;
 /** Bounds the CPU time for a value that has changed throughout. */
 const maxSearches = 32;
 
-type Part = Uint8Array | [start: number, end: number];
+/** New bytes, or a range of the base. */
+export type Part = Uint8Array | [start: number, end: number];
 
 /** A decoded entry. `unmatched` is the key of a row whose base was not found, which is left out. */
 export interface ResolvedChange extends Change {
@@ -66,8 +67,7 @@ export function decodeWithDifferences(entry: Uint8Array, read: ReadRow): Resolve
       unmatched = key;
       return [];
     }
-    const value = joinBytes(parts.map((it) => Array.isArray(it) ? base.subarray(...it) : it));
-    return [{ key, value, due: row.due }];
+    return [{ key, value: joinParts(base, parts), due: row.due }];
   });
   return { ...change, rows, unmatched };
 }
@@ -77,8 +77,13 @@ export function isLargeRecord({ key, value }: Row): boolean {
   return value !== undefined && value.length >= minRowBytes && key.startsWith('"');
 }
 
+/** Reverses {@linkcode partsOf}. */
+export function joinParts(base: Uint8Array, parts: readonly Part[]): Uint8Array {
+  return joinBytes(parts.map((it) => Array.isArray(it) ? base.subarray(...it) : it));
+}
+
 /** Copies the ends that two ranges share, and splits the rest at a sample that both contain. */
-function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
+export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
   const searchable = Buffer.from(base.buffer, base.byteOffset, base.length);
   const parts: Part[] = [];
   let searches = 0;

@@ -15,6 +15,7 @@ import {
 } from "../../../../../core/kit/session_call.ts";
 import { claimsDigest, differentClaims } from "../../../../shared/calls/gateway_client.ts";
 import { kindOfWork, RecentDurations } from "../../../../shared/calls/recent_durations.ts";
+import { causeOfHandler } from "../../history/causes.ts";
 import type { Admission } from "../../indexes/admission.ts";
 import type { Outbox } from "../outbox/outbox.ts";
 import {
@@ -225,7 +226,9 @@ export class Calls {
       else if (sent) value.push(sent);
       rows.push({ key: idempotencyRow(key, idempotencyKey), value: encode(value), due });
     }
-    this.#term.append({ time, rows, receipt, onCommit });
+    const kind = context === undefined ? "timer" : "call";
+    const cause = this.#term.keepsHistory ? causeOfHandler(kind, invocation) : undefined;
+    this.#term.append({ time, rows, receipt, onCommit }, cause);
     this.#counters.changes++;
   }
 

@@ -6,6 +6,7 @@ import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { JobOptions, QueueDefinition } from "../../../../../core/contracts/queues.ts";
 import type { CallContext, HandlerLog } from "../../../../../core/contracts/services.ts";
 import {
+  type DeleteSessionOptions,
   type RepeatingSessionTimer,
   type SessionContext,
   type SessionDefinition,
@@ -43,6 +44,7 @@ export class Effects {
   lastEvent = 0;
   sent: SentMessages | undefined;
   deleted = false;
+  erasesHistory = false;
   /** True once the handler has returned or has been given up. */
   closed = false;
 
@@ -193,8 +195,10 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown>, 
     };
   }
 
-  delete(): void {
-    this.#open("delete").deleted = true;
+  delete(options?: DeleteSessionOptions): void {
+    const effects = this.#open("delete");
+    effects.deleted = true;
+    if (options?.eraseHistory) effects.erasesHistory = true;
   }
 
   #checkFormat(format: number, feature: string): void {

@@ -241,7 +241,7 @@ export class Scheduler {
     const { term, subscriptions, counters } = this.#dependencies;
     const rows: Row[] = [];
     deleteSession(key, record.events, term.read, rows);
-    term.append({ time, rows, onCommit: () => subscriptions.end(key) });
+    term.append({ time, rows, onCommit: () => subscriptions.end(key) }, { kind: "expiry" });
     counters.expired++;
   }
 

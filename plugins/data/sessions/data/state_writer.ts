@@ -1,0 +1,80 @@
+/** Stores a state that an operator supplies. No handler runs, so nothing else happens. */
+import { deleteSession, type Row } from "@mycnet/protocols/sessions";
+import { textOf } from "@mycnet/protocols/text";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { CallError } from "../../../../core/kit/failure.ts";
+import type { VersionedState } from "../../../shared/shards/history_requests.ts";
+import type { Cause } from "../history/causes.ts";
+import type { Primary } from "../host/hosted_shard.ts";
+import { upToDateState } from "../schema/validation.ts";
+import { checkServing } from "./shard_handlers.ts";
+
+/** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
+export const lockWaitMs = 5000;
+/** Operators' changes leave the rest of the log to calls. */
+const maxPendingBytes = 2 * 1024 * 1024;
+/** Calls may keep the log full, so the wait for room has a bound. */
+const maxWaits = 128;
+
+/** Returns the error for a lock that was not free in time. */
+export function busy(what: string): CallError {
+  const message = `${what} is held by a handler, or by a transaction (\`mycnet transactions\`)`;
+  return new CallError("unavailable", message);
+}
+
+/** Waits in line with a session's calls. @throws `unavailable` after {@linkcode lockWaitMs}. */
+export async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
+  const release = (): void => term.locks.release(key);
+  const turn = term.locks.acquire(key);
+  if (turn !== undefined) {
+    await term.beforeDeadline(turn, lockWaitMs, () => (turn.then(release), busy("the session")));
+  }
+  return { [Symbol.dispose]: release };
+}
+
+/** Returns a state as this host stores it. @throws `invalid_argument` if the type refuses it. */
+export async function acceptState(
+  { type, term }: Primary,
+  key: string,
+  given: VersionedState,
+): Promise<Uint8Array> {
+  const storedVersion = term.recordOf(key)?.stateVersion ?? 0;
+  const isNewer = Math.max(given.stateVersion, storedVersion) > type.stateVersion;
+  if (isNewer && term.primary.requestNewerHost?.()) throw term.notOwner(false);
+  try {
+    return await upToDateState(type, { key, ...given });
+  } catch (error) {
+    throw new MycnetError("invalid_argument", `${type.name}/${key}: ${textOf(error)}`);
+  }
+}
+
+/**
+ * Appends an accepted state, or a deletion for none. The caller holds the key's lock.
+ * @throws `unique_violation`, or as `Term.append`.
+ */
+export async function writeState(
+  primary: Primary,
+  key: string,
+  state: Uint8Array | undefined,
+  cause: Cause,
+): Promise<void> {
+  const { type, term, indexes, subscriptions } = primary;
+  const after = state && { stateVersion: type.stateVersion, state };
+  if (after !== undefined) term.growth.checkRoom();
+  const call = { deadline: () => lockWaitMs };
+  using _claims = after &&
+    await indexes.admission.admit({ key, before: term.recordOf(key), after, call });
+  for (let waits = 0; waits < maxWaits && term.pendingBytes > maxPendingBytes; waits++) {
+    await term.answer(null);
+  }
+  checkServing(primary);
+  const record = term.recordOf(key);
+  const time = type.host.wallTime();
+  if (after === undefined) {
+    const rows: Row[] = [];
+    deleteSession(key, record?.events, term.read, rows);
+    return term.append({ time, rows, onCommit: () => subscriptions.end(key) }, cause);
+  }
+  const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
+  term.append({ time, rows: [type.write(key, { ...kept, ...after, changedAt: time })] }, cause);
+}

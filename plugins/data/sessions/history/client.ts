@@ -1,0 +1,82 @@
+/** A program's use of histories. A node loads it on first use. */
+import type {
+  RevertOptions,
+  SessionHistory,
+  UndoOptions,
+} from "../../../../core/contracts/session_history.ts";
+import type {
+  SessionDefinition,
+  SessionQueryOptions,
+  Sessions,
+} from "../../../../core/contracts/sessions.ts";
+import { parseDuration } from "../../../../core/kernel/config.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
+import { runUndo } from "../../../shared/views/undo_views.ts";
+import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
+import type { SessionsScope } from "../plugin.ts";
+import { Follower } from "./follower.ts";
+import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
+import { decodeChange, endPosition } from "./rows.ts";
+import { decodeStates } from "./states.ts";
+
+const pageChanges = 64;
+const queryRules = { timeout: option.duration, signal: option.signal };
+const undoRules = { ...queryRules, dryRun: option.boolean, onProgress: option.function };
+const revertRules = { ...queryRules, before: option.boolean };
+
+/** The functions of the sessions capability that concern histories. */
+export type HistoryClient = Required<Pick<Sessions, "historyOf" | "follow">>;
+
+/** Starts the client. */
+export function startHistoryClient(scope: SessionsScope, openAny: OpenClient): HistoryClient {
+  const open = historyOpener(scope.needs.log, openAny);
+  const follower = new Follower(scope, open);
+  return {
+    historyOf: (definition) => Promise.resolve(historyOf(scope.host, open, definition)),
+    follow: (...args) => follower.follow(...args),
+  };
+}
+
+function historyOf(host: Host, open: OpenClient, definition: SessionDefinition): SessionHistory {
+  const shardsFor = (
+    { timeout = defaultTimeoutMs, signal }: SessionQueryOptions,
+  ): ReturnType<OpenClient> => open(definition.name, { signal, timeoutMs: parseDuration(timeout) });
+  return {
+    async *history(key, options = {}) {
+      validateStrictly<SessionQueryOptions>("history", options, queryRules);
+      const shards = await shardsFor(options);
+      const shard = shardOfValidKey(shards, key);
+      for (let below = endPosition; below > 0;) {
+        const page = await shards.ask(shard, "history", { key, below, limit: pageChanges });
+        for (const change of page.changes.map(decodeChange)) {
+          const { position, time, cause } = change;
+          const states = [change.before, change.after].map((stored) => ({ key, stored }));
+          const [before, after] = await decodeStates(shards, definition, states);
+          yield { position, time: new Date(time), cause, before, after };
+        }
+        below = page.next ?? 0;
+      }
+    },
+    async undo(target, options = {}) {
+      validateStrictly<UndoOptions>("undo", options, undoRules);
+      if (typeof target !== "string") throw invalidOption("undo", "the id must be a string");
+      const { dryRun = false, onProgress } = options;
+      const shards = await shardsFor(options);
+      return await runUndo(
+        target,
+        (after) => undoSome(host, shards, { target, after, dryRun }),
+        onProgress,
+      );
+    },
+    async revert(key, position, options = {}) {
+      validateStrictly<RevertOptions>("revert", options, revertRules);
+      if (!Number.isSafeInteger(position)) {
+        throw invalidOption("revert", "the position must be that of a history entry");
+      }
+      const shards = await shardsFor(options);
+      const input = { id: host.id(), key, position, before: options.before ?? false };
+      await shards.ask(shardOfValidKey(shards, key), "revert", input);
+    },
+  };
+}

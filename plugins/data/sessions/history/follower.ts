@@ -1,0 +1,135 @@
+/** Runs a consumer on the node that was elected for it, and starts again when it has missed changes. */
+import { textOf } from "@mycnet/protocols/text";
+import type { Leadership } from "../../../../core/contracts/locks.ts";
+import type { Consumer } from "../../../../core/contracts/session_history.ts";
+import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import {
+  type HealthReport,
+  healthSources,
+  metricFamilies,
+} from "../../../../core/contracts/telemetry.ts";
+import { abortSafely } from "../../../../core/kernel/callback.ts";
+import { errorFields, raceTimeout } from "../../../../core/kernel/host.ts";
+import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import { anySignal } from "../../../../core/kit/timeout.ts";
+import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
+import type { OpenClient } from "../data/client.ts";
+import type { SessionsScope } from "../plugin.ts";
+import { Feed, retries } from "./feed.ts";
+
+/** How long a consumer that stops tries to store its positions, in ms. */
+const handoverMs = 2000;
+/** A consumer may start before its type is hosted, so its first attempts fail quietly. */
+const quietAttempts = 6;
+
+/** A consumer that this node runs. */
+interface Running {
+  readonly definition: SessionDefinition;
+  readonly consumer: Consumer;
+  readonly claim: ConsumerClaim;
+  failures: number;
+  /** Its feed, or why that cannot start. */
+  state: { readonly failure?: string | undefined };
+}
+
+/** The consumers of one node. */
+export class Follower {
+  readonly #scope: SessionsScope;
+  readonly #open: OpenClient;
+  readonly #log: RateLimitedLogger;
+  readonly #running = new Set<Running>();
+
+  constructor(scope: SessionsScope, open: OpenClient) {
+    this.#scope = scope;
+    this.#open = open;
+    this.#log = new RateLimitedLogger(scope.host);
+    scope.contribute(healthSources, () => this.#health());
+    scope.contribute(metricFamilies, {
+      name: "mycnet_sessions_consumer_failures_total",
+      help:
+        "Failed attempts of a consumer to read or handle changes, since this node began to run it.",
+      type: "counter",
+      read: () => Array.from(this.#running, (it) => ({ labels: labelsOf(it), value: it.failures })),
+    });
+  }
+
+  /** See `Sessions.follow`. */
+  async follow(
+    definition: SessionDefinition,
+    consumer: Consumer,
+    leadership: Leadership,
+  ): Promise<void> {
+    const { host, needs } = this.#scope;
+    const signal = anySignal(leadership.signal, this.#scope.signal);
+    const claim = { name: consumer.name, node: needs.identity.self.id, epoch: leadership.epoch };
+    const running: Running = { definition, consumer, claim, failures: 0, state: {} };
+    this.#running.add(running);
+    for (let attempts = 0; !signal.aborted; attempts++) {
+      try {
+        await this.#runFeed(running, signal);
+        attempts = 0;
+      } catch (error) {
+        if (attempts >= quietAttempts && !signal.aborted) {
+          running.state = { failure: textOf(error) };
+          this.#noteFailure(running, error);
+        }
+      }
+      await backOff(host, retries, attempts, signal);
+    }
+    this.#running.delete(running);
+  }
+
+  /** Returns when the consumer stops or has to start again. */
+  async #runFeed(running: Running, stopped: AbortSignal): Promise<void> {
+    const { host } = this.#scope;
+    const type = running.definition.name;
+    const outdated = new AbortController();
+    const signal = anySignal(stopped, outdated.signal);
+    const shards = await this.#open(type, { signal });
+    const onFailure = (error: unknown): void => this.#noteFailure(running, error);
+    const onOutdated = (): void => abortSafely(outdated, undefined, onFailure);
+    const progress = await this.#claim(running, shards);
+    const feed = new Feed({ ...running, host, shards, signal, onFailure, onOutdated }, progress);
+    running.state = feed;
+    await feed.run();
+    // With these positions, the next node repeats nothing.
+    const last = await this.#open(type, { timeoutMs: handoverMs });
+    const stores = shards.all.map((it) => last.ask(it, "acknowledge", feed.progressOf(it)));
+    await raceTimeout(host, handoverMs, Promise.allSettled(stores), () => []);
+  }
+
+  /** Returns the stored progress of all shards, or starts a listing if any lacks it. */
+  async #claim(running: Running, shards: TypeShards): Promise<ConsumerProgress[]> {
+    const { host } = this.#scope;
+    const stored = await shards.askAll("claimConsumer", running.claim);
+    const usable = stored.filter((it) => it !== null).filter((it) =>
+      it.listing === stored[0]?.listing
+    );
+    if (usable.length === stored.length) return usable;
+    host.log.info("A consumer starts with a listing of all sessions.", labelsOf(running));
+    const started = await shards.askAll("claimConsumer", { ...running.claim, listing: host.id() });
+    return started.map((it) => it!);
+  }
+
+  #noteFailure(running: Running, error: unknown): void {
+    running.failures++;
+    this.#log.say("warn", "A consumer of changes has failed; retrying.", {
+      ...labelsOf(running),
+      ...errorFields(error),
+    });
+  }
+
+  #health(): HealthReport {
+    const failing = this.#running.values().find((it) => it.state.failure !== undefined);
+    if (failing === undefined) return { status: "healthy" };
+    const { type, consumer } = labelsOf(failing);
+    const reason = `the consumer "${consumer}" of "${type}" fails: ${failing.state.failure}`;
+    return { status: "degraded", reason, allowsDeploy: true };
+  }
+}
+
+function labelsOf({ definition, consumer }: Running): { type: string; consumer: string } {
+  return { type: definition.name, consumer: consumer.name };
+}

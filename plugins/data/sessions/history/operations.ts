@@ -1,0 +1,56 @@
+/** What programs and the admin endpoint both do with a history. */
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { keyProblem } from "../../../../core/kit/session_call.ts";
+import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { historyFormat } from "../../../shared/shards/history_requests.ts";
+import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
+import type { OpenClient } from "../data/client.ts";
+
+/** A step starts no page after this time, in ms. */
+const stepMs = 3000;
+
+/** Returns an opener that throws `not_finalized` while shards cannot keep histories. */
+export function historyOpener(log: ReplicationLog, open: OpenClient): OpenClient {
+  return async (type, options) => {
+    const shards = await open(type, options);
+    const routes = log.routes(type);
+    // The routes of a type that is new to this node know the format once a shard has answered.
+    if (routes.shards === undefined) await shards.ask(0, "hasEngine", null);
+    if ((routes.format ?? historyFormat) >= historyFormat) return shards;
+    throw notFinalized(historyFormat, `the history of "${type}"`);
+  };
+}
+
+/** Returns the shard of a key. @throws `invalid_argument` for an invalid key. */
+export function shardOfValidKey(shards: TypeShards, key: string): number {
+  const problem = keyProblem(key);
+  if (problem !== undefined) throw new MycnetError("invalid_argument", `key: ${problem}`);
+  return shards.shardOf(key);
+}
+
+/** Undoes for a few seconds. `after` is its only state, so any node can go on. */
+export async function undoSome(
+  host: Host,
+  shards: TypeShards,
+  request: { target: string; after: string; dryRun: boolean },
+): Promise<UndoStep> {
+  const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(request.after || `${host.id()}/0/0`);
+  if (cursor === null) {
+    throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
+  }
+  const id = cursor[1];
+  let shard = Number(cursor[2]);
+  let after = Number(cursor[3]);
+  let counts = noUndoCounts;
+  const untilMs = host.now() + stepMs;
+  while (shard < shards.all.length && host.now() < untilMs) {
+    const page = await shards.ask(shard, "undo", { ...request, id, after });
+    counts = addUndoCounts(counts, page);
+    after = page.next ?? 0;
+    if (page.next === undefined) shard++;
+  }
+  return { id, ...counts, next: shard < shards.all.length ? `${id}/${shard}/${after}` : undefined };
+}

@@ -1,0 +1,145 @@
+/** The admin routes of histories. */
+import { z } from "zod";
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { storedJson } from "../../../shared/backup/json.ts";
+import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
+import type { HistoryRow, HistoryStatus } from "../../../shared/shards/history_requests.ts";
+import type { HistoryEntry } from "../../../../core/contracts/session_history.ts";
+import type { OpenClient } from "../data/client.ts";
+import { runningSchemas } from "../schema/host_schemas.ts";
+import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
+import { decodeChange, endPosition } from "./rows.ts";
+import { mergeConsumers } from "./status.ts";
+
+/** How long a request waits for a shard, in ms. */
+const shardMs = 15_000;
+
+const flag = () => z.enum(["true", "false"]).default("false");
+const position = () => z.coerce.number().int().min(1);
+const historyQuery = z.lazy(() =>
+  z.strictObject({
+    key: z.string(),
+    below: position().optional().describe("The `next` of the previous answer."),
+    limit: z.coerce.number().int().min(1).max(256).default(20),
+  })
+);
+const undoQuery = z.lazy(() =>
+  z.strictObject({
+    id: z.string().min(1).max(255),
+    after: z.string().default("").describe("The `next` of the previous answer."),
+    dryRun: flag(),
+  })
+);
+const revertQuery = z.lazy(() =>
+  z.strictObject({ key: z.string(), position: position(), before: flag() })
+);
+const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
+
+/** Returns the routes that show, undo and drop the history of a type. */
+export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClient) {
+  const path = "/api/v1/sessions";
+  const open = historyOpener(log, openAny);
+  const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
+    open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/:type/session/history`, {
+      summary: "Lists the changes of a session, newest first.",
+      scope: "operate",
+      query: historyQuery,
+      async handler(input) {
+        const { key, below = endPosition, limit } = input.query;
+        const shards = await shardsFor(input);
+        const page = await shards.ask(shardOfValidKey(shards, key), "history", {
+          key,
+          below,
+          limit,
+        });
+        return { entries: page.changes.map(entryJson), next: page.next };
+      },
+    }),
+    typedRoute("POST", `${path}/:type/session/revert`, {
+      summary: "Sets a session to its state at an entry of its history.",
+      query: revertQuery,
+      async handler(input) {
+        const request = { ...input.query, id: host.id(), before: input.query.before === "true" };
+        const shards = await shardsFor(input);
+        await shards.ask(shardOfValidKey(shards, request.key), "revert", request);
+        return { id: request.id };
+      },
+    }),
+    typedRoute("POST", `${path}/:type/undo`, {
+      summary: "Takes back the next changes of a bulk operation, request or transaction.",
+      query: undoQuery,
+      async handler(input) {
+        const { id: target, after, dryRun } = input.query;
+        return await undoSome(host, await shardsFor(input), {
+          target,
+          after,
+          dryRun: dryRun === "true",
+        });
+      },
+    }),
+    typedRoute("GET", `${path}/:type/history`, {
+      summary: "Shows how long a type keeps its changes, and how far its consumers have come.",
+      handler: async (input) => statusOf(await shardsFor(input)),
+    }),
+    typedRoute("DELETE", `${path}/:type/history`, {
+      summary: "Deletes a history that no running host declares, with its consumers.",
+      handler: async (input) => dropHistory(log, await shardsFor(input)),
+    }),
+    typedRoute("DELETE", `${path}/:type/consumer`, {
+      summary: "Forgets a consumer's positions. If it runs, it starts again with a listing.",
+      query: consumerQuery,
+      handler: async (input) => dropConsumer(await shardsFor(input), input.query.name),
+    }),
+  ]);
+}
+
+function entryJson(
+  row: HistoryRow,
+): Omit<HistoryEntry<unknown>, "time"> & { time: string; erases: boolean } {
+  const { position, time, cause, before, after, erases } = decodeChange(row);
+  return {
+    position,
+    time: new Date(time).toISOString(),
+    cause,
+    erases,
+    before: before && storedJson(before.state),
+    after: after && storedJson(after.state),
+  };
+}
+
+async function statusOf(shards: TypeShards): Promise<HistoryStatus> {
+  const all = await shards.askAll("historyStatus", null);
+  return {
+    retentionMs: Math.max(...all.map((it) => it.retentionMs)),
+    consumers: mergeConsumers(all.flatMap((it) => it.consumers)),
+  };
+}
+
+async function dropHistory(log: ReplicationLog, shards: TypeShards): Promise<void> {
+  const declaring = (await runningSchemas(log, shards)).find((it) => it.declaresHistory);
+  if (declaring !== undefined) {
+    throw new MycnetError(
+      "conflict",
+      `"${declaring.node}" declares a history for "${shards.type}"`,
+      {
+        remedy: "Remove `history` from the definition, and deploy all hosts first.",
+      },
+    );
+  }
+  await shards.askAll("dropHistory", null);
+}
+
+async function dropConsumer(shards: TypeShards, name: string): Promise<void> {
+  const { consumers } = await statusOf(shards);
+  if (!consumers.some((it) => it.name === name)) {
+    throw new MycnetError("not_found", `"${shards.type}" has no consumer ${JSON.stringify(name)}`, {
+      remedy: `\`mycnet sessions consumers ${shards.type}\` lists them.`,
+    });
+  }
+  await shards.askAll("dropConsumer", { name });
+}

@@ -1,0 +1,164 @@
+/** The keys and values of a history's rows. The folder's README has their table. */
+import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
+import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
+import type { ChangeCause } from "../../../../core/contracts/session_history.ts";
+import { copyOf } from "../../../../core/kit/slab.ts";
+import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
+import { joinParts, type Part, partsOf } from "../../shard_store/replication/differences.ts";
+import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
+
+export const settingsRow = "h";
+export const consumerRows: RowRange = ["h.", "h/"];
+export const erasureRows: RowRange = ["h!", 'h"'];
+/** Above every position. */
+export const endPosition: number = Number.MAX_SAFE_INTEGER;
+/** A position is at least the time of its change in these units. */
+export const positionsPerMs = 1024;
+
+/** A position is written as two halves in base 32, since small integers convert faster. */
+const halfLength = 6;
+const halfRange = 32 ** halfLength;
+/** What a change adds to a log entry besides its key and states, at most. */
+const overheadBytes = 1024;
+const noBytes = new Uint8Array();
+
+/** Its numbers are stored. */
+const kinds: readonly ChangeCause["kind"][] = [
+  "call",
+  "transaction",
+  "timer",
+  "expiry",
+  "operator",
+  "undo",
+  "migration",
+];
+
+/** A version of 0 means that there is no such state. `before` is a difference from `after`. */
+type StoredChange = [
+  time: number,
+  key: string,
+  kind: number,
+  name: string,
+  id: string,
+  by: string,
+  erases: boolean,
+  afterVersion: number,
+  after: Uint8Array,
+  beforeVersion: number,
+  before: Part[],
+];
+
+function positionText(position: number): string {
+  const half = (it: number): string => (it | 0).toString(32).padStart(halfLength, "0");
+  return half(position / halfRange) + half(position % halfRange);
+}
+
+/** Returns the position at the end of a row's key. */
+export function positionOf({ key }: Row): number {
+  return parseInt(key.slice(-2 * halfLength), 32);
+}
+
+/** Returns the key of a change's row. */
+export function changeRow(position: number): string {
+  return `h:${positionText(position)}`;
+}
+
+/** Returns the rows of the changes after a position. */
+export function changeRows(after: number): RowRange {
+  return [changeRow(after), "h;"];
+}
+
+function keyRow(key: string, position: number): string {
+  return `h${recordRow(key)}${positionText(position)}`;
+}
+
+/** Returns the rows that point to a session's changes between two positions. */
+export function keyRows(key: string, after: number, below: number): RowRange {
+  return [keyRow(key, after), keyRow(key, below)];
+}
+
+/** Returns the write that deletes a row. */
+export function deletionOf(key: string): Row {
+  return { key, value: undefined, due: 0 };
+}
+
+/** Returns the writes that delete a change. */
+export function deletionsOf(key: string, position: number): Row[] {
+  return [changeRow(position), keyRow(key, position)].map(deletionOf);
+}
+
+function erasureRow(key: string, position: number): string {
+  return erasureRows[0] + recordRow(key) + positionText(position);
+}
+
+/** Returns the rows of the unfinished erasures that cover a session's change. */
+export function erasuresAfter(key: string, position: number): RowRange {
+  return [erasureRow(key, position), erasureRow(key, endPosition)];
+}
+
+/** Returns the session whose earlier changes a row of {@linkcode erasureRows} erases. */
+export function erasedKeyOf({ key }: Row): string {
+  return JSON.parse(key.slice(erasureRows[0].length, -2 * halfLength));
+}
+
+/** Returns the writes that store a change. */
+export function writesOf(change: RecordedChange): Row[] {
+  const { position, time, key, cause, before, after, erases } = change;
+  const state = after?.state ?? noBytes;
+  const stored: StoredChange = [
+    time,
+    key,
+    kinds.indexOf(cause.kind),
+    cause.name ?? "",
+    cause.id ?? "",
+    cause.by ?? "",
+    erases,
+    after?.stateVersion ?? 0,
+    state,
+    before?.stateVersion ?? 0,
+    before === undefined ? [] : partsOf(state, before.state),
+  ];
+  const rows: Row[] = [
+    { key: changeRow(position), value: copyOf(encodeShared(stored)), due: 0 },
+    { key: keyRow(key, position), value: noBytes, due: 0 },
+  ];
+  if (erases) rows.push({ key: erasureRow(key, position), value: noBytes, due: 0 });
+  return rows;
+}
+
+/** Decodes a change without its previous state. The new one is a view of the row. */
+export function viewChange([position, value]: HistoryRow): Omit<RecordedChange, "before"> {
+  const [time, key, kind, name, id, by, erases, stateVersion, state] = decodeViews(
+    value,
+  ) as StoredChange;
+  const cause = {
+    kind: kinds[kind],
+    name: name || undefined,
+    id: id || undefined,
+    by: by || undefined,
+  };
+  const after = stateVersion === 0 ? undefined : { stateVersion, state };
+  return { position, time, key, cause, erases, after };
+}
+
+/** Decodes a change with both states. */
+export function decodeChange(row: HistoryRow): RecordedChange {
+  const { 8: after, 9: stateVersion, 10: parts } = decodeViews(row[1]) as StoredChange;
+  const before = stateVersion === 0 ? undefined : { stateVersion, state: joinParts(after, parts) };
+  return { ...viewChange(row), before };
+}
+
+/** Bounds what further writes of a transaction add to its history. @param staged its earlier writes. */
+export function maxHistoryBytes(
+  rows: readonly Row[],
+  staged: ReadonlyMap<string, Row>,
+  read: ReadRow,
+): number {
+  let bytes = 0;
+  for (const { key, value } of rows.filter((it) => it.key.startsWith(recordRows[0]))) {
+    bytes += value?.length ?? 0;
+    if (staged.has(key)) bytes -= staged.get(key)!.value?.length ?? 0;
+    else bytes += overheadBytes + 9 * key.length + (read(key)?.length ?? 0);
+  }
+  return bytes;
+}

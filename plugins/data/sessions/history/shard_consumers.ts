@@ -1,0 +1,128 @@
+/** The positions of the consumers of one shard's history. */
+import { decode, encode } from "@mycnet/protocols/codec";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type {
+  ConsumerClaim,
+  ConsumerProgress,
+  ConsumerStatus,
+} from "../../../shared/shards/history_requests.ts";
+import { consumerRows, deletionOf, viewChange } from "./rows.ts";
+import type { ShardHistory } from "./shard_history.ts";
+
+const maxConsumers = 64;
+/** A reader's progress is stored at most this often, in ms, so that it costs writers little. */
+const storeEveryMs = 1000;
+
+interface StoredConsumer extends ConsumerClaim, ConsumerProgress {
+  /** See `ShardHistory.origin`. */
+  readonly origin: string;
+}
+
+interface KnownConsumer {
+  latest: StoredConsumer;
+  stored: StoredConsumer;
+  storedAtMs: number;
+}
+
+/** The consumers that one term knows. Writes throw as `Term.append`. */
+export class ShardConsumers {
+  readonly #history: ShardHistory;
+  readonly #known = new Map<string, KnownConsumer>();
+
+  constructor(history: ShardHistory) {
+    this.#history = history;
+  }
+
+  get names(): string[] {
+    return [...this.#known.keys()];
+  }
+
+  load(): void {
+    for (const { value } of this.#history.term.copy.scan(consumerRows)) {
+      const stored = decode(value) as StoredConsumer;
+      this.#known.set(stored.name, { latest: stored, stored, storedAtMs: -Infinity });
+    }
+  }
+
+  /** Takes a consumer over. Returns null if it must start again. */
+  claim(claim: ConsumerClaim): ConsumerProgress | null {
+    const latest = this.#find(claim)?.latest;
+    if (latest === undefined || this.#isOutdated(latest)) return null;
+    return this.#store({ ...latest, ...claim, failure: undefined });
+  }
+
+  /** Starts a consumer with a listing. @throws `too_large`. */
+  start(claim: ConsumerClaim, listing: string): ConsumerProgress {
+    const { type, origin, committed } = this.#history;
+    if (this.#find(claim) === undefined && this.#known.size >= maxConsumers) {
+      throw new MycnetError("too_large", `"${type.name}" has ${maxConsumers} consumers already`, {
+        remedy: "Drop unused ones with `mycnet sessions drop-consumer`.",
+      });
+    }
+    const cursor = { position: committed, listedKey: "" };
+    return this.#store({ ...claim, origin, listing, cursor, isListed: false });
+  }
+
+  /** True if the history has every change that follows a consumer's progress. */
+  canContinue(progress: ConsumerClaim & ConsumerProgress): boolean {
+    const latest = this.#find(progress)?.latest;
+    return latest?.listing === progress.listing && !this.#isOutdated({ ...latest, ...progress });
+  }
+
+  /** Notes a consumer's progress in memory. Returns false if it must start again. */
+  advance(progress: ConsumerClaim & ConsumerProgress): boolean {
+    if (!this.canContinue(progress)) return false;
+    const known = this.#known.get(progress.name)!;
+    const { origin, isListed } = known.latest;
+    known.latest = { ...progress, origin, isListed: isListed || progress.isListed };
+    return true;
+  }
+
+  /** Stores the noted progress, unless that was done within `gapMs`. */
+  flush(name: string, gapMs: number = storeEveryMs): void {
+    const { latest, stored, storedAtMs } = this.#known.get(name)!;
+    const isDue = this.#history.type.host.now() - storedAtMs >= gapMs;
+    if (isDue && JSON.stringify(latest) !== JSON.stringify(stored)) this.#store(latest);
+  }
+
+  drop(name: string): void {
+    const { type, term } = this.#history;
+    term.append({ time: type.host.wallTime(), rows: [deletionOf(consumerRows[0] + name)] });
+    this.#known.delete(name);
+  }
+
+  status(): ConsumerStatus[] {
+    const history = this.#history;
+    return Array.from(this.#known.values(), ({ latest }) => {
+      const { name, node, cursor, failure } = latest;
+      const [next] = history.changesAfter(
+        Math.max(cursor.position, history.settings.expired),
+        1,
+        0,
+      );
+      const lagMs = next === undefined ? 0 : history.type.host.wallTime() - viewChange(next).time;
+      const activity = cursor.listedKey === undefined ? "following" : "listing";
+      const state = this.#isOutdated(latest) ? "outdated" : activity;
+      return { name, node, state, lagMs: Math.max(0, Math.round(lagMs)), failure };
+    });
+  }
+
+  /** @throws `lease_lost` if another node has taken the consumer over. */
+  #find({ name, epoch }: ConsumerClaim): KnownConsumer | undefined {
+    const known = this.#known.get(name);
+    if (known === undefined || known.latest.epoch <= epoch) return known;
+    throw new MycnetError("lease_lost", `"${known.latest.node}" runs the consumer "${name}" now`);
+  }
+
+  #isOutdated({ origin, cursor }: StoredConsumer): boolean {
+    return origin !== this.#history.origin || cursor.position < this.#history.settings.expired;
+  }
+
+  #store(stored: StoredConsumer): StoredConsumer {
+    const { type: { host }, term } = this.#history;
+    const row = { key: consumerRows[0] + stored.name, value: encode(stored), due: 0 };
+    term.append({ time: host.wallTime(), rows: [row] });
+    this.#known.set(stored.name, { latest: stored, stored, storedAtMs: host.now() });
+    return stored;
+  }
+}

@@ -1,0 +1,198 @@
+/** Records the changes of a shard's sessions, in the log entries that make them. */
+import { sameBytes } from "@mycnet/protocols/bytes";
+import { decode, encode } from "@mycnet/protocols/codec";
+import { type Row, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { logLimits } from "../../../../core/contracts/replication_log.ts";
+import { parseDuration } from "../../../../core/kernel/config.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { Condition } from "../../../../core/kit/timeout.ts";
+import {
+  historyFormat,
+  type HistoryRow,
+  type VersionedState,
+} from "../../../shared/shards/history_requests.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import { entryBytesOf, type PendingChange } from "../../shard_store/replication/change_batch.ts";
+import type { SessionType } from "../host/session_type.ts";
+import type { Term } from "../host/term.ts";
+import type { Cause } from "./causes.ts";
+import {
+  changeRow,
+  changeRows,
+  positionOf,
+  positionsPerMs,
+  settingsRow,
+  writesOf,
+} from "./rows.ts";
+import { ShardConsumers } from "./shard_consumers.ts";
+import { Trimmer } from "./trimmer.ts";
+
+/** Only a conversion of stored states changes them without naming a cause. */
+const migration: Cause = { kind: "migration" };
+
+/** The row that makes every primary keep the history, whatever its code declares. */
+export interface HistorySettings {
+  readonly version: number;
+  /** 0 after a drop. */
+  readonly retentionMs: number;
+  /** It is replaced whenever changes may have gone unrecorded. */
+  readonly id: string;
+  /** The position up to which changes have expired. */
+  readonly expired: number;
+}
+
+/** Returns how long a type's code asks to keep changes, in ms, or 0. */
+export function declaredRetentionMs({ definition }: SessionType): number {
+  return parseDuration(definition.session.history ?? 0);
+}
+
+/** True if two states are stored alike, or both absent. */
+export function isSameState(a: VersionedState | undefined, b: VersionedState | undefined): boolean {
+  if (a === undefined || b === undefined) return a === b;
+  return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
+}
+
+/** The history of one term. Writes throw as `Term.append`. */
+export class ShardHistory {
+  readonly type: SessionType;
+  readonly term: Term;
+  readonly consumers: ShardConsumers;
+  /** Changes whenever `committed` does. */
+  readonly commits: Condition = new Condition();
+  /** The position of the last committed change. */
+  committed = 0;
+  settings: HistorySettings = {
+    version: formatVersions["session history"],
+    retentionMs: 0,
+    id: "",
+    expired: 0,
+  };
+  readonly #trimmer: Trimmer;
+  #appended = 0;
+  #isConfirmed = false;
+
+  constructor(type: SessionType, term: Term) {
+    this.type = type;
+    this.term = term;
+    this.consumers = new ShardConsumers(this);
+    this.#trimmer = new Trimmer(this);
+    const stored = term.read(settingsRow);
+    if (stored !== undefined) {
+      this.settings = decode(stored) as HistorySettings;
+      checkFormat("session history", `shard ${term.primary.shard}`, this.settings.version);
+      this.#load();
+    }
+    term.keepsHistory = this.isKept || declaredRetentionMs(type) > 0;
+    term.hooks.add((change, cause) => term.keepsHistory ? this.#record(change, cause) : change);
+  }
+
+  get isKept(): boolean {
+    return this.settings.retentionMs > 0;
+  }
+
+  /** Names an unbroken sequence of changes. A loss, a restore or a drop starts another. */
+  get origin(): string {
+    return `${this.settings.id}/${this.term.primary.lineage}/${this.term.restore.run}`;
+  }
+
+  /** Resolves once this term has been confirmed. From then on, all of its copy is committed. */
+  async firstConfirmation(): Promise<void> {
+    if (!this.#isConfirmed) await this.term.confirmRead();
+    this.#isConfirmed = true;
+  }
+
+  /** Starts the history, or changes its retention. */
+  keep(retentionMs: number): void {
+    if (retentionMs === this.settings.retentionMs) return;
+    if (this.settings.id === "") this.#load();
+    this.update({ retentionMs, id: this.isKept ? this.settings.id : this.type.host.id() });
+    this.term.keepsHistory = this.isKept;
+    this.#trimmer.runSoon();
+  }
+
+  /** Changes the settings, in one entry with other writes. */
+  update(change: Partial<HistorySettings>, rows: readonly Row[] = []): void {
+    const settings = { ...this.settings, ...change };
+    const write = { key: settingsRow, value: encode(settings), due: 0 };
+    this.term.append({ time: this.type.host.wallTime(), rows: [...rows, write] });
+    this.settings = settings;
+  }
+
+  /** @throws `not_found` if the shard keeps no history. */
+  checkKept(): void {
+    this.#startIfDeclared();
+    if (this.isKept) return;
+    throw new MycnetError("not_found", `"${this.type.name}" keeps no history`, {
+      remedy: 'Add history: "7d" to its definition, and deploy a host with that.',
+    });
+  }
+
+  /** Returns the next committed changes. They end with the one that passes `maxBytes`. */
+  changesAfter(position: number, limit: number, maxBytes: number): HistoryRow[] {
+    const changes: HistoryRow[] = [];
+    if (position >= this.committed) return changes;
+    let bytes = 0;
+    for (const row of this.term.copy.scan(changeRows(position), limit)) {
+      changes.push([positionOf(row), row.value]);
+      bytes += row.value.length;
+      if (changes.length >= limit || bytes >= maxBytes) break;
+    }
+    return changes;
+  }
+
+  /** Returns the change at a position, committed or not. */
+  changeAt(position: number): HistoryRow | undefined {
+    const value = this.term.peek(changeRow(position));
+    return value && [position, value];
+  }
+
+  #load(): void {
+    const { expired } = this.settings;
+    const [last] = this.term.copy.scanBackward(changeRows(expired));
+    this.committed = last === undefined ? expired : positionOf(last);
+    this.#appended = this.committed;
+    this.consumers.load();
+    this.#trimmer.runSoon();
+  }
+
+  #startIfDeclared(): void {
+    if (this.isKept || this.type.format() < historyFormat) return;
+    this.keep(declaredRetentionMs(this.type));
+  }
+
+  #record(change: PendingChange, cause: Cause | undefined): PendingChange {
+    const isOfRestore = cause === undefined && this.term.restore.phase !== "open";
+    if (isOfRestore) return change;
+    const rows = [...change.rows];
+    for (const row of change.rows) {
+      rows.push(...this.#writesFor(row, change.time, cause ?? migration));
+    }
+    if (rows.length === change.rows.length) return change;
+    const position = this.#appended;
+    const onCommit = (): void => {
+      this.committed = position;
+      this.commits.changed();
+      if (cause?.erased?.length) this.#trimmer.runSoon();
+      change.onCommit?.();
+    };
+    const recorded = { time: change.time, rows, receipt: change.receipt, onCommit };
+    if (cause?.kind !== "transaction" || entryBytesOf(recorded) <= logLimits.entryBytes) {
+      return recorded;
+    }
+    // It was staged before the history began, so it has left no room. It must commit anyway.
+    this.update({ id: this.type.host.id() });
+    return change;
+  }
+
+  #writesFor(row: Row, time: number, cause: Cause): Row[] {
+    const key = sessionOfRow(row.key);
+    if (key === undefined) return [];
+    this.#startIfDeclared();
+    const erases = cause.erased?.includes(key) ?? false;
+    const before = erases ? undefined : this.term.recordOf(key);
+    const after = row.value && viewRecord(row.value);
+    if (!this.isKept || (isSameState(before, after) && !erases)) return [];
+    this.#appended = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
+    return writesOf({ position: this.#appended, time, key, cause, before, after, erases });
+  }
+}

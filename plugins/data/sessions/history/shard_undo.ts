@@ -1,0 +1,164 @@
+/** Sets sessions back to earlier states, on a shard's primary. */
+import { textOf } from "@mycnet/protocols/text";
+import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
+import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
+import { untilCurrent } from "../data/shard_reads.ts";
+import { acceptState, lockKey, writeState } from "../data/state_writer.ts";
+import type { Primary } from "../host/hosted_shard.ts";
+import type { Cause } from "./causes.ts";
+import {
+  changeRow,
+  decodeChange,
+  endPosition,
+  erasuresAfter,
+  keyRows,
+  positionOf,
+  viewChange,
+} from "./rows.ts";
+import { isSameState } from "./shard_history.ts";
+
+const page = { changes: 2048, bytes: 1024 * 1024, sessions: 128 };
+const concurrentSessions = 32;
+/** How many changes of a session are searched for an earlier change of the same request. */
+const earlierChanges = 16;
+/** A session with more later changes counts as changed, even if they were all undone. */
+const laterChanges = 256;
+/** The codes with which a type refuses a state. Any other error ends the request. */
+const refusals: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
+
+type Change = Omit<RecordedChange, "before">;
+
+/** The requests that undo changes. */
+export const shardUndo: ShardHandlers<"undo" | "revert"> = {
+  async undo(primary, { id, target, after, dryRun }, runQuery, by) {
+    const { type, term, history } = primary;
+    await untilCurrent(primary);
+    history.checkKept();
+    const from = Math.max(after, history.settings.expired);
+    await term.copy.prefetchRange(changeRow(from), page.changes);
+    const { found, next } = await runQuery(
+      `searches of the history of ${type.name}`,
+      (step) => step(() => findChanges(primary, target, from)),
+    );
+    const cause = { kind: "undo", name: target, id, by } as const;
+    const skippedKeys: string[] = [];
+    const failures: { key: string; reason: string }[] = [];
+    let undone = 0;
+    await forEachConcurrently(found.map(decodeChange), concurrentSessions, async (change) => {
+      try {
+        if (await undoFrom(primary, change, cause, dryRun)) undone++;
+        else skippedKeys.push(change.key);
+      } catch (error) {
+        if (!refusals.includes(codeOf(error))) throw error;
+        failures.push({ key: change.key, reason: textOf(error) });
+      }
+    });
+    const counts = { undone, skipped: skippedKeys.length, failed: failures.length };
+    return await term.answer({ ...counts, skippedKeys, failures, next });
+  },
+
+  async revert(primary, { id, key, position, before }, _runQuery, by) {
+    const { type, term, history } = primary;
+    using _lock = await lockKey(primary, key);
+    await term.answer(null);
+    checkServing(primary);
+    history.checkKept();
+    const isRetry = changesBelow(primary, key, endPosition).take(laterChanges).some((it) =>
+      it.cause.id === id
+    );
+    if (isRetry) return;
+    const row = history.changeAt(position);
+    const change = row && decodeChange(row);
+    const isErased = term.copy.scan(erasuresAfter(key, position)).some(() => true) ||
+      (before && change?.erases);
+    if (change?.key !== key || isErased) {
+      throw new MycnetError(
+        "not_found",
+        `the history of ${type.name}/${key} has no such state at position ${position}`,
+        {
+          remedy: "`mycnet sessions history` lists the positions.",
+        },
+      );
+    }
+    const wanted = before ? change.before : change.after;
+    const state = wanted && await acceptState(primary, key, wanted);
+    await writeState(primary, key, state, { kind: "operator", name: "revert", id, by });
+    await term.answer(null);
+  },
+};
+
+/** Finds a request's first change of each session, in the next page of the history. */
+function findChanges(
+  primary: Primary,
+  target: string,
+  after: number,
+): { found: HistoryRow[]; next: number | undefined } {
+  const { history } = primary;
+  const isTarget = (it: Change): boolean => it.cause.id === target;
+  const found: HistoryRow[] = [];
+  let last = history.committed;
+  for (const row of history.changesAfter(after, page.changes, page.bytes)) {
+    const change = viewChange(row);
+    last = change.position;
+    if (!isTarget(change)) continue;
+    if (!changesBelow(primary, change.key, last).take(earlierChanges).some(isTarget)) {
+      found.push(row);
+    }
+    if (found.length >= page.sessions) break;
+  }
+  return { found, next: last < history.committed ? last : undefined };
+}
+
+/** Sets the state from before a request's first change. Returns false if the session has changed since. */
+async function undoFrom(
+  primary: Primary,
+  first: RecordedChange,
+  cause: Cause,
+  dryRun: boolean,
+): Promise<boolean> {
+  const { term } = primary;
+  const { key, position, before } = first;
+  if (first.erases) throw new MycnetError("invalid_argument", "its history was erased");
+  using _lock = await lockKey(primary, key);
+  await term.prefetch(key);
+  checkServing(primary);
+  const positions = term.scan(keyRows(key, position, endPosition), 4).map(positionOf);
+  const later = changesAt(primary, positions).take(laterChanges).toArray();
+  const standing = withoutUndone([first, ...later]);
+  if (!standing.includes(first)) return true;
+  const isOwn = (it: Change): boolean => it.cause.id === first.cause.id && !it.erases;
+  if (later.length === laterChanges || !standing.every(isOwn)) return false;
+  // A restore or a loss changes a session without a trace in its history.
+  if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return false;
+  const state = before && await acceptState(primary, key, before);
+  if (!dryRun) await writeState(primary, key, state, cause);
+  return true;
+}
+
+/** Leaves out migrations, and each undo together with the changes that it has taken back. */
+function withoutUndone(changes: readonly Change[]): Change[] {
+  const ids = new Set(changes.map((it) => it.cause.id));
+  const undone = new Set<string | undefined>();
+  const standing: Change[] = [];
+  for (const change of changes.toReversed()) {
+    const { kind, id, name } = change.cause;
+    if (kind === "migration" || undone.has(id)) continue;
+    if (kind === "undo" && ids.has(name)) undone.add(name);
+    else standing.push(change);
+  }
+  return standing;
+}
+
+/** Yields a session's committed changes below a position, newest first. */
+function changesBelow(primary: Primary, key: string, below: number): Generator<Change> {
+  return changesAt(primary, primary.term.copy.scanBackward(keyRows(key, 0, below)).map(positionOf));
+}
+
+function* changesAt({ history }: Primary, positions: Iterable<number>): Generator<Change> {
+  for (const position of positions) {
+    const row = history.changeAt(position);
+    if (row !== undefined) yield viewChange(row);
+  }
+}

@@ -1,0 +1,26 @@
+/** Decodes the states of a history as a program's definition describes them. */
+import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import type { VersionedState } from "../../../shared/shards/history_requests.ts";
+import { entryOf } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
+import type { IndexHosts } from "../indexes/requests.ts";
+
+/** A state of a session, or its absence. */
+export interface StateOfKey {
+  readonly key: string;
+  readonly stored: VersionedState | undefined;
+}
+
+/** Decodes states, after a host has migrated the older ones. @throws as `inVersion`. */
+export async function decodeStates(
+  hosts: IndexHosts,
+  definition: SessionDefinition,
+  states: readonly StateOfKey[],
+): Promise<unknown[]> {
+  const listed = states.map(({ key, stored }): ListedSession =>
+    stored === undefined ? [key, 0, 0, [], 0] : [key, 0, 0, [], stored.stateVersion, stored.state]
+  );
+  const converted = await inVersion(hosts, definition.session.stateVersion ?? 1, listed);
+  return converted.map((it) => entryOf(definition, it).state);
+}

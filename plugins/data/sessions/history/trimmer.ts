@@ -1,0 +1,97 @@
+/** Deletes the changes that have expired or were erased. */
+import { textOf } from "@mycnet/protocols/text";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import { LazyTimer } from "../../../../core/kit/time.ts";
+import {
+  changeRow,
+  deletionOf,
+  deletionsOf,
+  erasedKeyOf,
+  erasureRows,
+  keyRows,
+  positionOf,
+  positionsPerMs,
+  viewChange,
+} from "./rows.ts";
+import type { ShardHistory } from "./shard_history.ts";
+
+const stepChanges = 512;
+const stepBytes = 1024 * 1024;
+/** The pause once nothing is left to delete, in ms. */
+const pauseMs = 30_000;
+
+/** The trimmer of one term. Each step waits for its commit, so it never floods the log. */
+export class Trimmer {
+  readonly #history: ShardHistory;
+  readonly #timer: LazyTimer;
+  #isRunning = false;
+
+  constructor(history: ShardHistory) {
+    this.#history = history;
+    this.#timer = new LazyTimer(history.type.host, () => void inCleanContext(() => this.#run()));
+    history.term.primary.signal.addEventListener("abort", () => this.#timer[Symbol.dispose]());
+  }
+
+  runSoon(): void {
+    this.#runIn(0);
+  }
+
+  #runIn(delayMs: number): void {
+    const { type, term } = this.#history;
+    if (term.isOpen) this.#timer.by(type.host.now() + delayMs, delayMs / 10);
+  }
+
+  async #run(): Promise<void> {
+    const history = this.#history;
+    const { type, term } = history;
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    try {
+      while (term.isOpen && !term.needsRepair && (this.#eraseSome() || this.#expireSome())) {
+        await term.answer(null);
+        await term.copy.untilRoom();
+        await term.copy.prefetchRange(changeRow(history.settings.expired), stepChanges);
+      }
+    } catch (error) {
+      // The shard reports why it takes no changes.
+      type.host.log.debug("Could not trim a history; retrying.", {
+        type: type.name,
+        error: textOf(error),
+      });
+    }
+    this.#isRunning = false;
+    if (history.isKept || history.committed > history.settings.expired) this.#runIn(pauseMs);
+  }
+
+  /** Returns false if no erasure is left. */
+  #eraseSome(): boolean {
+    const { type, term } = this.#history;
+    const rows = term.copy.scan(erasureRows).flatMap(function* (erasure) {
+      const key = erasedKeyOf(erasure);
+      for (const row of term.copy.scan(keyRows(key, 0, positionOf(erasure)))) {
+        yield deletionsOf(key, positionOf(row));
+      }
+      yield [deletionOf(erasure.key)];
+    }).take(stepChanges).toArray().flat();
+    if (rows.length > 0) term.append({ time: type.host.wallTime(), rows });
+    return rows.length > 0;
+  }
+
+  /** Returns false if no change has expired. */
+  #expireSome(): boolean {
+    const history = this.#history;
+    const { retentionMs, expired } = history.settings;
+    const keptFrom = history.isKept
+      ? (history.type.host.wallTime() - retentionMs) * positionsPerMs
+      : Infinity;
+    const old = history.changesAfter(expired, stepChanges, stepBytes).filter(([position]) =>
+      position < keptFrom
+    ).map(viewChange);
+    if (old.length === 0) return false;
+    history.update(
+      { expired: old.at(-1)!.position },
+      old.flatMap((it) => deletionsOf(it.key, it.position)),
+    );
+    return true;
+  }
+}

@@ -1,0 +1,100 @@
+/** The history of a hosted type: brings its retention to all shards, and reports its consumers. */
+import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
+import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import { backOff } from "../../../../core/kit/time.ts";
+import type { OpenShards } from "../../../shared/backup/shard_requests.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { type ConsumerStatus, historyFormat } from "../../../shared/shards/history_requests.ts";
+import { concurrentShards } from "../data/client.ts";
+import type { SessionType } from "../host/session_type.ts";
+import { declaredRetentionMs, type ShardHistory } from "./shard_history.ts";
+import { mergeConsumers } from "./status.ts";
+
+const retries = { initial: 20, cap: 1000, least: 0.5 };
+/** The lag from which health names a consumer, in ms. */
+const maxLagMs = 5 * 60_000;
+
+/** Exists for each hosted type, since the shards may keep a history that this code does not declare. */
+export class TypeHistory implements Disposable {
+  readonly type: SessionType;
+  readonly #open: OpenShards;
+  readonly #ledShards: () => readonly ShardHistory[];
+  readonly #stopped = new AbortController();
+  #isWaiting: boolean;
+
+  constructor(type: SessionType, open: OpenShards, ledShards: () => readonly ShardHistory[]) {
+    this.type = type;
+    this.#open = open;
+    this.#ledShards = ledShards;
+    this.#isWaiting = declaredRetentionMs(type) > 0;
+  }
+
+  /** The consumers, as the shards that this node leads see them. */
+  get consumers(): ConsumerStatus[] {
+    return mergeConsumers(this.#ledShards().flatMap((it) => it.consumers.status()));
+  }
+
+  /** Says that the history waits for an upgrade, or that a consumer is far behind. */
+  get warning(): string | undefined {
+    const { name } = this.type;
+    if (this.#isWaiting && this.#ledShards().length > 0) {
+      return notFinalized(historyFormat, `the history of "${name}"`).message;
+    }
+    const late = this.consumers.find((it) => it.lagMs > maxLagMs || it.state === "outdated");
+    if (late === undefined) return undefined;
+    const problem = late.state === "outdated"
+      ? "has missed changes"
+      : `is ${Math.floor(late.lagMs / 60_000)} minutes behind`;
+    return `the consumer "${late.name}" of "${name}" ${problem}; if no node is meant to run it, ` +
+      `run \`mycnet sessions drop-consumer ${name} ${late.name}\``;
+  }
+
+  /** Tells all shards of the declared retention, once the cluster's format allows. */
+  startIfDue(): void {
+    if (!this.#isWaiting || this.type.format() < historyFormat) return;
+    this.#isWaiting = false;
+    void withoutCallContext(() => this.#announce());
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopped.abort();
+  }
+
+  async #announce(): Promise<void> {
+    const { signal } = this.#stopped;
+    const input = { retentionMs: declaredRetentionMs(this.type) };
+    const told = new Set<number>();
+    for (let waits = 0; !signal.aborted; waits++) {
+      await backOff(this.type.host, retries, waits, signal);
+      const shards = await this.#open(this.type.name, { signal, isOnce: true }).catch(() => {});
+      if (!shards) continue;
+      await forEachConcurrently(
+        shards.all.filter((it) => !told.has(it)),
+        concurrentShards,
+        async (shard) => {
+          // A shard that does not answer reports that itself.
+          await shards.ask(shard, "keepHistory", input).then(() => told.add(shard), () => {});
+        },
+      );
+      if (told.size >= shards.all.length) return;
+    }
+  }
+}
+
+/** Returns the gauge of the consumers' lag. */
+export function lagMetric(histories: () => readonly TypeHistory[]): MetricFamily {
+  return {
+    name: "mycnet_sessions_consumer_lag_seconds",
+    help:
+      "The age of the oldest change that a consumer has not handled, in the shards that this node leads.",
+    type: "gauge",
+    read: () =>
+      histories().flatMap(({ type, consumers }) =>
+        consumers.map((it) => ({
+          labels: { type: type.name, consumer: it.name },
+          value: it.lagMs / 1000,
+        }))
+      ),
+  };
+}

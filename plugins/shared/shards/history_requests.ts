@@ -1,0 +1,104 @@
+/** What the primary of a shard does for its history. Each request can be repeated. */
+import type { ChangeCause, UndoReport } from "../../../core/contracts/session_history.ts";
+
+/** The cluster's format from which shards keep histories. */
+export const historyFormat = 6;
+
+/** An encoded state with the version of its layout. */
+export interface VersionedState {
+  readonly stateVersion: number;
+  readonly state: Uint8Array;
+}
+
+/** A change as it is stored. */
+export type HistoryRow = readonly [position: number, value: Uint8Array];
+
+/** A decoded {@linkcode HistoryRow}. */
+export interface RecordedChange {
+  readonly position: number;
+  readonly time: number;
+  readonly key: string;
+  readonly cause: ChangeCause;
+  readonly before: VersionedState | undefined;
+  readonly after: VersionedState | undefined;
+  /** True if it has erased the earlier changes of its key. */
+  readonly erases: boolean;
+}
+
+/** How far a consumer has come in one shard. */
+export interface FeedCursor {
+  /** The last change that it has handled. */
+  readonly position: number;
+  /** The last session that it has listed. Undefined once the shard is listed. */
+  readonly listedKey?: string | undefined;
+}
+
+/** The node that runs a consumer. */
+export interface ConsumerClaim {
+  readonly name: string;
+  readonly node: string;
+  readonly epoch: number;
+}
+
+/** What a consumer has done. */
+export interface ConsumerProgress {
+  readonly listing: string;
+  readonly cursor: FeedCursor;
+  /** True once it has been told that the listing is complete. */
+  readonly isListed: boolean;
+  /** Why it fails at the moment. */
+  readonly failure?: string | undefined;
+}
+
+/** Changes, followed by sessions as of the last of them. */
+export interface FeedPage {
+  readonly changes: readonly HistoryRow[];
+  readonly records: readonly (readonly [key: string, record: Uint8Array])[];
+  readonly cursor: FeedCursor;
+}
+
+/** The state of a consumer. */
+export interface ConsumerStatus {
+  readonly name: string;
+  /** The node that has run it last. */
+  readonly node: string;
+  /** An `outdated` one has missed changes, and will start again with a listing. */
+  readonly state: "listing" | "following" | "outdated";
+  /** The age of the oldest change that it has not handled, in ms. */
+  readonly lagMs: number;
+  readonly failure?: string | undefined;
+}
+
+/** The state of a history. */
+export interface HistoryStatus {
+  /** 0 if no history is kept. */
+  readonly retentionMs: number;
+  readonly consumers: readonly ConsumerStatus[];
+}
+
+/** The outcome of a part of an undo. */
+export type UndoCounts = Omit<UndoReport, "id">;
+
+/** The requests, by name. For those of a consumer, null means that it must start again. */
+export interface HistoryRequests {
+  keepHistory(input: { retentionMs: number }): void;
+  dropHistory(input: null): void;
+  historyStatus(input: null): HistoryStatus;
+  /** Returns the newest changes of a key that are below a position. */
+  history(
+    input: { key: string; below: number; limit: number },
+  ): { changes: HistoryRow[]; next?: number | undefined };
+  /** Undoes the changes with the id `target` among the next ones. */
+  undo(
+    input: { id: string; target: string; after: number; dryRun: boolean },
+  ): UndoCounts & { next?: number | undefined };
+  revert(input: { id: string; key: string; position: number; before: boolean }): void;
+
+  /** Takes a consumer over. With `listing`, it starts from the beginning. */
+  claimConsumer(input: ConsumerClaim & { listing?: string | undefined }): ConsumerProgress | null;
+  /** Stores a consumer's progress. Returns false if it must start again. */
+  acknowledge(input: ConsumerClaim & ConsumerProgress): boolean;
+  /** Like `acknowledge`, and returns the next page. It waits a few seconds for one. */
+  readChanges(input: ConsumerClaim & ConsumerProgress & { maxBytes: number }): FeedPage | null;
+  dropConsumer(input: { name: string }): void;
+}

@@ -1,0 +1,55 @@
+/** Adds up the steps of an undo, for programs and the command line. */
+import type { UndoReport } from "../../../core/contracts/session_history.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { UndoCounts } from "../shards/history_requests.ts";
+import { eachPage } from "../shards/paging.ts";
+
+const maxNamed = 1000;
+
+/** The counts of an undo that has not begun. */
+export const noUndoCounts: UndoCounts = {
+  undone: 0,
+  skipped: 0,
+  skippedKeys: [],
+  failed: 0,
+  failures: [],
+};
+
+/** What a few seconds of an undo have done. */
+export interface UndoStep extends UndoReport {
+  /** Where the next step starts. Undefined at the end. */
+  readonly next: string | undefined;
+}
+
+/** Returns the sum of two counts. */
+export function addUndoCounts(a: UndoCounts, b: UndoCounts): UndoCounts {
+  return {
+    undone: a.undone + b.undone,
+    skipped: a.skipped + b.skipped,
+    skippedKeys: [...a.skippedKeys, ...b.skippedKeys].slice(0, maxNamed),
+    failed: a.failed + b.failed,
+    failures: [...a.failures, ...b.failures].slice(0, maxNamed),
+  };
+}
+
+/** Runs all steps. @throws `not_found` if they have found no change with the id `target`. */
+export async function runUndo(
+  target: string,
+  step: (after: string) => Promise<UndoStep>,
+  onProgress?: (report: UndoReport) => void,
+): Promise<UndoReport> {
+  let report: UndoReport = { id: "", ...noUndoCounts };
+  for await (const page of eachPage(step)) {
+    report = { id: page.id, ...addUndoCounts(report, page) };
+    onProgress?.(report);
+  }
+  if (report.undone + report.skipped + report.failed > 0) return report;
+  throw new MycnetError(
+    "not_found",
+    `the history has no change with the id ${JSON.stringify(target)}`,
+    {
+      remedy:
+        "`mycnet sessions history` shows the ids of a session's changes that have not expired.",
+    },
+  );
+}

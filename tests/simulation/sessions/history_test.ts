@@ -1,0 +1,273 @@
+// The history of a type, undo, and the change feed.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { backups } from "../../../core/contracts/backups.ts";
+import { coordination } from "../../../core/contracts/coordination.ts";
+import { defineSession } from "../../../mod.ts";
+import {
+  encodeFormat,
+  formatRecord,
+  upgrade,
+} from "../../../plugins/shared/node/cluster_format.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+import { once, patient } from "./fixture.ts";
+import { ProgramCluster } from "./program.ts";
+
+const takes = (input) => ({ input, output: z.void() });
+const typeWith = (parts) =>
+  defineSession("note", {
+    version: 1,
+    shards: 3,
+    state: z.object({ n: z.int(), text: z.string().optional() }),
+    methods: {
+      set: takes(z.int()),
+      write: takes(z.string()),
+      later: takes(z.int()),
+      remove: takes(z.boolean()),
+    },
+    ...parts,
+  });
+const note = typeWith({ history: "10m" });
+const hosting = (type) => (node) =>
+  node.host(type, {
+    create: () => ({ n: 0 }),
+    migrate: ({ n }) => ({ n: 100 * n }),
+    set: (n, { state }) => void (state.n = n),
+    write: (text, { state }) => void (state.text = text),
+    later: (input, context) => context.setTimer("t", { method: "set", input, after: "1s" }),
+    remove: (eraseHistory, context) => context.delete({ eraseHistory }),
+  });
+const alone = async (sim, type = note) =>
+  (await ProgramCluster.start(sim, "a", hosting(type))).node("a");
+const request = (id) => ({ metadata: { "request.id": id } });
+const entriesOf = (node, key, type = note) => Array.fromAsync(node.sessions(type).history(key));
+const trailOf = async (...args) =>
+  (await entriesOf(...args)).reverse().map((it) =>
+    `${it.cause.kind} ${it.before?.n ?? ""}>${it.after?.n ?? ""}`
+  );
+const valuesOf = async (node) =>
+  Object.fromEntries(
+    await Array.fromAsync(node.sessions(note).list(), (it) => [it.key, it.state.n]),
+  );
+const healthOf = async (node) => JSON.stringify(await node.health());
+
+/** A consumer's copy of the sessions. */
+class Copy {
+  rows = new Map();
+  seen = [];
+  listings = 0;
+  error;
+
+  get values() {
+    return Object.fromEntries(Array.from(this.rows, ([key, { n }]) => [key, n]));
+  }
+
+  follow(node, type = note) {
+    const onListed = ({ listing }) => {
+      this.listings++;
+      for (const [key, row] of this.rows) if (row.listing !== listing) this.rows.delete(key);
+    };
+    return node.follow(type, "copy", (changes, { listing }) => {
+      if (this.error) throw this.error;
+      for (const { key, state } of changes) {
+        this.seen.push(`${key}=${state?.n}`);
+        if (state === undefined) this.rows.delete(key);
+        else this.rows.set(key, { ...state, listing });
+      }
+    }, { onListed });
+  }
+}
+
+scenario(
+  "a history has each committed change with its cause, until it expires",
+  once,
+  async (sim) => {
+    const node = await alone(sim, typeWith({ history: "2m", expireAfter: "20s" }));
+    await node.session(note, "k").set(1, request("r1"));
+    await node.session(note, "k").later(2);
+    await sim.run(2000);
+    const keys = ["k", "k ", "l", "m", "n", "o"];
+    await node.transaction(async (tx) => {
+      for (const key of keys) await tx.session(note, key).set(3);
+    });
+    await assert.rejects(node.transaction(async (tx) => {
+      await tx.session(note, "k").set(4);
+      throw new Error("aborted");
+    }));
+    for (const key of keys) assert.equal((await entriesOf(node, key))[0].cause.name, "set");
+    await sim.run(30_000);
+    assert.deepEqual(await trailOf(node, "k"), [
+      "call >1",
+      "timer 1>2",
+      "transaction 2>3",
+      "expiry 3>",
+    ]);
+    assert.deepEqual((await entriesOf(node, "k")).at(-1).cause, {
+      kind: "call",
+      name: "set",
+      id: "r1",
+      by: "a",
+    });
+    await sim.run(160_000);
+    assert.deepEqual(await trailOf(node, "k"), []);
+    assert.ok(await node.sessions(note).bytes() < 1000);
+  },
+);
+
+scenario("undo leaves later work alone, and can be repeated and undone", once, async (sim) => {
+  const node = await alone(
+    sim,
+    typeWith({ history: "10m", indexes: { byN: { on: ["n"], unique: true } } }),
+  );
+  const notes = node.sessions(note);
+  const set = (key, n, id = "other") => node.session(note, key).set(n, request(id));
+  for (const [n, key] of ["twice", "edited", "taken", "gone"].entries()) await set(key, n + 1);
+  for (const [n, key] of ["twice", "twice", "edited", "taken", "new"].entries()) {
+    await set(key, n + 10, "bad");
+  }
+  await node.session(note, "gone").remove(false, request("bad"));
+  await set("edited", 20, "edit");
+  await set("thief", 3);
+  const damaged = await valuesOf(node);
+  assert.deepEqual((await notes.undo("bad", { dryRun: true })).skippedKeys, ["edited"]);
+  assert.deepEqual(await valuesOf(node), damaged);
+  const report = await notes.undo("bad");
+  assert.deepEqual([report.undone, report.skippedKeys, report.failures[0].key], [
+    3,
+    ["edited"],
+    "taken",
+  ]);
+  assert.deepEqual(await valuesOf(node), { twice: 1, edited: 20, taken: 13, gone: 4, thief: 3 });
+  assert.equal((await notes.undo("bad")).undone, 3);
+  await notes.undo(report.id);
+  assert.deepEqual(await valuesOf(node), damaged);
+  await notes.undo("edit");
+  await notes.revert("thief", (await entriesOf(node, "thief"))[0].position, { before: true });
+  await notes.undo("bad");
+  assert.deepEqual(await valuesOf(node), { twice: 1, edited: 2, taken: 3, gone: 4 });
+  await assert.rejects(notes.undo("unknown"), { code: "not_found" });
+  await assert.rejects(notes.revert("twice", (await entriesOf(node, "gone"))[0].position), {
+    code: "not_found",
+  });
+});
+
+scenario(
+  "an erased history is gone, also a long one with the largest states",
+  once,
+  async (sim) => {
+    const node = await alone(sim);
+    const session = node.session(note, "k");
+    await Promise.all(Array.from({ length: 600 }, (_, n) => session.set(n + 1)));
+    for (const letter of "xy") await session.write(letter.repeat(1_000_000));
+    const entries = await entriesOf(node, "k");
+    assert.equal(entries.length, 602);
+    assert.ok(entries[0].before.text === entries[1].after.text);
+    await session.remove(false);
+    await session.remove(true, request("forget"));
+    assert.deepEqual(await trailOf(node, "k"), ["call >"]);
+    await assert.rejects(node.sessions(note).revert("k", entries[0].position), {
+      code: "not_found",
+    });
+    assert.equal((await node.sessions(note).undo("forget")).failed, 1);
+    await sim.run(1000);
+    assert.ok(await node.sessions(note).bytes() < 1000);
+  },
+);
+
+scenario(
+  "a consumer gets existing sessions and each change, through deploys and a crash",
+  once,
+  async (sim) => {
+    const cluster = await ProgramCluster.start(sim, "abc", hosting(typeWith({})));
+    const keys = [..."abcdefghij"];
+    const setAll = (via, n) =>
+      Promise.all(keys.map((key) => cluster.node(via).session(note, key).set(n, patient)));
+    const copy = new Copy();
+    const program = (node) => {
+      copy.follow(node);
+      return hosting(note)(node);
+    };
+    await setAll("c", 1);
+    for (const [at, name] of [..."aba"].entries()) {
+      await cluster.deploy(name, program);
+      await setAll("c", at + 2);
+    }
+    await sim.run(1000);
+    for (const key of keys) {
+      assert.deepEqual(
+        copy.seen.filter((it) => it[0] === key),
+        [1, 2, 3, 4].map((n) => `${key}=${n}`),
+      );
+    }
+    cluster.nodes.get("b").crash();
+    await setAll("c", 5);
+    await cluster.node("c").session(note, "a").remove(false, patient);
+    await sim.run(30_000);
+    assert.ok(copy.seen.includes("a=5"));
+    assert.deepEqual(copy.values, await valuesOf(cluster.node("c")));
+    assert.equal(copy.listings, 1);
+  },
+);
+
+scenario(
+  "a consumer starts again after a restore or a long absence, and health shows its faults",
+  once,
+  async (sim) => {
+    const node = await alone(sim);
+    const copy = new Copy();
+    const following = copy.follow(node);
+    await node.session(note, "old").set(1);
+    const file = await Array.fromAsync(node.get(backups).take());
+    copy.error = new Error("the index is down");
+    await node.session(note, "new").set(2);
+    await sim.run(2000);
+    assert.match(await healthOf(node), /fails: the index is down/);
+    copy.error = undefined;
+    await sim.run(5000);
+    assert.deepEqual(copy.values, { old: 1, new: 2 });
+    await node.get(backups).restore(() => file, { overwrite: true });
+    await sim.run(15_000);
+    assert.deepEqual(copy.values, { old: 1 });
+    await following[Symbol.asyncDispose]();
+    await node.session(note, "old").remove(false);
+    await sim.run(370_000);
+    assert.match(await healthOf(node), /is 6 minutes behind/);
+    await sim.run(300_000);
+    copy.follow(node);
+    await sim.run(2000);
+    assert.deepEqual(copy.values, {});
+    assert.doesNotMatch(await healthOf(node), /consumer/);
+  },
+);
+
+scenario("older states pass migrate in the history, the feed and an undo", once, async (sim) => {
+  const cluster = await ProgramCluster.start(sim, "a", hosting(note));
+  const copy = new Copy();
+  {
+    await using _following = copy.follow(cluster.node("a"));
+    await sim.run(1000);
+  }
+  for (const n of [1, 2]) await cluster.node("a").session(note, "k").set(n, request(`r${n}`));
+  const newer = typeWith({ history: "10m", stateVersion: 2 });
+  await cluster.deploy("a", hosting(newer));
+  const node = cluster.node("a");
+  copy.follow(node, newer);
+  await node.sessions(newer).undo("r2");
+  await sim.run(2000);
+  assert.deepEqual(await trailOf(node, "k", newer), ["call >100", "call 100>200", "undo 200>100"]);
+  assert.deepEqual(copy.seen, ["k=100", "k=200", "k=100"]);
+});
+
+scenario("a history begins when the upgrade is finalized", once, async (sim) => {
+  const { value: node } = await sim.node("a", simulatedNode({ plugins: { raft: true } }));
+  await node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
+  await hosting(note)(node).whenReady();
+  await node.session(note, "k").set(1);
+  await assert.rejects(entriesOf(node, "k"), { code: "not_finalized" });
+  assert.match(await healthOf(node), /the history of/);
+  await node.get(upgrade).finalize();
+  await sim.run(1000);
+  await node.session(note, "k").set(2);
+  assert.deepEqual(await trailOf(node, "k"), ["call 1>2"]);
+});
