@@ -1,5 +1,6 @@
 /**
- * PostgreSQL as a participant in transactions. It uses your own `pg` or `postgres` client.
+ * PostgreSQL as a participant in transactions, and as a mirror of sessions. It uses your own `pg` or
+ * `postgres` client.
  *
  * @example
  * ```ts
@@ -29,8 +30,12 @@ export type {
   PgPool,
   PostgresJsClient,
   PostgresResult,
-} from "./plugins/data/transactions/postgres/connections.ts";
+} from "./plugins/shared/postgres/connections.ts";
 export {
   type PostgresOptions,
   postgresParticipant,
 } from "./plugins/data/transactions/postgres/participant.ts";
+export {
+  type MirrorOptions,
+  mirrorToPostgres,
+} from "./plugins/data/sessions/history/postgres/mirror.ts";

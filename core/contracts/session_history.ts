@@ -1,5 +1,5 @@
 /** The history of a session type: its audit trail, undo and change feed. */
-import type { SessionQueryOptions } from "./sessions.ts";
+import type { SessionQueryOptions } from "./session_queries.ts";
 
 /** What has changed a session. */
 export interface ChangeCause {
@@ -93,10 +93,14 @@ export interface SessionChange<State> {
 export interface FollowContext {
   /** The id of the listing that the feed has started with. It changes when the feed starts again. */
   readonly listing: string;
+  /** True if this node has begun the listing, and false if it has taken over from another. */
+  readonly isFromStart: boolean;
   /** A fencing token, higher than that of every node that has run this consumer before. */
   readonly epoch: number;
   /** Aborts when this node stops running the consumer. */
   readonly signal: AbortSignal;
+  /** Starts again with a new listing, for a consumer that has lost its copy. */
+  restart(): void;
 }
 
 /** Handles a batch of changes. If it throws, it gets them again. */

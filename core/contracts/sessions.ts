@@ -9,6 +9,7 @@ import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { Leadership } from "./locks.ts";
 import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
 import type { Consumer, SessionHistory } from "./session_history.ts";
+import type { SessionQueryOptions } from "./session_queries.ts";
 import type { RunSender, WorkflowDefinition } from "./workflow_definitions.ts";
 import type { LogDefinition } from "./replication_log.ts";
 import type {
@@ -230,13 +231,7 @@ export type HostSessionOptions = Pick<ServeOptions, "allow" | "rate" | "authoriz
   readonly maxConcurrentTimers?: number | undefined;
 };
 
-/** The timeout and cancellation of a listing or count. */
-export interface SessionQueryOptions {
-  /** How long to wait for each answer of a shard: `"10s"`, or milliseconds. Default 30 s. */
-  readonly timeout?: number | string | undefined;
-  /** Cancels the wait. */
-  readonly signal?: AbortSignal | undefined;
-}
+export type { SessionQueryOptions };
 
 /** Options of {@linkcode SessionCollection.list}. */
 export interface SessionListOptions extends SessionQueryOptions {

@@ -30,6 +30,7 @@ export function applicationRows(
   return [
     ...titled("jobs", [...jobLines(out, status), ...unknown("queues")]),
     ...titled("runs", [...runLines(out, status), ...unknown("workflows")]),
+    ...titled("feeds", [...consumerLines(out, status), ...unknown("sessions")]),
     ...titled("backup", [...backupLines(status, now), ...unknown("backups")]),
   ];
 }
@@ -63,6 +64,18 @@ function runLines(out: Output, { troubledRuns }: ApplicationStatus): string[] {
     )
   );
   return capped(lines, "mycnet workflows");
+}
+
+function consumerLines(out: Output, { consumers = [] }: ApplicationStatus): string[] {
+  const lines = consumers.toSorted((a, b) => b.lagMs - a.lagMs).map(
+    ({ type, name, state, lagMs, failure }) => {
+      const text = `${name} of ${type} is ${failure ? "failing" : state}, ${
+        formatTimeSpan(lagMs)
+      } behind`;
+      return finding(out, failure ? "red" : "bold", text, `mycnet sessions consumers ${type}`);
+    },
+  );
+  return capped(lines, "mycnet sessions");
 }
 
 function backupLines({ lastBackup }: ApplicationStatus, now: number): string[] {

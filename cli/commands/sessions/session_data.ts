@@ -27,10 +27,11 @@ export const dataOptions = {
     description: "With list, timers, query: the most keys. Default: 1000, or all with --json.",
   },
   states: { type: "boolean", description: "With list, query: also show the states." },
+  "erase-history": { type: "boolean", description: "With delete: also erase the history." },
   yes: {
     type: "boolean",
     short: "y",
-    description: "Confirm delete, drop, drop-index or accept-loss.",
+    description: "Confirm a deletion, a drop, an undo or a loss.",
   },
 } as const;
 
@@ -46,7 +47,7 @@ const limitMs = 5 * 60_000;
 /** A subcommand, with the options that apply to it. */
 export interface DataCommand {
   readonly options: readonly string[];
-  readonly takesKey?: true;
+  readonly operand?: string;
   run(context: Context, type: string, key: string): Promise<void>;
 }
 
@@ -55,9 +56,9 @@ export const dataCommands: Readonly<Record<string, DataCommand>> = {
   list: { options: ["prefix", "after", "limit", "states"], run: list },
   timers: { options: ["prefix", "after", "limit"], run: timers },
   count: { options: [], run: count },
-  get: { options: [], takesKey: true, run: get },
-  retry: { options: [], takesKey: true, run: retry },
-  delete: { options: ["yes"], takesKey: true, run: remove },
+  get: { options: [], operand: "a key", run: get },
+  retry: { options: [], operand: "a key", run: retry },
+  delete: { options: ["yes", "erase-history"], operand: "a key", run: remove },
   drop: { options: ["yes"], run: drop },
 };
 
@@ -186,7 +187,8 @@ async function retry(context: Context, type: string, key: string): Promise<void>
   else out.note(`These timers run again: ${timers.map(showKey).join(", ")}.`);
 }
 
-async function deleteConfirmed(
+/** Deletes something. @throws `usage` without `--yes`. */
+export async function deleteConfirmed(
   context: Context,
   what: string,
   remove: () => Promise<unknown>,
@@ -204,11 +206,12 @@ async function deleteConfirmed(
 
 function remove(context: Context, type: string, key: string): Promise<void> {
   const what = `the session ${printableJson(key)} of "${type}" with its timers and events`;
+  // Release 5 refuses the parameter.
+  const query = { key, eraseHistory: context.options["erase-history"] || undefined };
   return deleteConfirmed(
     context,
     what,
-    () =>
-      ask(context, "DELETE /api/v1/sessions/:type/session", { params: { type }, query: { key } }),
+    () => ask(context, "DELETE /api/v1/sessions/:type/session", { params: { type }, query }),
   );
 }
 

@@ -28,7 +28,7 @@ type Context = CommandContext<typeof indexOptions>;
 /** A subcommand, with the arguments and options that apply to it. */
 export interface IndexCommand {
   readonly options: readonly string[];
-  readonly takesIndex?: true;
+  readonly operand?: string;
   readonly takesConditions?: true;
   run(context: Context, type: string, index: string): Promise<void>;
 }
@@ -38,13 +38,13 @@ export const indexCommands: Readonly<Record<string, IndexCommand>> = {
   "indexes": { options: [], run: describe },
   "query": {
     options: ["after", "limit", "states", "order", "count", "partition"],
-    takesIndex: true,
+    operand: "an index",
     takesConditions: true,
     run: query,
   },
-  "check-index": { options: [], takesIndex: true, run: check },
-  "rebuild-index": { options: [], takesIndex: true, run: rebuild },
-  "drop-index": { options: ["yes"], takesIndex: true, run: drop },
+  "check-index": { options: [], operand: "an index", run: check },
+  "rebuild-index": { options: [], operand: "an index", run: rebuild },
+  "drop-index": { options: ["yes"], operand: "an index", run: drop },
 };
 
 /** How long an overview waits for the indexes of all types, in ms. */

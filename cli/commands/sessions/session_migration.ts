@@ -1,8 +1,5 @@
 /** `mycnet sessions migrate`. */
-import { textOf } from "@mycnet/protocols/text";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { backOff } from "../../../core/kit/time.ts";
 import {
   addCounts,
   emptyCounts,
@@ -10,20 +7,19 @@ import {
   type MigrationStep,
 } from "../../../plugins/shared/views/migration_views.ts";
 import type { CommandContext } from "../../command.ts";
-import { printable } from "../../output.ts";
 import { ask, dataOptions, showKey } from "./session_data.ts";
+import { retryStep } from "./steps.ts";
 
 /** The options of the subcommand. */
 export const migrationOptions = {
   ...dataOptions,
-  "dry-run": { type: "boolean", description: "With migrate: check and count, but store nothing." },
+  "dry-run": {
+    type: "boolean",
+    description: "With migrate, undo: check and count, but store nothing.",
+  },
 } as const;
 
 type Context = CommandContext<typeof migrationOptions>;
-
-/** How long a migration that has begun waits for the cluster, in ms. */
-const outageMs = 120_000;
-const retries = { initial: 500, cap: 5000, least: 0.5 };
 
 /** Stores all sessions of a type in the version of its hosts. @throws `conflict` if any has failed. */
 export async function migrate(context: Context, type: string): Promise<void> {
@@ -34,7 +30,7 @@ export async function migrate(context: Context, type: string): Promise<void> {
   while (step.next !== undefined) {
     const shards = `${step.finishedShards}/${step.shards} shards`;
     if (!out.json) out.note(`${shards}: ${summaryOf(context, total)} so far.`);
-    step = await retryStep(context, step.next);
+    step = await retryStep(context, () => requestStep(context, step.next!));
     addCounts(total, step);
   }
   if (out.json) out.value({ type, stateVersion: step.stateVersion, dryRun, ...total });
@@ -54,21 +50,6 @@ function requestStep(context: Context, after: string): Promise<MigrationStep> {
     params: { type: context.positionals[1] },
     query: { after, dryRun: context.options["dry-run"] },
   });
-}
-
-async function retryStep(context: Context, after: string): Promise<MigrationStep> {
-  const { out, runtime: { host }, signal } = context;
-  const untilMs = host.now() + outageMs;
-  for (let failures = 0;; failures++) {
-    try {
-      return await requestStep(context, after);
-    } catch (error) {
-      const isTransient = hasTrait(error, "transient", "closed");
-      if (!isTransient || signal.aborted || host.now() >= untilMs) throw error;
-      if (!out.json) out.note(printable(`Retrying: ${textOf(error)}`));
-      await backOff(host, retries, failures, signal);
-    }
-  }
 }
 
 function summaryOf({ options }: Context, { sessions, migrated, failed }: MigrationCounts): string {

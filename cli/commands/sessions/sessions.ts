@@ -8,6 +8,7 @@ import { AdminClient } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, printableJson } from "../../output.ts";
 import { dataCommands } from "./session_data.ts";
+import { historyCommands, historyOptions } from "./session_history.ts";
 import {
   indexCommands,
   indexOptions,
@@ -21,12 +22,15 @@ import { migrate, migrationOptions } from "./session_migration.ts";
 const options = {
   ...indexOptions,
   ...migrationOptions,
+  ...historyOptions,
   shard: {
     type: "string",
     value: "N",
     description: "With accept-loss or losses: only this shard.",
   },
 } as const;
+
+const subcommands = { ...dataCommands, ...indexCommands, ...historyCommands };
 
 /** The options that apply only to some subcommands. */
 const subcommandOptions = [
@@ -39,6 +43,9 @@ const subcommandOptions = [
   "shard",
   "yes",
   "dry-run",
+  "erase-history",
+  "to",
+  "before",
 ] as const;
 
 function lagOf(shards: readonly ShardStatus[]): string {
@@ -102,7 +109,7 @@ function find({ logs }: ClusterSessions, name: string): ClusterLog {
   if (found !== undefined) return found;
   const hint = didYouMean(name, logs.map((it) => it.name));
   throw new MycnetError("not_found", `no session type or log is named "${name}"${hint}`, {
-    remedy: Object.hasOwn({ ...dataCommands, ...indexCommands }, name)
+    remedy: Object.hasOwn(subcommands, name)
       ? `Name the type: \`mycnet sessions ${name} <type>\`.`
       : "`mycnet sessions` lists the names.",
   });
@@ -205,8 +212,7 @@ async function overview(context: CommandContext<typeof options>, name?: string):
 /** The arguments after its type, and the options, that a subcommand takes. */
 interface Usage {
   readonly options: readonly string[];
-  readonly takesKey?: true;
-  readonly takesIndex?: true;
+  readonly operand?: string;
   readonly takesConditions?: true;
 }
 
@@ -214,8 +220,7 @@ interface Usage {
 function checkUsage(context: CommandContext<typeof options>): void {
   const [verb, type, third, ...conditions] = context.positionals;
   const verbs: Record<string, Usage> = {
-    ...dataCommands,
-    ...indexCommands,
+    ...subcommands,
     "accept-loss": { options: ["shard", "yes"] },
     "losses": { options: ["shard"] },
     "migrate": { options: ["dry-run"] },
@@ -227,7 +232,7 @@ function checkUsage(context: CommandContext<typeof options>): void {
     const names = Object.keys(verbs).join(", ");
     throw new MycnetError("usage", `sessions: expected a type, or one of ${names} and a type`);
   }
-  const operand = (command?.takesKey && "a key") ?? (command?.takesIndex && "an index");
+  const operand = command?.operand;
   const expected = operand === undefined ? "a type" : `a type and ${operand}`;
   if (operand !== undefined && third === undefined) {
     throw new MycnetError("usage", `sessions ${verb}: expected ${expected}`);
@@ -252,7 +257,13 @@ export const sessions: Command = defineCommand({
     "sessions timers <type>",
     "sessions get <type> <key>",
     "sessions retry <type> <key>",
-    "sessions delete <type> <key> --yes",
+    "sessions delete <type> <key> [--erase-history] --yes",
+    "sessions history <type> <key>",
+    "sessions undo <type> <id> --yes",
+    "sessions revert <type> <key> --to POSITION",
+    "sessions consumers <type>",
+    "sessions drop-consumer <type> <name> --yes",
+    "sessions drop-history <type> --yes",
     "sessions drop <type> --yes",
     "sessions migrate <type> [--dry-run]",
     "sessions indexes <type>",
@@ -266,6 +277,7 @@ export const sessions: Command = defineCommand({
   details:
     "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
     "`timers` lists the timers that are due, failing or parked, and `retry` runs a session's parked ones again.\n" +
+    "`undo` takes back a bulk operation or request by the id that `history` shows. `revert` sets one session back.\n" +
     "`drop` deletes a type that no node hosts any more.\n" +
     "`migrate` stores all states in the hosts' stateVersion, which older code cannot read, and counts each version.\n" +
     "`query` takes a value for each field of the index, and bounds of its ordered field such as rank:gte=3\n" +
@@ -283,7 +295,7 @@ export const sessions: Command = defineCommand({
     else if (name === "accept-loss") await acceptLoss(context, type);
     else if (name === "losses") await listLosses(context, type);
     else if (name === "migrate") await migrate(context, type);
-    else await (indexCommands[name] ?? dataCommands[name]).run(context, type, operand);
+    else await subcommands[name].run(context, type, operand);
     return exitCodes.ok;
   },
 });

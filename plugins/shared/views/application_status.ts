@@ -1,8 +1,12 @@
 /** What `mycnet status` and the dashboard's overview say about jobs, runs and backups. */
 import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import type { ConsumerStatus } from "../shards/history_requests.ts";
 
 /** The states in which a run needs attention. */
 export const troubledStates = ["stuck", "blocked", "failed"] as const;
+
+/** A consumer of a session type's change feed. */
+export type TypeConsumer = ConsumerStatus & { readonly type: string };
 
 /** A part is absent if the cluster does not use its feature, or if it is `unavailable`. */
 export interface ApplicationStatus {
@@ -18,6 +22,7 @@ export interface ApplicationStatus {
   }[];
   /** The last complete backup, with its time in ms since the epoch. Null if none is recorded. */
   readonly lastBackup?: { readonly takenAt: number; readonly isScheduled: boolean } | null;
+  readonly consumers?: readonly TypeConsumer[];
   /** What could not be read. */
   readonly unavailable: readonly {
     readonly part: ApplicationSource["part"];
@@ -29,7 +34,7 @@ export interface ApplicationStatus {
 
 /** A plugin's part of the status. */
 export interface ApplicationSource {
-  readonly part: "queues" | "workflows" | "backups";
+  readonly part: "queues" | "workflows" | "backups" | "sessions";
   /** @param options has the time limit of each request, in ms. */
   read(
     options: { readonly signal: AbortSignal; readonly timeout: number },

@@ -11,46 +11,76 @@ import { waitFor } from "../../harness/wait.ts";
 
 const methods = { set: { input: z.int(), output: z.void(), timeout: "60s" } };
 const define = (name: string, stateVersion: number) =>
-  defineSession(name, { version: 1, shards: 2, stateVersion, state: z.int(), methods });
+  defineSession(name, {
+    version: 1,
+    shards: 2,
+    stateVersion,
+    state: z.int(),
+    methods,
+    history: "1h",
+  });
 const handlers = {
   create: () => 0,
   migrate: (it) => it === 13 ? assert.fail("unlucky") : it * 100,
   set: (value, context) => void (context.state = value),
 };
 
-clusterTest("a migration and a backup report what they have left out", async () => {
-  await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
-  const plugins = { admin: { bindAddress: "127.0.0.1:0" }, "mycnet.backups": { folder: "saved" } };
-  await cluster.declare("a", [], { plugins });
-  const config = cluster.configPath("a");
-  const mycnet = async (...words: string[]) => {
-    await using command = startMycnet([...words, "--config", config]);
-    const { code } = await command.ended();
-    return [...command.stdout, ...command.stderr, `exit ${code}`].join("\n");
-  };
-  await using node = await createNode({ config, log() {} });
-  for (const type of [define("cart", 1), define("user", 1)]) {
-    await using _hosted = node.host(type, handlers);
-    for (const value of [1, 2, 13]) await node.session(type, `k${value}`).set(value);
-  }
-  const user = define("user", 2);
-  await node.host(user, handlers).whenReady();
+clusterTest(
+  "a migration and a backup report what they have left out, and a change is undone",
+  async () => {
+    await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
+    const plugins = {
+      admin: { bindAddress: "127.0.0.1:0" },
+      "mycnet.backups": { folder: "saved" },
+    };
+    await cluster.declare("a", [], { plugins });
+    const config = cluster.configPath("a");
+    const mycnet = async (...words: string[]) => {
+      await using command = startMycnet([...words, "--config", config]);
+      const { code } = await command.ended();
+      return [...command.stdout, ...command.stderr, `exit ${code}`].join("\n");
+    };
+    await using node = await createNode({ config, log() {} });
+    for (const type of [define("cart", 1), define("user", 1)]) {
+      await using _hosted = node.host(type, handlers);
+      for (const value of [1, 2, 13]) await node.session(type, `k${value}`).set(value);
+    }
+    const user = define("user", 2);
+    await node.host(user, handlers).whenReady();
 
-  const migrate = (...words: string[]) => mycnet("sessions", "migrate", "user", ...words);
-  assert.match(await migrate("--dry-run"), /k13 +unlucky.*\n1 +3\n.*2 to migrate.*exit 1/s);
-  assert.match(await migrate("--json"), /"migrated":2,"failed":1,"versions":{"1":1,"2":2}/);
+    const migrate = (...words: string[]) => mycnet("sessions", "migrate", "user", ...words);
+    assert.match(await migrate("--dry-run"), /k13 +unlucky.*\n1 +3\n.*2 to migrate.*exit 1/s);
+    assert.match(await migrate("--json"), /"migrated":2,"failed":1,"versions":{"1":1,"2":2}/);
 
-  const file = join(cluster.folder, "shop.backup");
-  assert.match(await mycnet("backup", file), /does not have "cart".*exit 0/s);
-  assert.match(await mycnet("backup", "verify", file), /does not have "cart".*exit 0/s);
-  const findings = await Array.fromAsync(checkSessions(file, [[user, handlers]]));
-  assert.deepEqual(findings.map((it) => it.key), ["k13"]);
-  await mycnet("cron", "run", "mycnet.backups");
-  await waitFor(
-    "the scheduled backup",
-    () => node.health().reasons.join().includes('the last backup lacks "cart"'),
-  );
+    const file = join(cluster.folder, "shop.backup");
+    assert.match(await mycnet("backup", file), /does not have "cart".*exit 0/s);
+    assert.match(await mycnet("backup", "verify", file), /does not have "cart".*exit 0/s);
+    const findings = await Array.fromAsync(checkSessions(file, [[user, handlers]]));
+    assert.deepEqual(findings.map((it) => it.key), ["k13"]);
+    await mycnet("cron", "run", "mycnet.backups");
+    await waitFor(
+      "the scheduled backup",
+      () => node.health().reasons.join().includes('the last backup lacks "cart"'),
+    );
 
-  await mycnet("sessions", "delete", "user", "k13", "--yes");
-  assert.match(await migrate(), /All have state version 2.*exit 0/s);
-});
+    await mycnet("sessions", "delete", "user", "k13", "--yes");
+    assert.match(await migrate(), /All have state version 2.*exit 0/s);
+
+    await using _consumer = node.follow(user, "search", () => assert.fail("no index"));
+    await node.session(user, "k1").set(7, { metadata: { "request.id": "r7" } });
+    const sessions = (verb, ...words) => mycnet("sessions", verb, "user", ...words);
+    const history = await sessions("history", "k1");
+    assert.match(history, /call set by a \(id r7\)\n +state: 100 -> 7\n.*migration.*none -> 1/s);
+    assert.match(await sessions("undo", "r7"), /1 to undo.*add --yes/s);
+    assert.match(await sessions("undo", "r7", "--yes"), /1 undone.*exit 0/s);
+    assert.match(await sessions("revert", "k1", "--to", history.split(" ")[0]), /exit 0/);
+    assert.match(await sessions("delete", "k13", "--erase-history", "--yes"), /exit 0/);
+    const trail = (key) => Array.fromAsync(node.sessions(user).history(key), (it) => it.after);
+    assert.deepEqual(await trail("k1"), [7, 100, 7, 100, 100]);
+    assert.deepEqual(await trail("k13"), [undefined]);
+    assert.match(await sessions("consumers"), /search +a +listing .*no index/);
+    assert.match(await mycnet("status"), /search of user is failing/);
+    assert.match(await sessions("drop-consumer", "search", "--yes"), /exit 0/);
+    assert.match(await sessions("drop-history", "--yes"), /"a" declares a history/);
+  },
+);

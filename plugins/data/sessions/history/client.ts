@@ -7,14 +7,13 @@ import type {
 import type {
   SessionDefinition,
   SessionQueryOptions,
-  Sessions,
 } from "../../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
-import type { SessionsScope } from "../plugin.ts";
+import type { HistoryClient, SessionsScope } from "../plugin.ts";
 import { Follower } from "./follower.ts";
 import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";
@@ -24,9 +23,6 @@ const pageChanges = 64;
 const queryRules = { timeout: option.duration, signal: option.signal };
 const undoRules = { ...queryRules, dryRun: option.boolean, onProgress: option.function };
 const revertRules = { ...queryRules, before: option.boolean };
-
-/** The functions of the sessions capability that concern histories. */
-export type HistoryClient = Required<Pick<Sessions, "historyOf" | "follow">>;
 
 /** Starts the client. */
 export function startHistoryClient(scope: SessionsScope, openAny: OpenClient): HistoryClient {

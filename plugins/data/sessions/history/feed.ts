@@ -38,8 +38,9 @@ export interface FeedDependencies {
   readonly shards: TypeShards & IndexHosts;
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;
-  /** Called if a shard cannot continue. It must abort the signal. */
-  onOutdated(): void;
+  readonly isFromStart: boolean;
+  /** Aborts the signal, and has a new listing start. */
+  restart(): void;
   onFailure(error: unknown): void;
 }
 
@@ -64,9 +65,9 @@ export class Feed {
 
   /** @param progress of each shard, all in the same listing. */
   constructor(dependencies: FeedDependencies, progress: readonly ConsumerProgress[]) {
-    const { claim: { epoch }, signal } = dependencies;
+    const { claim: { epoch }, signal, isFromStart, restart } = dependencies;
     this.#dependencies = dependencies;
-    this.#context = { listing: progress[0].listing, epoch, signal };
+    this.#context = { listing: progress[0].listing, isFromStart, epoch, signal, restart };
     this.#cursors = progress.map((it) => it.cursor);
     this.#isListed = progress.some((it) => it.isListed);
   }
@@ -94,7 +95,7 @@ export class Feed {
   }
 
   async #read(shard: number): Promise<void> {
-    const { shards, signal, onOutdated } = this.#dependencies;
+    const { shards, signal, restart } = this.#dependencies;
     const maxBytes = Math.ceil(roundBytes / Math.max(8, shards.all.length));
     for (;;) {
       const page = await this.#retry(async () => {
@@ -104,7 +105,7 @@ export class Feed {
         });
         return page && await this.#decode(shard, page);
       });
-      if (page === null) return onOutdated();
+      if (page === null) return restart();
       const isIdle = page.changes.length === 0 && this.#cursors[shard].listedKey === undefined;
       if (isIdle) {
         this.#cursors[shard] = page.cursor;
@@ -185,9 +186,9 @@ export class Feed {
 
   /** Tells the first shard the state at once. If that fails, its next read does. */
   #report(): void {
-    const { shards, onOutdated } = this.#dependencies;
+    const { shards, restart } = this.#dependencies;
     shards.ask(0, "acknowledge", this.progressOf(0)).then((isKnown) => {
-      if (!isKnown) onOutdated();
+      if (!isKnown) restart();
     }, () => {});
   }
 }

@@ -30,6 +30,8 @@ interface Running {
   readonly consumer: Consumer;
   readonly claim: ConsumerClaim;
   failures: number;
+  /** True if its stored positions are not to be used. */
+  mustRestart: boolean;
   /** Its feed, or why that cannot start. */
   state: { readonly failure?: string | undefined };
 }
@@ -64,7 +66,14 @@ export class Follower {
     const { host, needs } = this.#scope;
     const signal = anySignal(leadership.signal, this.#scope.signal);
     const claim = { name: consumer.name, node: needs.identity.self.id, epoch: leadership.epoch };
-    const running: Running = { definition, consumer, claim, failures: 0, state: {} };
+    const running: Running = {
+      definition,
+      consumer,
+      claim,
+      failures: 0,
+      mustRestart: false,
+      state: {},
+    };
     this.#running.add(running);
     for (let attempts = 0; !signal.aborted; attempts++) {
       try {
@@ -89,27 +98,32 @@ export class Follower {
     const signal = anySignal(stopped, outdated.signal);
     const shards = await this.#open(type, { signal });
     const onFailure = (error: unknown): void => this.#noteFailure(running, error);
-    const onOutdated = (): void => abortSafely(outdated, undefined, onFailure);
-    const progress = await this.#claim(running, shards);
-    const feed = new Feed({ ...running, host, shards, signal, onFailure, onOutdated }, progress);
+    const restart = (): void => {
+      if (signal.aborted) return;
+      running.mustRestart = true;
+      abortSafely(outdated, undefined, onFailure);
+    };
+    const stored = running.mustRestart ? undefined : await storedProgress(running.claim, shards);
+    const progress = stored ?? await this.#startListing(running, shards);
+    const isFromStart = stored === undefined;
+    const feed = new Feed(
+      { ...running, host, shards, signal, isFromStart, onFailure, restart },
+      progress,
+    );
     running.state = feed;
     await feed.run();
+    if (running.mustRestart) return;
     // With these positions, the next node repeats nothing.
     const last = await this.#open(type, { timeoutMs: handoverMs });
     const stores = shards.all.map((it) => last.ask(it, "acknowledge", feed.progressOf(it)));
     await raceTimeout(host, handoverMs, Promise.allSettled(stores), () => []);
   }
 
-  /** Returns the stored progress of all shards, or starts a listing if any lacks it. */
-  async #claim(running: Running, shards: TypeShards): Promise<ConsumerProgress[]> {
+  async #startListing(running: Running, shards: TypeShards): Promise<ConsumerProgress[]> {
     const { host } = this.#scope;
-    const stored = await shards.askAll("claimConsumer", running.claim);
-    const usable = stored.filter((it) => it !== null).filter((it) =>
-      it.listing === stored[0]?.listing
-    );
-    if (usable.length === stored.length) return usable;
     host.log.info("A consumer starts with a listing of all sessions.", labelsOf(running));
     const started = await shards.askAll("claimConsumer", { ...running.claim, listing: host.id() });
+    running.mustRestart = false;
     return started.map((it) => it!);
   }
 
@@ -132,4 +146,16 @@ export class Follower {
 
 function labelsOf({ definition, consumer }: Running): { type: string; consumer: string } {
   return { type: definition.name, consumer: consumer.name };
+}
+
+/** Takes a consumer over. Returns undefined unless all shards can continue the same listing. */
+async function storedProgress(
+  claim: ConsumerClaim,
+  shards: TypeShards,
+): Promise<ConsumerProgress[] | undefined> {
+  const stored = await shards.askAll("claimConsumer", claim);
+  const usable = stored.filter((it) => it !== null).filter((it) =>
+    it.listing === stored[0]?.listing
+  );
+  return usable.length === stored.length ? usable : undefined;
 }

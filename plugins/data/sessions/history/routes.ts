@@ -6,16 +6,18 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import { storedJson } from "../../../shared/backup/json.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import type { HistoryRow, HistoryStatus } from "../../../shared/shards/history_requests.ts";
+import type { HistoryRow } from "../../../shared/shards/history_requests.ts";
 import type { HistoryEntry } from "../../../../core/contracts/session_history.ts";
+import { changedFields, type FieldChange } from "../../../shared/views/state_differences.ts";
 import type { OpenClient } from "../data/client.ts";
 import { runningSchemas } from "../schema/host_schemas.ts";
 import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";
-import { mergeConsumers } from "./status.ts";
+import { statusOf } from "./status.ts";
 
 /** How long a request waits for a shard, in ms. */
 const shardMs = 15_000;
+const maxFields = 100;
 
 const flag = () => z.enum(["true", "false"]).default("false");
 const position = () => z.coerce.number().int().min(1);
@@ -98,26 +100,21 @@ export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClie
   ]);
 }
 
-function entryJson(
-  row: HistoryRow,
-): Omit<HistoryEntry<unknown>, "time"> & { time: string; erases: boolean } {
-  const { position, time, cause, before, after, erases } = decodeChange(row);
-  return {
-    position,
-    time: new Date(time).toISOString(),
-    cause,
-    erases,
-    before: before && storedJson(before.state),
-    after: after && storedJson(after.state),
-  };
+/** An entry with its states as they are stored. */
+export interface HistoryEntryJson extends Omit<HistoryEntry<unknown>, "time"> {
+  readonly time: string;
+  /** True if it has erased the earlier entries. */
+  readonly erases: boolean;
+  /** The first of the changed fields. */
+  readonly fields: readonly FieldChange[];
 }
 
-async function statusOf(shards: TypeShards): Promise<HistoryStatus> {
-  const all = await shards.askAll("historyStatus", null);
-  return {
-    retentionMs: Math.max(...all.map((it) => it.retentionMs)),
-    consumers: mergeConsumers(all.flatMap((it) => it.consumers)),
-  };
+function entryJson(row: HistoryRow): HistoryEntryJson {
+  const { position, time, cause, erases, ...states } = decodeChange(row);
+  const before = states.before && storedJson(states.before.state);
+  const after = states.after && storedJson(states.after.state);
+  const fields = changedFields(before, after).slice(0, maxFields);
+  return { position, time: new Date(time).toISOString(), cause, erases, before, after, fields };
 }
 
 async function dropHistory(log: ReplicationLog, shards: TypeShards): Promise<void> {

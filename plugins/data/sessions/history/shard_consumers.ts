@@ -31,13 +31,14 @@ export class ShardConsumers {
 
   constructor(history: ShardHistory) {
     this.#history = history;
+    if (history.exists) this.#load();
   }
 
   get names(): string[] {
     return [...this.#known.keys()];
   }
 
-  load(): void {
+  #load(): void {
     for (const { value } of this.#history.term.copy.scan(consumerRows)) {
       const stored = decode(value) as StoredConsumer;
       this.#known.set(stored.name, { latest: stored, stored, storedAtMs: -Infinity });

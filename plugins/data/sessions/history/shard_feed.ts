@@ -34,40 +34,39 @@ const progressSchema = z.lazy(() =>
 /** The requests of consumers. */
 export const shardFeed: ShardHandlers<"claimConsumer" | "acknowledge" | "readChanges"> = {
   claimConsumer(primary, input) {
-    const { term, history } = primary;
+    const { term, history, consumers } = primary;
     const { listing, ...claim } = claimSchema.parse(input);
     checkServing(primary);
     history.checkKept();
-    const { consumers } = history;
     return term.answer(
       listing === undefined ? consumers.claim(claim) : consumers.start(claim, listing),
     );
   },
 
-  acknowledge({ term, history: { consumers } }, input) {
+  acknowledge({ term, consumers }, input) {
     const canContinue = consumers.advance(progressSchema.parse(input));
     if (canContinue) consumers.flush(input.name, 0);
     return term.answer(canContinue);
   },
 
   async readChanges(primary, input) {
-    const { term, history } = primary;
+    const { term, history, consumers } = primary;
     const progress = progressSchema.parse(input);
     const { cursor } = progress;
     // A new term may have applied changes that it has yet to commit.
     await history.firstConfirmation();
     checkServing(primary);
-    if (!history.consumers.advance(progress)) return await term.answer(null);
+    if (!consumers.advance(progress)) return await term.answer(null);
     // Only a primary that has missed its replacement can be behind a consumer.
     if (cursor.position > history.committed) throw term.notOwner(false);
     try {
-      history.consumers.flush(progress.name);
+      consumers.flush(progress.name);
     } catch {
       // A shard that takes no changes can still be read. The next request stores the progress.
     }
     await untilReadable(primary, cursor);
     checkServing(primary);
-    if (!history.consumers.canContinue(progress)) return await term.answer(null);
+    if (!consumers.canContinue(progress)) return await term.answer(null);
     return pageAfter(primary, cursor, Math.min(maxPageBytes, input.maxBytes || 0));
   },
 };

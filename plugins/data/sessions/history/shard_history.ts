@@ -24,8 +24,6 @@ import {
   settingsRow,
   writesOf,
 } from "./rows.ts";
-import { ShardConsumers } from "./shard_consumers.ts";
-import { Trimmer } from "./trimmer.ts";
 
 /** Only a conversion of stored states changes them without naming a cause. */
 const migration: Cause = { kind: "migration" };
@@ -56,7 +54,6 @@ export function isSameState(a: VersionedState | undefined, b: VersionedState | u
 export class ShardHistory {
   readonly type: SessionType;
   readonly term: Term;
-  readonly consumers: ShardConsumers;
   /** Changes whenever `committed` does. */
   readonly commits: Condition = new Condition();
   /** The position of the last committed change. */
@@ -67,15 +64,14 @@ export class ShardHistory {
     id: "",
     expired: 0,
   };
-  readonly #trimmer: Trimmer;
+  /** Called when an erasure or a new retention may have left rows to delete. */
+  onGarbage: (() => void) | undefined;
   #appended = 0;
   #isConfirmed = false;
 
   constructor(type: SessionType, term: Term) {
     this.type = type;
     this.term = term;
-    this.consumers = new ShardConsumers(this);
-    this.#trimmer = new Trimmer(this);
     const stored = term.read(settingsRow);
     if (stored !== undefined) {
       this.settings = decode(stored) as HistorySettings;
@@ -84,6 +80,11 @@ export class ShardHistory {
     }
     term.keepsHistory = this.isKept || declaredRetentionMs(type) > 0;
     term.hooks.add((change, cause) => term.keepsHistory ? this.#record(change, cause) : change);
+  }
+
+  /** True if the shard has ever had a history. */
+  get exists(): boolean {
+    return this.settings.id !== "";
   }
 
   get isKept(): boolean {
@@ -104,10 +105,10 @@ export class ShardHistory {
   /** Starts the history, or changes its retention. */
   keep(retentionMs: number): void {
     if (retentionMs === this.settings.retentionMs) return;
-    if (this.settings.id === "") this.#load();
+    if (!this.exists) this.#load();
     this.update({ retentionMs, id: this.isKept ? this.settings.id : this.type.host.id() });
     this.term.keepsHistory = this.isKept;
-    this.#trimmer.runSoon();
+    this.onGarbage?.();
   }
 
   /** Changes the settings, in one entry with other writes. */
@@ -151,8 +152,6 @@ export class ShardHistory {
     const [last] = this.term.copy.scanBackward(changeRows(expired));
     this.committed = last === undefined ? expired : positionOf(last);
     this.#appended = this.committed;
-    this.consumers.load();
-    this.#trimmer.runSoon();
   }
 
   #startIfDeclared(): void {
@@ -172,7 +171,7 @@ export class ShardHistory {
     const onCommit = (): void => {
       this.committed = position;
       this.commits.changed();
-      if (cause?.erased?.length) this.#trimmer.runSoon();
+      if (cause?.erased?.length) this.onGarbage?.();
       change.onCommit?.();
     };
     const recorded = { time: change.time, rows, receipt: change.receipt, onCommit };

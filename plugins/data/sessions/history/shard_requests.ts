@@ -24,9 +24,9 @@ export const historyReads: ShardHandlers<keyof typeof shardFeed | "history" | "h
       return await step(() => pageOfKey(primary, input));
     }),
 
-  historyStatus: ({ history }) => ({
+  historyStatus: ({ history, consumers }) => ({
     retentionMs: history.settings.retentionMs,
-    consumers: history.consumers.status(),
+    consumers: consumers.status(),
   }),
 };
 
@@ -44,14 +44,14 @@ export const historyWrites: ShardHandlers<
     return term.answer(undefined);
   },
 
-  dropHistory({ term, history }) {
+  dropHistory({ term, history, consumers }) {
     history.keep(0);
-    for (const name of history.consumers.names) history.consumers.drop(name);
+    for (const name of consumers.names) consumers.drop(name);
     return term.answer(undefined);
   },
 
-  dropConsumer({ term, history }, { name }) {
-    history.consumers.drop(name);
+  dropConsumer({ term, consumers }, { name }) {
+    consumers.drop(name);
     return term.answer(undefined);
   },
 };

@@ -1,5 +1,12 @@
 /** Combines what the shards know of their consumers. */
-import type { ConsumerStatus } from "../../../shared/shards/history_requests.ts";
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import type {
+  OpenShards,
+  ShardsOptions,
+  TypeShards,
+} from "../../../shared/backup/shard_requests.ts";
+import type { ConsumerStatus, HistoryStatus } from "../../../shared/shards/history_requests.ts";
+import type { ApplicationSource, TypeConsumer } from "../../../shared/views/application_status.ts";
 
 /** The worst first. */
 const states: readonly ConsumerStatus["state"][] = ["outdated", "listing", "following"];
@@ -12,4 +19,34 @@ export function mergeConsumers(all: readonly ConsumerStatus[]): ConsumerStatus[]
     lagMs: Math.max(...shards.map((it) => it.lagMs)),
     failure: shards.find((it) => it.failure !== undefined)?.failure,
   }));
+}
+
+/** Asks all shards of a type. */
+export async function statusOf(shards: TypeShards): Promise<HistoryStatus> {
+  const all = await shards.askAll("historyStatus", null);
+  return {
+    retentionMs: Math.max(...all.map((it) => it.retentionMs)),
+    consumers: mergeConsumers(all.flatMap((it) => it.consumers)),
+  };
+}
+
+/** Returns the consumers' part of `mycnet status`. */
+export function consumersSource(log: ReplicationLog, open: OpenShards): ApplicationSource {
+  const consumersOf = async (type: string, options: ShardsOptions): Promise<TypeConsumer[]> => {
+    const shards = await open(type, options);
+    // It fails for a plain log, an older release or a shard that the status reports as down.
+    const first = await shards.ask(0, "historyStatus", null).catch(() => undefined);
+    if (!first?.consumers.length) return [];
+    return (await statusOf(shards)).consumers.map((it) => ({ type, ...it }));
+  };
+  return {
+    part: "sessions",
+    async read({ signal, timeout }) {
+      const types = (await log.status()).filter((it) => !it.name.startsWith("mycnet."));
+      const options = { signal, timeoutMs: timeout / 2 };
+      const consumers = (await Promise.all(types.map((it) => consumersOf(it.name, options))))
+        .flat();
+      return consumers.length === 0 ? {} : { consumers };
+    },
+  };
 }

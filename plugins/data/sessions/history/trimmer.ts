@@ -32,8 +32,9 @@ export class Trimmer {
     history.term.primary.signal.addEventListener("abort", () => this.#timer[Symbol.dispose]());
   }
 
-  runSoon(): void {
-    this.#runIn(0);
+  start(): void {
+    this.#history.onGarbage = () => this.#runIn(0);
+    if (this.#history.exists) this.#runIn(0);
   }
 
   #runIn(delayMs: number): void {

@@ -6,11 +6,12 @@ import { backOff } from "../../../../core/kit/time.ts";
 import type { OpenShards } from "../../../shared/backup/shard_requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { type ConsumerStatus, historyFormat } from "../../../shared/shards/history_requests.ts";
-import { concurrentShards } from "../data/client.ts";
 import type { SessionType } from "../host/session_type.ts";
-import { declaredRetentionMs, type ShardHistory } from "./shard_history.ts";
+import type { ShardConsumers } from "./shard_consumers.ts";
+import { declaredRetentionMs } from "./shard_history.ts";
 import { mergeConsumers } from "./status.ts";
 
+const concurrentShards = 16;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
 /** The lag from which health names a consumer, in ms. */
 const maxLagMs = 5 * 60_000;
@@ -19,11 +20,11 @@ const maxLagMs = 5 * 60_000;
 export class TypeHistory implements Disposable {
   readonly type: SessionType;
   readonly #open: OpenShards;
-  readonly #ledShards: () => readonly ShardHistory[];
+  readonly #ledShards: () => readonly ShardConsumers[];
   readonly #stopped = new AbortController();
   #isWaiting: boolean;
 
-  constructor(type: SessionType, open: OpenShards, ledShards: () => readonly ShardHistory[]) {
+  constructor(type: SessionType, open: OpenShards, ledShards: () => readonly ShardConsumers[]) {
     this.type = type;
     this.#open = open;
     this.#ledShards = ledShards;
@@ -32,7 +33,7 @@ export class TypeHistory implements Disposable {
 
   /** The consumers, as the shards that this node leads see them. */
   get consumers(): ConsumerStatus[] {
-    return mergeConsumers(this.#ledShards().flatMap((it) => it.consumers.status()));
+    return mergeConsumers(this.#ledShards().flatMap((it) => it.status()));
   }
 
   /** Says that the history waits for an upgrade, or that a consumer is far behind. */

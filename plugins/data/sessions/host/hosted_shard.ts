@@ -11,7 +11,9 @@ import { CutRows } from "../../shard_store/cuts/cut_rows.ts";
 import { bulkBlockOf } from "../../shard_store/replication/bulk_entry.ts";
 import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
 import type { ShardCopy } from "../../shard_store/shard_copy.ts";
+import { ShardConsumers } from "../history/shard_consumers.ts";
 import { ShardHistory } from "../history/shard_history.ts";
+import { Trimmer } from "../history/trimmer.ts";
 import { type IndexDependencies, PrimaryIndexes } from "../indexes/primary_indexes.ts";
 import {
   ShardParticipant,
@@ -59,6 +61,7 @@ export interface Primary extends Pick<ShardDependencies, "type" | "isRunning"> {
   readonly repair: ShardRepair;
   readonly indexes: PrimaryIndexes;
   readonly history: ShardHistory;
+  readonly consumers: ShardConsumers;
 }
 
 /** A copy of a shard, which is a backup unless it has a `primary`. */
@@ -129,6 +132,8 @@ export class HostedShard implements ShardState {
     const outbox = new Outbox(type, term);
     const indexes = new PrimaryIndexes(type, term, this.#dependencies.indexes, () => participant);
     const history = new ShardHistory(type, term);
+    const consumers = new ShardConsumers(history);
+    new Trimmer(history).start();
     const calls = new Calls(type, term, subscriptions, counters, outbox, indexes.admission);
     const participant: ShardParticipant = new ShardParticipant({
       ...this.#dependencies,
@@ -161,7 +166,7 @@ export class HostedShard implements ShardState {
       indexes,
     };
     const repair = new ShardRepair({ type, ...parts }, definition?.repair);
-    const primary = this.primary = { type, isRunning, repair, history, ...parts };
+    const primary = this.primary = { type, isRunning, repair, history, consumers, ...parts };
     log.signal.addEventListener("abort", () => {
       if (this.primary === primary) this.primary = undefined;
     }, { once: true });

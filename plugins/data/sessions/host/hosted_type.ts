@@ -116,7 +116,7 @@ export class HostedType implements AsyncDisposable {
     this.history = new TypeHistory(
       type,
       node.openShards,
-      () => this.#shards.flatMap((it) => it?.primary?.history ?? []),
+      () => this.#shards.flatMap((it) => it?.primary?.consumers ?? []),
     );
     this.#dependencies = {
       type,

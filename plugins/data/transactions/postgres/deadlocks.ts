@@ -11,7 +11,7 @@ import type { BranchContext } from "../../../../core/contracts/transactions.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../../core/kernel/host.ts";
 import type { Attempt } from "../attempt.ts";
-import type { Result } from "./connections.ts";
+import type { Result } from "../../../shared/postgres/connections.ts";
 
 /** A branch's context. One that no coordinator has created lacks the further members. */
 export type Context =

@@ -2,15 +2,13 @@
 import type { Participant } from "../../../../core/contracts/transactions.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
 import { createHost } from "../../../../core/kernel/real_host.ts";
 import { oneOf, option, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
 import { workLost } from "../failover.ts";
 import { type Database, literal, PostgresBranch, type PostgresTransaction } from "./branch.ts";
-import type { PgPool, Pool, PostgresJsClient } from "./connections.ts";
+import type { PgPool, PostgresJsClient } from "../../../shared/postgres/connections.ts";
 import { WoundWait } from "./deadlocks.ts";
-import { pgPool } from "./pg_pool.ts";
-import { postgresJsPool } from "./postgres_js_pool.ts";
+import { poolOf } from "../../../shared/postgres/drivers.ts";
 import { Receipts } from "./receipts.ts";
 
 /** Options of {@linkcode postgresParticipant}. */
@@ -46,7 +44,7 @@ export function postgresParticipant(
   validateStrictly("postgresParticipant", options, optionRules);
   // The drivers do real I/O, so their timeouts need real time.
   const host = createHost();
-  const pool = poolOf(client, host);
+  const pool = poolOf("postgresParticipant", client, host);
   const receipts = new Receipts(pool);
   const database: Database = {
     name,
@@ -70,22 +68,6 @@ export function postgresParticipant(
     },
     hasCommitted: (xid, receipt) => receipts.hasCommitted(xid, receipt),
   };
-}
-
-/** Wraps a driver's client. @throws `invalid_argument` if it is not a pool of either driver. */
-function poolOf(client: PgPool | PostgresJsClient, host: Host): Pool {
-  const members: Partial<PgPool & PostgresJsClient> = client ?? {};
-  if (typeof members.unsafe === "function" && typeof members.begin === "function") {
-    return postgresJsPool(client as PostgresJsClient, host);
-  }
-  if (typeof members.connect === "function" && typeof members.totalCount === "number") {
-    return pgPool(client as PgPool, host);
-  }
-  throw new MycnetError(
-    "invalid_argument",
-    "postgresParticipant: the client must be a Pool of `pg`, or a client of `postgres`",
-    { remedy: "Pass new pg.Pool(...) or postgres(...). A single pg.Client is not enough." },
-  );
 }
 
 /** Ends prepared work. If the server does not have it, asks what became of its transaction. */

@@ -7,8 +7,8 @@ import { badge, card, h, loaded, plural, since } from "./ui.js";
 const refreshMs = 5000;
 /** The most queues or workflows that get a row of one kind. */
 const maxRows = 5;
-const titles = { queues: "Jobs", workflows: "Runs", backups: "Backup" };
-const pages = { queues: "#/queues", workflows: "#/workflows", backups: "#/coordination" };
+const titles = { queues: "Jobs", workflows: "Runs", backups: "Backup", sessions: "Feeds" };
+const pages = { queues: "#/queues", workflows: "#/workflows", backups: "#/coordination", sessions: "#/sessions" };
 
 /**
  * @param {keyof typeof titles} part
@@ -72,6 +72,16 @@ function backupRow({ lastBackup }) {
 }
 
 /** @param {ApplicationStatus} status */
+function feedRows({ consumers = [] }) {
+  const rows = consumers.map(({ type, name, state, lagMs, failure }) => {
+    const tone = failure || state === "outdated" ? "unhealthy" : "info";
+    const detail = failure ?? `is ${state}, ${since(clusterNow().at - lagMs)} behind`;
+    return row("sessions", tone, `${name} of ${type}`, detail);
+  });
+  return capped("sessions", rows);
+}
+
+/** @param {ApplicationStatus} status */
 function unknownRows({ unavailable }) {
   return [...Map.groupBy(unavailable, (it) => it.part)].map(([part, all]) => {
     const rows = all.map(({ name, reason }) =>
@@ -84,7 +94,7 @@ function unknownRows({ unavailable }) {
 export function application() {
   const status = read("GET /api/v1/cluster/application", {}, refreshMs);
   return loaded(status, (it) => {
-    const rows = [jobRows(it), runRows(it), backupRow(it), unknownRows(it)].flat(2).filter(Boolean);
+    const rows = [jobRows(it), runRows(it), feedRows(it), backupRow(it), unknownRows(it)].flat(2).filter(Boolean);
     return rows.length > 0 && card("Application", h(".findings", rows));
   });
 }

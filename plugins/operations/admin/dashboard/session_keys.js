@@ -18,11 +18,47 @@ import {
 
 const pageKeys = "50";
 const shownEvents = 10;
+const shownFields = 5;
 /** Each read is audited, and a search for timers reads all sessions. */
 const refreshMs = 30_000;
 
 /** @param {unknown} value */
 export const brief = (value) => h("span.mono.wrap", JSON.stringify(value)?.slice(0, 500));
+
+/** The latest changes of a session, if its type keeps any. @param {string} type @param {string} key */
+function historyTable(type, key) {
+  const params = { type };
+  const { value: status } = read("GET /api/v1/sessions/:type/history", { params }, refreshMs);
+  if (!status?.retentionMs) return false;
+  const page = read("GET /api/v1/sessions/:type/session/history", { params, query: { key } }, refreshMs);
+  /** @param {unknown} value */
+  const shown = (value) => value === undefined ? "none" : brief(value);
+  return loaded(page, ({ entries }) =>
+    table(entries, {
+      Changed: (it) => it.time,
+      Cause: ({ cause: { kind, name, by, id } }) =>
+        h("span.wrap", [kind, name, by && `by ${by}`, id && `(id ${id})`].filter(Boolean).join(" ")),
+      Fields: (it) => it.erases ? "The earlier history was erased." : it.fields.map(({ path, before, after }) =>
+        h("div.wrap", [`${path || "state"}: `, shown(before), " → ", shown(after)])),
+    }, "No change is recorded."));
+}
+
+/** A column for each of the first fields of some states. @param {readonly { state?: unknown }[]} sessions */
+function stateColumns(sessions) {
+  /** @param {{ state?: unknown }} session @returns {Map<string, unknown>} */
+  const fieldsOf = ({ state }) => {
+    const isRecord = typeof state === "object" && state !== null && !Array.isArray(state);
+    if (!isRecord) return new Map([["state", state]]);
+    return new Map(Object.entries(state).map(([name, value]) => [`.${name}`, value]));
+  };
+  /** @param {string} name @returns {(session: { state?: unknown }) => ReturnType<typeof h>} */
+  const cellOf = (name) => (session) => {
+    const value = fieldsOf(session).get(name);
+    return h("span.mono.wrap", JSON.stringify(Object(value).$date ?? value)?.slice(0, 60));
+  };
+  const names = new Set(sessions.flatMap((it) => [...fieldsOf(it).keys()]));
+  return Object.fromEntries([...names].slice(0, shownFields).map((it) => [it, cellOf(it)]));
+}
 
 /** @param {string} type @param {string} key @param {string} selection Its name in the URL. */
 export function sessionCard(type, key, selection = "key") {
@@ -55,7 +91,7 @@ export function sessionCard(type, key, selection = "key") {
   };
   return card(
     "Session",
-    [h("p.mono.wrap.key", displayName(key)), body],
+    [h("p.mono.wrap.key", displayName(key)), body, historyTable(type, key)],
     h("button.danger", { onClick: remove }, "Delete"),
     h("button", { onClick: () => choose(selection, "") }, "Close"),
   );
@@ -69,13 +105,14 @@ export function sessionKeys(type) {
   const listing = JSON.stringify(["sessions", type, prefix, timers]);
   const page = read("GET /api/v1/sessions/:type/keys", {
     params: { type },
-    query: { prefix, timers: timers || undefined, after, limit: pageKeys },
+    query: { prefix, timers: timers || undefined, after, limit: pageKeys, states: true },
   }, refreshMs);
   const { value: size } = read("GET /api/v1/sessions/:type/size", { params: { type } }, refreshMs);
   const keys = loaded(page, ({ sessions }) =>
     table(sessions, {
       Key: ({ key }) =>
         h("button.link.mono.wrap", { onClick: () => choose("key", key) }, displayName(key)),
+      ...selected === "" && stateColumns(sessions),
       "#Size": (it) => bytes(it.bytes),
       "Last change": (it) => it.changedAt,
       "#Timers": (it) => it.timers.length,

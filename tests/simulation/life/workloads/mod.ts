@@ -2,6 +2,7 @@
 export * from "./authorize.ts";
 export * from "./cron.ts";
 export * from "./disk_sessions.ts";
+export * from "./history.ts";
 export * from "./indexes.ts";
 export * from "./jobs.ts";
 export * from "./locks.ts";

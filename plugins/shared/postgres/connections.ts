@@ -1,6 +1,6 @@
 /** One interface over the `pg` and `postgres` drivers, neither of which is imported. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 
 /** The result of a statement. */
 export interface PostgresResult<Row> {

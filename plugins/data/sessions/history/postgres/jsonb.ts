@@ -1,0 +1,25 @@
+/** Converts keys and states to what PostgreSQL stores. Its text has no U+0000 and no lone surrogate. */
+
+/** Each escape of a JSON text. The group is one that `jsonb` refuses. */
+const escapes = /\\(?:(u0000|ud[89a-f][\da-f]{2})|.)/g;
+
+/** Returns a key as `text`. Different keys stay different. */
+export function keyText(key: string): string {
+  return key.replaceAll("\ufffd", "\ufffd\ufffd").replaceAll("\0", "\ufffd0");
+}
+
+/** Returns a value as the input of `jsonb`, in forms that SQL can cast. */
+export function jsonbText(value: unknown): string {
+  return JSON.stringify(value, toPlain).replace(
+    escapes,
+    (escape, refused) => refused ? "\ufffd" : escape,
+  );
+}
+
+function toPlain(_name: string, value: unknown): unknown {
+  if (typeof value === "bigint") return String(value);
+  if (typeof value === "number") return Number.isFinite(value) ? value : String(value);
+  if (value instanceof Uint8Array) return value.toBase64();
+  if (value instanceof Map || value instanceof Set) return [...value];
+  return value;
+}

@@ -1,0 +1,117 @@
+// The mirror of a session type in a real PostgreSQL, through both drivers.
+import assert from "node:assert/strict";
+import { isDeepStrictEqual } from "node:util";
+import pg from "pg";
+import postgres from "postgres";
+import { z } from "zod";
+import { defineSession } from "../../../mod.ts";
+import { mirrorToPostgres } from "../../../postgres.ts";
+import { waitFor } from "../../harness/wait.ts";
+import { postgresTest } from "../transactions/postgres_fixture.ts";
+
+const item = defineSession("item", {
+  version: 1,
+  shards: 3,
+  history: "1h",
+  state: z.unknown(),
+  methods: {
+    put: { input: z.unknown(), output: z.void() },
+    remove: { input: z.void(), output: z.void() },
+  },
+});
+
+function clientsOf({ server, stack }) {
+  const pool = new pg.Pool({ connectionString: server.url("one") });
+  pool.on("error", () => {});
+  stack.defer(() => pool.end());
+  const sql = postgres(server.url("two"), { backoff: () => 0.05 });
+  stack.defer(() => sql.end());
+  return { one: pool, two: sql };
+}
+
+const rowsOf = async ({ admin }, database) =>
+  Object.fromEntries(
+    (await admin("SELECT key, state FROM item", database)).map((it) => [it.key, it.state]),
+  );
+
+postgresTest(
+  "a mirror equals a listing after a restart, a lost table and lost writes",
+  async (fixture) => {
+    const { server, stack, nodes, admin } = fixture;
+    const [node] = nodes;
+    const clients = clientsOf(fixture);
+    await node.host(item, {
+      create: () => 0,
+      put: (state, context) => void (context.state = state),
+      remove: (_, context) => context.delete(),
+    }).whenReady();
+    const change = async (round) => {
+      for (let at = 0; at < 10; at++) await node.session(item, `k${5 * round + at}`).put({ round });
+      await node.session(item, `k${5 * round}`).remove();
+    };
+    const untilEqual = async (what) => {
+      const listed = Object.fromEntries(
+        await Array.fromAsync(node.sessions(item).list(), (it) => [it.key, it.state]),
+      );
+      for (const name of Object.keys(clients)) {
+        await waitFor(
+          `${name} after ${what}`,
+          async () => isDeepStrictEqual(await rowsOf(fixture, name).catch(() => {}), listed),
+        );
+      }
+    };
+    await change(0);
+    for (const [name, client] of Object.entries(clients)) {
+      for (const it of nodes) {
+        stack.use(mirrorToPostgres(it, item, client, { name }));
+      }
+    }
+    await untilEqual("the start");
+    await Promise.all([change(1), server.restart()]);
+    await untilEqual("a restart");
+    await admin("DROP TABLE item", "one");
+    await admin("TRUNCATE item", "two");
+    await change(2);
+    await untilEqual("the loss of its table");
+    await server.createStandby();
+    await change(3);
+    await untilEqual("more changes");
+    await server.failOver();
+    await change(4);
+    await untilEqual("a failover");
+  },
+);
+
+postgresTest(
+  "a mirror stores any text, and ignores repeats and former writers",
+  async (fixture) => {
+    for (const [database, client] of Object.entries(clientsOf(fixture))) {
+      let handle;
+      mirrorToPostgres({ follow: (_type, _name, handler) => handle = handler }, item, client);
+      const context = { listing: "l", isFromStart: true, signal: new AbortController().signal };
+      const write = (key, state, position, epoch = 2) =>
+        handle([{ key, state, position, shard: 0, time: new Date() }], { ...context, epoch });
+      const text = `'); DROP TABLE item; -- \\u0000 "$1" 😀`;
+      await write(text, {
+        text,
+        "\0": "a\0\ud800",
+        more: [new Date(0), 1n, NaN, Uint8Array.of(1), new Set([1])],
+      }, 1);
+      await write("\0", null, 2);
+      await write("\ufffd0", 1, 3);
+      await write("gone", 1, 4);
+      await write("gone", undefined, 5);
+      await write("gone", 1, 4, 3);
+      await assert.rejects(write("late", 1, 6), /belongs to a later consumer/);
+      assert.deepEqual(await rowsOf(fixture, database), {
+        [text]: {
+          text,
+          "\ufffd": "a\ufffd\ufffd",
+          more: ["1970-01-01T00:00:00.000Z", "1", "NaN", "AQ==", [1]],
+        },
+        "\ufffd0": null,
+        "\ufffd\ufffd0": 1,
+      });
+    }
+  },
+);

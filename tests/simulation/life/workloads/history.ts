@@ -1,0 +1,62 @@
+/** A type with a history. A consumer's copy must equal its listing, and skip no change. */
+import { z } from "zod";
+import { defineSession } from "../../../../mod.ts";
+import type { Life } from "../life.ts";
+import type { Workload } from "../workload.ts";
+
+const tally = defineSession("tally", {
+  version: 1,
+  shards: 2,
+  history: "1d",
+  state: z.int(),
+  methods: { step: { input: z.void(), output: z.void() } },
+});
+const keys = [..."abcdef"];
+
+export function history({ sim }: Life): Workload {
+  const copy = new Map<string, { state: number | undefined; listing: string; position: number }>();
+  let lastEpoch = 0;
+  const isFenced = (epoch) => {
+    lastEpoch = Math.max(lastEpoch, epoch);
+    return epoch < lastEpoch;
+  };
+  const apply = (changes, { listing, epoch }) => {
+    if (isFenced(epoch)) throw new Error("a later consumer has written");
+    for (const { key, state, position, cause } of changes) {
+      const known = copy.get(key)?.listing === listing ? copy.get(key) : undefined;
+      if (known && position <= known.position) continue;
+      if (known && cause?.kind === "call" && (state ?? 0) !== ((known.state ?? 0) + 1) % 5) {
+        sim.fail(`the feed took ${key} from ${known.state} to ${state}`);
+      }
+      copy.set(key, { state, listing, position });
+    }
+  };
+  const onListed = ({ listing, epoch }) => {
+    apply([], { listing, epoch });
+    for (const [key, row] of copy) if (row.listing !== listing) copy.delete(key);
+  };
+  return {
+    host(node) {
+      node.host(tally, {
+        create: () => 0,
+        step(_, context) {
+          context.state++;
+          if (context.state === 5) context.delete();
+        },
+      });
+      node.follow(tally, "copy", apply, { onListed });
+    },
+    async request(node, id) {
+      await node.session(tally, sim.random.pick(keys)).step(undefined, {
+        metadata: { "request.id": id },
+      });
+    },
+    async check(node) {
+      const listed = new Map(
+        await Array.fromAsync(node.sessions(tally).list(), (it) => [it.key, it.state]),
+      );
+      return keys.filter((key) => listed.get(key) !== copy.get(key)?.state)
+        .map((key) => `${key} is ${listed.get(key)}, but ${copy.get(key)?.state} in the copy`);
+    },
+  };
+}
