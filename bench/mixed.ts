@@ -87,7 +87,7 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
   for (const [workload, counts] of Object.entries(callersOf)) {
     // The first also outlasts the flushes and merges of the fill.
-    await ratesOf(clients, workload, rows.length === 0 ? 8 : 2, warmUp);
+    await ratesOf(clients, workload, rows.length === 0 ? 8 : 3, warmUp);
     for (const callers of counts) {
       const rates = await ratesOf(clients, workload, rounds, {
         inFlight: callers,

@@ -7,7 +7,11 @@ import { nodeControl, settings } from "../../../core/contracts/node.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { services } from "../../../core/contracts/services.ts";
-import { type SessionCollection, type Sessions, sessions } from "../../../core/contracts/sessions.ts";
+import {
+  type SessionCollection,
+  type Sessions,
+  sessions,
+} from "../../../core/contracts/sessions.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
@@ -87,7 +91,12 @@ const plugin: Plugin<Sessions> = definePlugin({
     );
     const reading = await deferOnClient(scope, identity.self, readingModule, (it) => it);
     const indexes = new IndexClient({ reading, host, log, open, admission, signal });
-const histories = await deferOnClient(scope, identity.self, historyModule, (it) => it.startHistoryClient(scope, open));
+    const histories = await deferOnClient(
+      scope,
+      identity.self,
+      historyModule,
+      (it) => it.startHistoryClient(scope, open),
+    );
     contribute(sessionShards, open);
     contribute(
       engineHosts,

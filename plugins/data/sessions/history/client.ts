@@ -1,4 +1,4 @@
-/** A program's use of histories. A node loads it on first use. */
+/** A program's use of histories. */
 import type {
   RevertOptions,
   SessionHistory,
@@ -7,13 +7,14 @@ import type {
 import type {
   SessionDefinition,
   SessionQueryOptions,
+  Sessions,
 } from "../../../../core/contracts/sessions.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
-import type { HistoryClient, SessionsScope } from "../plugin.ts";
+import type { SessionsScope } from "../plugin.ts";
 import { Follower } from "./follower.ts";
 import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";
@@ -25,7 +26,10 @@ const undoRules = { ...queryRules, dryRun: option.boolean, onProgress: option.fu
 const revertRules = { ...queryRules, before: option.boolean };
 
 /** Starts the client. */
-export function startHistoryClient(scope: SessionsScope, openAny: OpenClient): HistoryClient {
+export function startHistoryClient(
+  scope: SessionsScope,
+  openAny: OpenClient,
+): Required<Pick<Sessions, "historyOf" | "follow">> {
   const open = historyOpener(scope.needs.log, openAny);
   const follower = new Follower(scope, open);
   return {

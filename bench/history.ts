@@ -1,0 +1,90 @@
+/**
+ * The cost of a history, and the speed of its consumers.
+ *
+ *     deno run -A bench/history.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
+ *
+ * Two clusters of three hosts, one with a history, take random updates of 200-byte sessions from 256
+ * callers in turns. A consumer then reads those changes. Live memory is the heap and the buffers after
+ * a collection, and is compared with a tenth of `--size`. The mirror's delay is polled in PostgreSQL.
+ */
+import { freePorts } from "../tests/harness/ports.ts";
+import { startOurs } from "./coordination.ts";
+import type { Round } from "./lib/load.ts";
+import type { Memory } from "./lib/memory.ts";
+import type { BenchOptions } from "./lib/options.ts";
+import type { Program } from "./lib/program.ts";
+import type { Report } from "./lib/report.ts";
+import { alternate, median } from "./lib/rounds.ts";
+import { runBenches } from "./lib/run.ts";
+import { startPeer } from "./sessions.ts";
+
+type Row = Report["rows"][number];
+
+const mebibyte = 1024 * 1024;
+
+function rowOf(measurement: string, mycnet: number, baseline: number): Row {
+  return { measurement, mycnet, baseline, times: mycnet / baseline };
+}
+
+async function fill(client: Program, size: number): Promise<void> {
+  for (let sessions = 0; sessions < size;) sessions = await client.ask<number>("fill", size);
+}
+
+async function heldBytes(hosts: readonly Program[]): Promise<number> {
+  return median(await Promise.all(hosts.map(async (it) => (await it.ask<Memory>("memory")).held)));
+}
+
+/** Measures at a tenth of the size, and then at all of it. */
+export async function benchHistory(options: BenchOptions): Promise<Report> {
+  await using stack = new AsyncDisposableStack();
+  const program = new URL("./programs/history.ts", import.meta.url);
+  const { client: plain } = await startOurs(stack, program, { hasHistory: false });
+  const { client, voters } = await startOurs(stack, program, { hasHistory: true });
+  const load = { what: "update", inFlight: 256, ms: 1000 * options.seconds };
+  const rateOf = (it: Program) => async (): Promise<number> =>
+    (await it.ask<Round>("load", load)).perSecond;
+  const rows: Row[] = [];
+  const memories: { host: number; consumer: number }[] = [];
+  for (const size of [Math.ceil(options.size / 10), options.size]) {
+    await fill(client, size);
+    await client.ask("consume");
+    await fill(plain, size);
+    const rates = await alternate(options.rounds, { kept: rateOf(client), plain: rateOf(plain) });
+    const read = await client.ask<{ perSecond: number; heldBytes: number }>("consume");
+    memories.push({
+      host: await heldBytes(voters) / mebibyte,
+      consumer: read.heldBytes / mebibyte,
+    });
+    rows.push(
+      rowOf(
+        `updates/s of ${size} sessions, to those without history`,
+        median(rates.kept),
+        median(rates.plain),
+      ),
+      rowOf(
+        "a consumer's changes/s, to the best round without history",
+        read.perSecond,
+        Math.max(...rates.plain),
+      ),
+    );
+  }
+  for (const role of ["host", "consumer"] as const) {
+    rows.push(
+      rowOf(`a ${role}'s live MiB, to the smaller size`, memories[1][role], memories[0][role]),
+    );
+  }
+  const ports = freePorts(2);
+  if (await startPeer(stack, "postgres", options, { ports, sharedBuffers: "256MB" })) {
+    const { mirrorMs, updateMs } = await client.ask<{ mirrorMs: number; updateMs: number }>(
+      "mirror",
+      ports[0],
+    );
+    rows.push(
+      rowOf("median ms from an answer to its row in PostgreSQL, to one update", mirrorMs, updateMs),
+    );
+  }
+  const columns = Object.keys(rows[0]).map((key) => ({ key, title: key }));
+  return { bench: "history", what: "a history and its consumers on three hosts", columns, rows };
+}
+
+if (import.meta.main) await runBenches([benchHistory]);

@@ -1,0 +1,97 @@
+/** A host or the client of bench/history.ts. */
+import { setTimeout } from "node:timers/promises";
+import postgres from "postgres";
+import { z } from "zod";
+import { defineSession } from "../../mod.ts";
+import { mirrorToPostgres } from "../../postgres.ts";
+import { forEachConcurrently } from "../../core/kit/concurrency.ts";
+import { load, type LoadOptions, type Start } from "../lib/load.ts";
+import { memory } from "../lib/memory.ts";
+import { programArgument, serveCommands } from "../lib/program.ts";
+import { median } from "../lib/rounds.ts";
+import { settled, startNode } from "./sessions.ts";
+
+const { hasHistory } = programArgument<{ hasHistory: boolean }>();
+const item = defineSession("item", {
+  version: 1,
+  ...hasHistory && { history: "1d" },
+  state: z.object({ count: z.int(), text: z.string() }),
+  methods: { add: { input: z.void(), output: z.int(), timeout: "2m" } },
+});
+const text = "x".repeat(180);
+const policy = { allow: [{ nodes: ["client"], read: ["sessions"] }] };
+
+await using node = await startNode({ policy });
+if (node.self.type === "sclerotia") {
+  node.host(item, { create: () => ({ count: 0, text }), add: (_, { state }) => ++state.count });
+}
+
+let sessions = 0;
+let backlog = 0;
+const add = (at: number): Promise<number> => node.session(item, `k${at}`).add();
+const update: Start = (done) => {
+  backlog++;
+  void add(Math.floor(Math.random() * sessions)).then(done);
+};
+
+/** Creates some more sessions, and returns their total. */
+async function fill(wanted: unknown): Promise<number> {
+  const length = Math.min(50_000, Number(wanted) - sessions);
+  await forEachConcurrently(Array.from({ length }), 512, async () => void await add(sessions++));
+  backlog += length;
+  return sessions;
+}
+
+/** Consumes all changes since the last call. Returns their rate, and this process's memory halfway. */
+async function consume(): Promise<{ perSecond: number; heldBytes: number }> {
+  const done = Promise.withResolvers<void>();
+  const total = backlog;
+  const startMs = performance.now();
+  let heldBytes = 0;
+  await using _consumer = node.follow(item, "bench", (changes) => {
+    backlog -= changes.length;
+    if (backlog <= total / 2) heldBytes ||= memory().held;
+    if (backlog <= 0) done.resolve();
+  });
+  await done.promise;
+  return { perSecond: 1000 * total / (performance.now() - startMs), heldBytes };
+}
+
+/** Returns the median times of an update, and from its answer until PostgreSQL shows it. */
+async function mirror(port: unknown): Promise<{ updateMs: number; mirrorMs: number }> {
+  await using stack = new AsyncDisposableStack();
+  const sql = postgres({
+    host: "127.0.0.1",
+    port: Number(port),
+    user: "bench",
+    database: "postgres",
+  });
+  stack.defer(() => sql.end());
+  stack.use(mirrorToPostgres(node, item, sql));
+  const rowsOf = (query: string): Promise<number> =>
+    sql.unsafe(query).then((it) => it.length, () => 0);
+  while (await rowsOf(`SELECT FROM item OFFSET ${sessions - 1}`) === 0) await setTimeout(2000);
+  const updates: number[] = [];
+  const delays: number[] = [];
+  for (let at = 0; at < 300; at++) {
+    const startMs = performance.now();
+    backlog++;
+    const count = await add(at);
+    const answeredMs = performance.now();
+    const query = `SELECT FROM item WHERE key = 'k${at}' AND state->>'count' = '${count}'`;
+    while (await rowsOf(query) === 0) await setTimeout(1);
+    updates.push(answeredMs - startMs);
+    delays.push(performance.now() - answeredMs);
+    await setTimeout(10);
+  }
+  return { updateMs: median(updates), mirrorMs: median(delays) };
+}
+
+await serveCommands("", {
+  fill,
+  consume,
+  mirror,
+  memory,
+  settled: () => settled(node, 1),
+  load: (options) => load({ update }, options as LoadOptions),
+});
