@@ -70,6 +70,12 @@ export type {
   UndoReport,
 } from "./core/contracts/session_history.ts";
 export type {
+  SessionBulk,
+  SessionBulkOptions,
+  SessionBulkReport,
+  SessionSelection,
+} from "./core/contracts/session_bulk.ts";
+export type {
   IndexConditions,
   IndexDefinition,
   IndexRange,

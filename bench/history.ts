@@ -1,5 +1,5 @@
 /**
- * The cost of a history, and the speed of its consumers.
+ * The cost of a history, and the speed of consumers and of bulk operations, which run on a host.
  *
  *     deno run -A bench/history.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
  *
@@ -20,14 +20,12 @@ import { startPeer } from "./sessions.ts";
 
 type Row = Report["rows"][number];
 
+type Pass = { perSecond: number; heldBytes: number };
+
 const mebibyte = 1024 * 1024;
 
 function rowOf(measurement: string, mycnet: number, baseline: number): Row {
   return { measurement, mycnet, baseline, times: mycnet / baseline };
-}
-
-async function fill(client: Program, size: number): Promise<void> {
-  for (let sessions = 0; sessions < size;) sessions = await client.ask<number>("fill", size);
 }
 
 async function heldBytes(hosts: readonly Program[]): Promise<number> {
@@ -38,22 +36,28 @@ async function heldBytes(hosts: readonly Program[]): Promise<number> {
 export async function benchHistory(options: BenchOptions): Promise<Report> {
   await using stack = new AsyncDisposableStack();
   const program = new URL("./programs/history.ts", import.meta.url);
-  const { client: plain } = await startOurs(stack, program, { hasHistory: false });
+  const { client: plain, voters: [plainHost] } = await startOurs(stack, program, {
+    hasHistory: false,
+  });
   const { client, voters } = await startOurs(stack, program, { hasHistory: true });
   const load = { what: "update", inFlight: 256, ms: 1000 * options.seconds };
   const rateOf = (it: Program) => async (): Promise<number> =>
     (await it.ask<Round>("load", load)).perSecond;
   const rows: Row[] = [];
-  const memories: { host: number; consumer: number }[] = [];
+  const memories: Record<string, number>[] = [];
   for (const size of [Math.ceil(options.size / 10), options.size]) {
-    await fill(client, size);
+    await voters[0].ask("bulk", { what: "import", size });
+    for (const it of [client, plain]) await it.ask("use", size);
     await client.ask("consume");
-    await fill(plain, size);
+    const imported = await plainHost.ask<Pass>("bulk", { what: "import", size });
+    const updated = await plainHost.ask<Pass>("bulk", { what: "update", size });
     const rates = await alternate(options.rounds, { kept: rateOf(client), plain: rateOf(plain) });
-    const read = await client.ask<{ perSecond: number; heldBytes: number }>("consume");
+    const read = await client.ask<Pass>("consume");
     memories.push({
-      host: await heldBytes(voters) / mebibyte,
-      consumer: read.heldBytes / mebibyte,
+      "a host with history": await heldBytes(voters),
+      "a consumer": read.heldBytes,
+      "an import": imported.heldBytes,
+      "a bulk update": updated.heldBytes,
     });
     rows.push(
       rowOf(
@@ -66,11 +70,21 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
         read.perSecond,
         Math.max(...rates.plain),
       ),
+      rowOf(
+        "imported sessions/s, to updates without history",
+        imported.perSecond,
+        median(rates.plain),
+      ),
+      rowOf("bulk updates/s, to updates without history", updated.perSecond, median(rates.plain)),
     );
   }
-  for (const role of ["host", "consumer"] as const) {
+  for (const [role, bytes] of Object.entries(memories[1])) {
     rows.push(
-      rowOf(`a ${role}'s live MiB, to the smaller size`, memories[1][role], memories[0][role]),
+      rowOf(
+        `live MiB of ${role}, to the smaller size`,
+        bytes / mebibyte,
+        memories[0][role] / mebibyte,
+      ),
     );
   }
   const ports = freePorts(2);

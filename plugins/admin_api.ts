@@ -14,6 +14,7 @@ import type { routingRoutes } from "./communication/services/rules/admin_routes.
 import type { backupRoutes } from "./data/backups/routes.ts";
 import type { queueRoutes } from "./data/queues/routes.ts";
 import type { logRoutes } from "./data/replication_log/reports.ts";
+import type { sessionBulkRoutes } from "./data/sessions/bulk/routes.ts";
 import type { lossRoutes } from "./data/sessions/data/losses.ts";
 import type { dataRoutes } from "./data/sessions/data_access.ts";
 import type { dropRoutes } from "./data/sessions/drop.ts";
@@ -68,6 +69,7 @@ type PluginRoute =
     | typeof memoryRoutes
     | typeof historyRoutes
     | typeof migrationRoutes
+    | typeof sessionBulkRoutes
     | typeof pageRoutes
     | typeof partitionRoutes
     | typeof queueRoutes

@@ -62,7 +62,7 @@ export class Program<R = unknown> implements AsyncDisposable {
     [program, ...args]: readonly string[],
     options: ChildOptions = {},
   ): Promise<Program<R>> {
-    const child = new Child(program, args, { patienceMs: 120_000, ...options });
+    const child = new Child(program, args, { patienceMs: 600_000, ...options });
     try {
       const ready = await child.json("that it is ready", (it) => "ready" in it ? it : undefined);
       return new Program(child, ready.ready as R);

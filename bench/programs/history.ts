@@ -4,7 +4,6 @@ import postgres from "postgres";
 import { z } from "zod";
 import { defineSession } from "../../mod.ts";
 import { mirrorToPostgres } from "../../postgres.ts";
-import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { memory } from "../lib/memory.ts";
 import { programArgument, serveCommands } from "../lib/program.ts";
@@ -26,20 +25,20 @@ if (node.self.type === "sclerotia") {
   node.host(item, { create: () => ({ count: 0, text }), add: (_, { state }) => ++state.count });
 }
 
+let totalSessions = 0;
 let sessions = 0;
 let backlog = 0;
-const add = (at: number): Promise<number> => node.session(item, `k${at}`).add();
+const add = (at: number): Promise<number> => node.session(item, `${sessions}/${at}`).add();
 const update: Start = (done) => {
   backlog++;
   void add(Math.floor(Math.random() * sessions)).then(done);
 };
 
-/** Creates some more sessions, and returns their total. */
-async function fill(wanted: unknown): Promise<number> {
-  const length = Math.min(50_000, Number(wanted) - sessions);
-  await forEachConcurrently(Array.from({ length }), 512, async () => void await add(sessions++));
-  backlog += length;
-  return sessions;
+/** Has the updates go to the sessions of the last import. */
+function use(size: unknown): void {
+  sessions = Number(size);
+  totalSessions += sessions;
+  backlog += sessions;
 }
 
 /** Consumes all changes since the last call. Returns their rate, and this process's memory halfway. */
@@ -70,7 +69,7 @@ async function mirror(port: unknown): Promise<{ updateMs: number; mirrorMs: numb
   stack.use(mirrorToPostgres(node, item, sql));
   const rowsOf = (query: string): Promise<number> =>
     sql.unsafe(query).then((it) => it.length, () => 0);
-  while (await rowsOf(`SELECT FROM item OFFSET ${sessions - 1}`) === 0) await setTimeout(2000);
+  while (await rowsOf(`SELECT FROM item OFFSET ${totalSessions - 1}`) === 0) await setTimeout(2000);
   const updates: number[] = [];
   const delays: number[] = [];
   for (let at = 0; at < 300; at++) {
@@ -78,7 +77,8 @@ async function mirror(port: unknown): Promise<{ updateMs: number; mirrorMs: numb
     backlog++;
     const count = await add(at);
     const answeredMs = performance.now();
-    const query = `SELECT FROM item WHERE key = 'k${at}' AND state->>'count' = '${count}'`;
+    const query =
+      `SELECT FROM item WHERE key = '${sessions}/${at}' AND state->>'count' = '${count}'`;
     while (await rowsOf(query) === 0) await setTimeout(1);
     updates.push(answeredMs - startMs);
     delays.push(performance.now() - answeredMs);
@@ -87,8 +87,27 @@ async function mirror(port: unknown): Promise<{ updateMs: number; mirrorMs: numb
   return { updateMs: median(updates), mirrorMs: median(delays) };
 }
 
+/** Imports or updates the sessions with a prefix. Returns their rate, and the memory halfway. */
+async function bulk(argument: unknown): Promise<{ perSecond: number; heldBytes: number }> {
+  const { what, size } = argument as { what: "import" | "update"; size: number };
+  const prefix = `${size}/`;
+  const startMs = performance.now();
+  let heldBytes = 0;
+  const onProgress = ({ changed }: { changed: number }): void => {
+    if (changed >= size / 2) heldBytes ||= memory().held;
+  };
+  function* rows(): Generator<{ key: string; state: { count: number; text: string } }> {
+    for (let at = 0; at < size; at++) yield { key: prefix + at, state: { count: 0, text } };
+  }
+  const { changed } = what === "import"
+    ? await node.sessions(item).importMany(rows(), { onProgress })
+    : await node.sessions(item).updateMany({ prefix }, (state) => state.count++, { onProgress });
+  return { perSecond: 1000 * changed / (performance.now() - startMs), heldBytes };
+}
+
 await serveCommands("", {
-  fill,
+  bulk,
+  use,
   consume,
   mirror,
   memory,

@@ -8,6 +8,7 @@ import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { Leadership } from "./locks.ts";
 import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
+import type { SessionBulk } from "./session_bulk.ts";
 import type { Consumer, SessionHistory } from "./session_history.ts";
 import type { SessionQueryOptions } from "./session_queries.ts";
 import type { RunSender, WorkflowDefinition } from "./workflow_definitions.ts";
@@ -322,11 +323,11 @@ export interface IndexedSessions<State = unknown, Indexes extends SessionIndexes
 export type SessionPartition<State = unknown, Indexes extends SessionIndexes = SessionIndexes> =
   Pick<IndexedSessions<State, Indexes>, "list" | "count" | "index">;
 
-/** All sessions of one type, with its indexes, partitions and history. */
+/** All sessions of one type, with its indexes, partitions, history and bulk operations. */
 export interface PartitionedSessions<
   State = unknown,
   Indexes extends SessionIndexes = SessionIndexes,
-> extends IndexedSessions<State, Indexes>, SessionHistory<State> {
+> extends IndexedSessions<State, Indexes>, SessionHistory<State>, SessionBulk<State, Indexes> {
   /**
    * Returns the sessions whose keys start with `name` and a slash.
    * @throws `invalid_argument` unless the type has `partitioned: true`, or if `name` has a slash.
@@ -363,6 +364,8 @@ export interface Sessions {
     conditions: object,
     partition?: string,
   ): IndexQuery;
+  /** Returns the bulk operations of a type. */
+  bulkOf?(definition: SessionDefinition): Promise<SessionBulk>;
   /** Returns the history of a type. */
   historyOf?(definition: SessionDefinition): Promise<SessionHistory>;
   /** Runs a consumer of a type's change feed until the leadership ends. */

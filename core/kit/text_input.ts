@@ -23,7 +23,7 @@ export interface DecodeOptions {
 const utf8 = new TextDecoder();
 
 /** Detects UTF-16 by its byte order mark, or by two leading ASCII characters. */
-function utf16Of(bytes: Uint8Array): "utf-16le" | "utf-16be" | undefined {
+export function utf16Of(bytes: Uint8Array): "utf-16le" | "utf-16be" | undefined {
   const a = bytes[0], b = bytes[1], c = bytes[2], d = bytes[3];
   if ((a === 0xff && b === 0xfe) || (a > 0 && b === 0 && c > 0 && d === 0)) return "utf-16le";
   if ((a === 0xfe && b === 0xff) || (a === 0 && b > 0 && c === 0 && d > 0)) return "utf-16be";
@@ -35,7 +35,12 @@ function isUtf32(bytes: Uint8Array): boolean {
   return ["fffe0000", "0000feff"].includes(bytes.subarray(0, 4).toHex());
 }
 
-function encodingError(source: string, problem: string, options: DecodeOptions): MycnetError {
+/** Returns the error for bytes that are not valid text. */
+export function encodingError(
+  source: string,
+  problem: string,
+  options: DecodeOptions,
+): MycnetError {
   return new MycnetError(options.code ?? "config_unreadable", `${source} ${problem}`, {
     remedy: "Save it as UTF-8, or convert it, for example with `iconv -f windows-1252 -t utf-8`.",
   });

@@ -15,7 +15,7 @@ import type { JsonRoute, QueryOf, ResultOf } from "../../../plugins/admin_api.ts
 /** The options of these subcommands. */
 export const dataOptions = {
   ...adminOptions,
-  prefix: { type: "string", value: "P", description: "With list, timers: keys that start so." },
+  prefix: { type: "string", value: "P", description: "Only keys that start so." },
   after: {
     type: "string",
     value: "KEY",
@@ -27,7 +27,10 @@ export const dataOptions = {
     description: "With list, timers, query: the most keys. Default: 1000, or all with --json.",
   },
   states: { type: "boolean", description: "With list, query: also show the states." },
-  "erase-history": { type: "boolean", description: "With delete: also erase the history." },
+  "erase-history": {
+    type: "boolean",
+    description: "With delete, delete-many: also erase the history.",
+  },
   yes: {
     type: "boolean",
     short: "y",

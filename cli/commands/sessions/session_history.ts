@@ -8,7 +8,7 @@ import { type Cell, type Output, printable, printableJson } from "../../output.t
 import { formatTimeSpan } from "../../time_span.ts";
 import { ask, deleteConfirmed, limitOf, showKey } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
-import { retryStep } from "./steps.ts";
+import { Steps } from "./steps.ts";
 
 /** The options of these subcommands. */
 export const historyOptions = {
@@ -96,18 +96,15 @@ async function undo(context: Context, type: string, id: string): Promise<void> {
   const dryRun = options["dry-run"] || !options.yes;
   const summaryOf = ({ undone, skipped, failed }: UndoReport): string =>
     `${undone} ${dryRun ? "to undo" : "undone"}, ${skipped} changed since, ${failed} failed`;
-  let latest: UndoReport | undefined;
-  const step = (after: string): Promise<UndoStep> => {
-    const request = () =>
+  const steps = new Steps(context);
+  const step = (after: string): Promise<UndoStep> =>
+    steps.run(() =>
       ask(context, "POST /api/v1/sessions/:type/undo", {
         params: { type },
         query: { id, after, dryRun },
-      });
-    if (latest === undefined) return request();
-    if (!out.json) out.note(`${summaryOf(latest)} so far.`);
-    return retryStep(context, request);
-  };
-  const report = await runUndo(id, step, (it) => latest = it);
+      })
+    );
+  const report = await runUndo(id, step, (it) => steps.showProgress(summaryOf(it)));
   const left = [
     ...report.skippedKeys.map((key) => [showKey(key), "it has changed since"]),
     ...report.failures.map((it) => [showKey(it.key), it.reason]),

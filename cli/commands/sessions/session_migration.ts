@@ -8,14 +8,14 @@ import {
 } from "../../../plugins/shared/views/migration_views.ts";
 import type { CommandContext } from "../../command.ts";
 import { ask, dataOptions, showKey } from "./session_data.ts";
-import { retryStep } from "./steps.ts";
+import { Steps } from "./steps.ts";
 
 /** The options of the subcommand. */
 export const migrationOptions = {
   ...dataOptions,
   "dry-run": {
     type: "boolean",
-    description: "With migrate, undo: check and count, but store nothing.",
+    description: "With import, delete-many, undo, migrate: check and count, but store nothing.",
   },
 } as const;
 
@@ -25,12 +25,13 @@ type Context = CommandContext<typeof migrationOptions>;
 export async function migrate(context: Context, type: string): Promise<void> {
   const { out, options: { "dry-run": dryRun } } = context;
   const total = emptyCounts();
-  let step = await requestStep(context, "");
+  const steps = new Steps(context);
+  let step = await steps.run(() => requestStep(context, ""));
   addCounts(total, step);
   while (step.next !== undefined) {
     const shards = `${step.finishedShards}/${step.shards} shards`;
-    if (!out.json) out.note(`${shards}: ${summaryOf(context, total)} so far.`);
-    step = await retryStep(context, () => requestStep(context, step.next!));
+    steps.showProgress(`${shards}: ${summaryOf(context, total)}`);
+    step = await steps.run(() => requestStep(context, step.next!));
     addCounts(total, step);
   }
   if (out.json) out.value({ type, stateVersion: step.stateVersion, dryRun, ...total });

@@ -7,6 +7,7 @@ import type { IndexView } from "../../../plugins/shared/views/index_views.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, printableJson } from "../../output.ts";
+import { bulkCommands, bulkOptions } from "./session_bulk.ts";
 import { dataCommands } from "./session_data.ts";
 import { historyCommands, historyOptions } from "./session_history.ts";
 import {
@@ -23,6 +24,7 @@ const options = {
   ...indexOptions,
   ...migrationOptions,
   ...historyOptions,
+  ...bulkOptions,
   shard: {
     type: "string",
     value: "N",
@@ -30,7 +32,16 @@ const options = {
   },
 } as const;
 
-const subcommands = { ...dataCommands, ...indexCommands, ...historyCommands };
+interface Subcommand extends Usage {
+  run(context: CommandContext<typeof options>, type: string, operand: string): Promise<void>;
+}
+
+const subcommands: Readonly<Record<string, Subcommand>> = {
+  ...dataCommands,
+  ...indexCommands,
+  ...historyCommands,
+  ...bulkCommands,
+};
 
 /** The options that apply only to some subcommands. */
 const subcommandOptions = [
@@ -45,6 +56,7 @@ const subcommandOptions = [
   "dry-run",
   "erase-history",
   "to",
+  "overwrite",
   "before",
 ] as const;
 
@@ -248,7 +260,7 @@ function checkUsage(context: CommandContext<typeof options>): void {
 }
 
 export const sessions: Command = defineCommand({
-  summary: "Show session types and their shards, and list, find, show or delete sessions.",
+  summary: "Show session types and their shards, and list, change or undo sessions.",
   usage: [
     "sessions",
     "sessions <type>",
@@ -258,6 +270,9 @@ export const sessions: Command = defineCommand({
     "sessions get <type> <key>",
     "sessions retry <type> <key>",
     "sessions delete <type> <key> [--erase-history] --yes",
+    "sessions delete-many <type> [--prefix P] [<index> field=value ...]",
+    "sessions export <type> [--prefix P]",
+    "sessions import <type> <file> [--overwrite] [--dry-run]",
     "sessions history <type> <key>",
     "sessions undo <type> <id> --yes",
     "sessions revert <type> <key> --to POSITION",
@@ -277,6 +292,7 @@ export const sessions: Command = defineCommand({
   details:
     "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
     "`timers` lists the timers that are due, failing or parked, and `retry` runs a session's parked ones again.\n" +
+    "`export` prints JSON Lines, and `import` reads them without running a handler. The file - is standard input.\n" +
     "`undo` takes back a bulk operation or request by the id that `history` shows. `revert` sets one session back.\n" +
     "`drop` deletes a type that no node hosts any more.\n" +
     "`migrate` stores all states in the hosts' stateVersion, which older code cannot read, and counts each version.\n" +

@@ -8,22 +8,43 @@ import { printable } from "../../output.ts";
 /** How long a command that has begun waits for the cluster, in ms. */
 const outageMs = 120_000;
 const retries = { initial: 500, cap: 5000, least: 0.5 };
+const progressMs = 2000;
 
-/** Runs a request that is safe to repeat, and repeats it during an outage. */
-export async function retryStep<T>(
-  context: Pick<CommandContext<never>, "out" | "runtime" | "signal">,
-  step: () => Promise<T>,
-): Promise<T> {
-  const { out, runtime: { host }, signal } = context;
-  const untilMs = host.now() + outageMs;
-  for (let failures = 0;; failures++) {
-    try {
-      return await step();
-    } catch (error) {
-      const isTransient = hasTrait(error, "transient", "closed");
-      if (!isTransient || signal.aborted || host.now() >= untilMs) throw error;
-      if (!out.json) out.note(printable(`Retrying: ${textOf(error)}`));
-      await backOff(host, retries, failures, signal);
+type Context = Pick<CommandContext, "out" | "runtime" | "signal">;
+
+/** The requests of one command. */
+export class Steps {
+  readonly #context: Context;
+  #hasBegun = false;
+  #shownAtMs: number;
+
+  constructor(context: Context) {
+    this.#context = context;
+    this.#shownAtMs = context.runtime.host.now();
+  }
+
+  /** Runs a request that is safe to repeat. After the first, it is repeated during an outage. */
+  async run<T>(request: () => Promise<T>): Promise<T> {
+    const { out, runtime: { host }, signal } = this.#context;
+    const untilMs = host.now() + (this.#hasBegun ? outageMs : 0);
+    this.#hasBegun = true;
+    for (let failures = 0;; failures++) {
+      try {
+        return await request();
+      } catch (error) {
+        const isTransient = hasTrait(error, "transient", "closed");
+        if (!isTransient || signal.aborted || host.now() >= untilMs) throw error;
+        if (!out.json) out.note(printable(`Retrying: ${textOf(error)}`));
+        await backOff(host, retries, failures, signal);
+      }
     }
+  }
+
+  /** Says what has been done so far, every few seconds. */
+  showProgress(done: string): void {
+    const { out, runtime: { host } } = this.#context;
+    if (out.json || host.now() - this.#shownAtMs < progressMs) return;
+    this.#shownAtMs = host.now();
+    out.note(`${done} so far.`);
   }
 }

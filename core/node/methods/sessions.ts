@@ -1,6 +1,7 @@
 /** The methods of `Node` that host, call and list sessions. */
 import { replicationLog } from "../../contracts/replication_log.ts";
 import type { Serving } from "../../contracts/services.ts";
+import type { SessionBulk } from "../../contracts/session_bulk.ts";
 import type {
   ChangeHandler,
   FollowOptions,
@@ -65,8 +66,15 @@ export function sessionCollection<D extends SessionDefinition>(
     index: (name, conditions) =>
       indexQuery(context, definition, name, conditions, partition) as never,
   });
+  const bulk = (): Promise<SessionBulk> =>
+    context.node.get(sessions).bulkOf?.(definition) ?? needsBuiltIn();
   return {
     ...sessionsIn(),
+    updateMany: async (selection, update, options) =>
+      await (await bulk()).updateMany(selection as never, update as never, options),
+    deleteMany: async (selection, options) =>
+      await (await bulk()).deleteMany(selection as never, options),
+    importMany: async (all, options) => await (await bulk()).importMany(all, options),
     ...sessionHistory(context, definition),
     bytes: async (options) => await current().bytes(options),
     partition(name) {

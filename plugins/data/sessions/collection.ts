@@ -22,7 +22,8 @@ import { defaultTimeoutMs, type OpenClient } from "./data/client.ts";
 import { type AdmitRound, entryOf, listSessions, queryOf, totalOf } from "./data/listing.ts";
 import { inVersion } from "./data/state_conversion.ts";
 
-const keyPart = {
+/** The rule of a prefix or another part of a key. */
+export const keyPart = {
   expected: "a string of valid Unicode",
   accepts: (it: unknown) => typeof it === "string" && it.isWellFormed(),
 };

@@ -60,6 +60,7 @@ const collectionMethods: MethodKinds<SessionCollection> = {
 const callerModule = lazyModule(() => import("./caller.ts"));
 const readingModule = lazyModule(() => import("./indexes/reading.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
+const bulkModule = lazyModule(() => import("./bulk/client.ts"));
 const historyModule = lazyModule(() => import("./history/client.ts"));
 
 /** Hosts and calls sessions: keyed, replicated state with one owner at a time. */
@@ -97,6 +98,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       historyModule,
       (it) => it.startHistoryClient(scope, open),
     );
+    const bulk = await deferOnClient(scope, identity.self, bulkModule, (it) => it);
     contribute(sessionShards, open);
     contribute(
       engineHosts,
@@ -114,6 +116,7 @@ const plugin: Plugin<Sessions> = definePlugin({
           hosting.host(definition, handlers as AnyHandlers, options)
         );
       },
+      bulkOf: async (definition) => (await bulk.get()).bulkOf({ host, log, open }, definition),
       historyOf: async (definition) => await (await histories.get()).historyOf(definition),
       follow: async (...args) => await (await histories.get()).follow(...args),
       session: sessionClients(services),

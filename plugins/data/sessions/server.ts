@@ -11,6 +11,7 @@ import { isRunning } from "../../shared/backup/shard_requests.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { QueryScheduler } from "../../shared/queries/query_scheduler.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
+import { sessionBulkRoutes } from "./bulk/routes.ts";
 import type { OpenClient } from "./data/client.ts";
 import { lossRoutes } from "./data/losses.ts";
 import { answer } from "./data/server.ts";
@@ -69,6 +70,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
   contribute(adminRoutes, historyRoutes(host, log, open));
   contribute(metricFamilies, lagMetric(() => hosting.histories));
   contribute(applicationSources, consumersSource(log, open));
+  contribute(adminRoutes, sessionBulkRoutes({ host, log, open }));
   contribute(adminRoutes, lossRoutes(open));
   contribute(adminRoutes, dropRoutes(access));
   if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));

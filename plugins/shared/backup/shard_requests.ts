@@ -1,6 +1,7 @@
 /** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
 import type { Coordination } from "../../../core/contracts/coordination.ts";
 import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import type { WriteBatch, WriteOutcome } from "../shards/bulk_requests.ts";
 import type { HistoryRequests } from "../shards/history_requests.ts";
 import type { MigrationCounts } from "../views/migration_views.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "./blocks.ts";
@@ -124,6 +125,8 @@ export interface ShardRequests extends HistoryRequests {
   ): boolean;
   /** Has a session's parked timers run again, and returns their names. */
   retryTimers(input: { key: string }): string[];
+  /** Changes sessions without a handler. Release 6 adds it. */
+  writeSessions(input: WriteBatch): WriteOutcome[];
   lossReport(input: null): LossReport;
   /** Stores the next sessions in this schema, which the primary must have. Release 6 adds it. */
   migrate(

@@ -13,6 +13,7 @@ import { parseCompiled } from "../../../../core/kit/parsing.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import type { QueryScheduler, RunQuery } from "../../../shared/queries/query_scheduler.ts";
+import { shardWrites } from "../bulk/shard_writes.ts";
 import { historyReads, historyWrites } from "../history/shard_requests.ts";
 import type { HostedType } from "../host/hosted_type.ts";
 import type { SessionHost } from "../host/session_host.ts";
@@ -39,6 +40,7 @@ const handlers: ShardHandlers<keyof ShardRequests> = {
   ...shardBackup,
   ...shardRestore,
   ...shardMigration,
+  ...shardWrites,
   ...historyReads,
   ...historyWrites,
   lossReport: ({ term, repair }) => term.answer(repair.report()),
@@ -106,6 +108,7 @@ const audited: Partial<
   clear: ["write", "restored a backup"],
   history: ["read", "read a session's history"],
   claimConsumer: ["read", "followed changes"],
+  writeSessions: ["write", "changed sessions in bulk"],
   undo: ["write", "undid changes"],
   revert: ["write", "reverted a session"],
   dropHistory: ["write", "dropped a history"],
@@ -159,7 +162,7 @@ async function resultsOf(
     return [{ ...hosted.facts, freeBytes, reserveBytes } satisfies HostFacts];
   }
   const primaries = shards.map((it) => hosted.primaryAt(it));
-  const isDryRun = (request === "migrate" || request === "undo") && input?.dryRun === true;
+  const isDryRun = ["migrate", "undo", "writeSessions"].includes(request) && input?.dryRun === true;
   const noted = isDryRun ? audited.list : audited[request === "index" ? operation : request];
   if (noted !== undefined && !isOfHost) {
     const [act, reason] = noted;

@@ -13,12 +13,14 @@ const batchBytes = 512 * 1024;
 
 /**
  * Converts the older states of a listing or a page to the caller's version.
+ * @param onFailure gets the error for a state that cannot be migrated, which then stays as it is.
  * @throws `internal` if one cannot be migrated; `unavailable` if no host has that version.
  */
 export async function inVersion(
   hosts: IndexHosts,
   stateVersion: number,
   sessions: readonly ListedSession[],
+  onFailure?: (key: string, error: Error) => void,
 ): Promise<readonly ListedSession[]> {
   // By stored state, since a history has several for one key.
   const converted = new Map<Uint8Array | undefined, Uint8Array>();
@@ -26,8 +28,9 @@ export async function inVersion(
     const results = await hosts.convert({ stateVersion, states });
     for (const [at, { key, state }] of states.entries()) {
       const result = results[at];
-      if (typeof result === "string") throw cannotMigrate(hosts.type, key, result);
-      converted.set(state, result.state);
+      if (typeof result !== "string") converted.set(state, result.state);
+      else if (onFailure) onFailure(key, cannotMigrate(hosts.type, key, result));
+      else throw cannotMigrate(hosts.type, key, result);
     }
   }
   if (converted.size === 0) return sessions;

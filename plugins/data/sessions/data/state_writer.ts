@@ -1,12 +1,18 @@
 /** Stores a state that an operator supplies. No handler runs, so nothing else happens. */
-import { deleteSession, type Row } from "@mycnet/protocols/sessions";
+import {
+  deleteSession,
+  type Receipt,
+  type Row,
+  type StoredTimer,
+} from "@mycnet/protocols/sessions";
 import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { raceTimeout } from "../../../../core/kernel/host.ts";
 import { CallError } from "../../../../core/kit/failure.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import type { Cause } from "../history/causes.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import { upToDateState } from "../schema/validation.ts";
 import { checkServing } from "./shard_handlers.ts";
 
 /** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
@@ -15,6 +21,16 @@ export const lockWaitMs = 5000;
 const maxPendingBytes = 2 * 1024 * 1024;
 /** Calls may keep the log full, so the wait for room has a bound. */
 const maxWaits = 128;
+/** How long `migrate` and the schema have for one state, in ms. */
+const convertMs = 5000;
+const maxReasonLength = 500;
+const refusalCodes: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
+
+/** Returns why the type has refused one state. @throws any other error, which concerns all. */
+export function refusalOf(error: unknown): string {
+  if (!refusalCodes.includes(codeOf(error))) throw error;
+  return textOf(error).slice(0, maxReasonLength).toWellFormed();
+}
 
 /** Returns the error for a lock that was not free in time. */
 export function busy(what: string): CallError {
@@ -42,9 +58,13 @@ export async function acceptState(
   const isNewer = Math.max(given.stateVersion, storedVersion) > type.stateVersion;
   if (isNewer && term.primary.requestNewerHost?.()) throw term.notOwner(false);
   try {
-    return await upToDateState(type, { key, ...given });
+    const state = inCleanContext(() => type.accept(key, given));
+    if (!(state instanceof Promise)) return state;
+    return await raceTimeout(type.host, convertMs, state, () => {
+      throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
+    });
   } catch (error) {
-    throw new MycnetError("invalid_argument", `${type.name}/${key}: ${textOf(error)}`);
+    throw new MycnetError("invalid_argument", textOf(error));
   }
 }
 
@@ -57,6 +77,7 @@ export async function writeState(
   key: string,
   state: Uint8Array | undefined,
   cause: Cause,
+  { receipt, timers }: { receipt?: Receipt; timers?: readonly StoredTimer[] | undefined } = {},
 ): Promise<void> {
   const { type, term, indexes, subscriptions } = primary;
   const after = state && { stateVersion: type.stateVersion, state };
@@ -73,8 +94,14 @@ export async function writeState(
   if (after === undefined) {
     const rows: Row[] = [];
     deleteSession(key, record?.events, term.read, rows);
-    return term.append({ time, rows, onCommit: () => subscriptions.end(key) }, cause);
+    return term.append({ time, rows, receipt, onCommit: () => subscriptions.end(key) }, cause);
   }
   const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
-  term.append({ time, rows: [type.write(key, { ...kept, ...after, changedAt: time })] }, cause);
+  const row = type.write(key, {
+    ...kept,
+    ...after,
+    timers: timers ?? kept.timers,
+    changedAt: time,
+  });
+  term.append({ time, rows: [row], receipt }, cause);
 }

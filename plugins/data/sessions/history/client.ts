@@ -14,9 +14,10 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
+import { finalizedOpener } from "../data/finalized.ts";
 import type { SessionsScope } from "../plugin.ts";
 import { Follower } from "./follower.ts";
-import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
+import { shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";
 import { decodeStates } from "./states.ts";
 
@@ -30,7 +31,7 @@ export function startHistoryClient(
   scope: SessionsScope,
   openAny: OpenClient,
 ): Required<Pick<Sessions, "historyOf" | "follow">> {
-  const open = historyOpener(scope.needs.log, openAny);
+  const open = finalizedOpener("the history", scope.needs.log, openAny);
   const follower = new Follower(scope, open);
   return {
     historyOf: (definition) => Promise.resolve(historyOf(scope.host, open, definition)),

@@ -1,28 +1,12 @@
 /** What programs and the admin endpoint both do with a history. */
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { keyProblem } from "../../../../core/kit/session_call.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { historyFormat } from "../../../shared/shards/history_requests.ts";
 import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
-import type { OpenClient } from "../data/client.ts";
 
 /** A step starts no page after this time, in ms. */
 const stepMs = 3000;
-
-/** Returns an opener that throws `not_finalized` while shards cannot keep histories. */
-export function historyOpener(log: ReplicationLog, open: OpenClient): OpenClient {
-  return async (type, options) => {
-    const shards = await open(type, options);
-    const routes = log.routes(type);
-    // The routes of a type that is new to this node know the format once a shard has answered.
-    if (routes.shards === undefined) await shards.ask(0, "hasEngine", null);
-    if ((routes.format ?? historyFormat) >= historyFormat) return shards;
-    throw notFinalized(historyFormat, `the history of "${type}"`);
-  };
-}
 
 /** Returns the shard of a key. @throws `invalid_argument` for an invalid key. */
 export function shardOfValidKey(shards: TypeShards, key: string): number {

@@ -10,8 +10,9 @@ import type { HistoryRow } from "../../../shared/shards/history_requests.ts";
 import type { HistoryEntry } from "../../../../core/contracts/session_history.ts";
 import { changedFields, type FieldChange } from "../../../shared/views/state_differences.ts";
 import type { OpenClient } from "../data/client.ts";
+import { finalizedOpener } from "../data/finalized.ts";
 import { runningSchemas } from "../schema/host_schemas.ts";
-import { historyOpener, shardOfValidKey, undoSome } from "./operations.ts";
+import { shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";
 import { statusOf } from "./status.ts";
 
@@ -43,7 +44,7 @@ const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 /** Returns the routes that show, undo and drop the history of a type. */
 export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClient) {
   const path = "/api/v1/sessions";
-  const open = historyOpener(log, openAny);
+  const open = finalizedOpener("the history", log, openAny);
   const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
     open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
   return typedGroup(path, [

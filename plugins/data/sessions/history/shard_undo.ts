@@ -1,11 +1,10 @@
 /** Sets sessions back to earlier states, on a shard's primary. */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
 import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";
-import { acceptState, lockKey, writeState } from "../data/state_writer.ts";
+import { acceptState, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import type { Cause } from "./causes.ts";
 import {
@@ -25,8 +24,6 @@ const concurrentSessions = 32;
 const earlierChanges = 16;
 /** A session with more later changes counts as changed, even if they were all undone. */
 const laterChanges = 256;
-/** The codes with which a type refuses a state. Any other error ends the request. */
-const refusals: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
 
 type Change = Omit<RecordedChange, "before">;
 
@@ -51,8 +48,7 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
         if (await undoFrom(primary, change, cause, dryRun)) undone++;
         else skippedKeys.push(change.key);
       } catch (error) {
-        if (!refusals.includes(codeOf(error))) throw error;
-        failures.push({ key: change.key, reason: textOf(error) });
+        failures.push({ key: change.key, reason: refusalOf(error) });
       }
     });
     const counts = { undone, skipped: skippedKeys.length, failed: failures.length };

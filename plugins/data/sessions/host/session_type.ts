@@ -178,6 +178,14 @@ export class SessionType {
     throw state.error;
   }
 
+  /** Validates a state that no handler has made, and returns it as stored. Unknown fields are kept. */
+  accept(key: string, given: VersionedState): Eventual<Uint8Array> {
+    if (given.stateVersion !== this.#version) {
+      return this.migrate(key, given).then((it) => it.state);
+    }
+    return this.#encodeState(decodeState(given.state), "the state", given.state);
+  }
+
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
   run(invocation: Invocation, call: CallContext): Eventual<Outcome> {
     const { record } = invocation;

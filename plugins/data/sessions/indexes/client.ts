@@ -34,7 +34,7 @@ import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import type { LiveQueries } from "./live_queries.ts";
 import type * as Reading from "./reading.ts";
 import type { EntriesInput, IndexHosts, OpenIndexHosts, PageInput } from "./requests.ts";
-import { labelOf, specsOf } from "./spec.ts";
+import { type IndexSpec, labelOf, specsOf } from "./spec.ts";
 
 export const defaultLimit = 100;
 const defaultTimeoutMs = 30_000;
@@ -73,6 +73,17 @@ export function pageInputOf(entries: EntriesInput, options: IndexPageOptions): P
   return { ...entries, range, isBackward, limit };
 }
 
+/** Returns an index of a definition. @throws `invalid_argument`. */
+export function declaredSpec(definition: SessionDefinition, name: string): IndexSpec {
+  const specs = specsOf(definition);
+  const spec = specs.find((it) => it.name === name);
+  if (spec === undefined) {
+    const hint = didYouMean(String(name), specs.map((it) => it.name));
+    throw invalidOption("index", `${definition.name} declares no index "${String(name)}"${hint}`);
+  }
+  return spec;
+}
+
 /** Creates the queries of all types. */
 export class IndexClient {
   readonly #dependencies: IndexClientDependencies;
@@ -89,12 +100,7 @@ export class IndexClient {
     conditions: object,
     partition?: string,
   ): IndexQuery {
-    const specs = specsOf(definition);
-    const spec = specs.find((it) => it.name === name);
-    if (spec === undefined) {
-      const hint = didYouMean(String(name), specs.map((it) => it.name));
-      throw invalidOption("index", `${definition.name} declares no index "${String(name)}"${hint}`);
-    }
+    const spec = declaredSpec(definition, name);
     const entries = { ...entriesFor(definition.name, spec, conditions), partition };
     const label = labelOf(definition.name, spec);
     const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {

@@ -137,7 +137,8 @@ async function entriesOfQuery(
   return { ...entriesFor(hosts.type, spec, conditions), ...asStored, partition };
 }
 
-function parseConditions(text: string): object {
+/** Reads the parameter `where`. @throws `invalid_argument`. */
+export function parseConditions(text: string): object {
   let json: unknown;
   try {
     json = parseJson(text);

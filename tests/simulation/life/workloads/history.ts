@@ -1,4 +1,4 @@
-/** A type with a history. A consumer's copy must equal its listing, and skip no change. */
+/** Calls, bulk operations and undo. A consumer's copy must equal the listing, and skip no change. */
 import { z } from "zod";
 import { defineSession } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
@@ -28,6 +28,7 @@ export function history({ sim }: Life): Workload {
       if (known && cause?.kind === "call" && (state ?? 0) !== ((known.state ?? 0) + 1) % 5) {
         sim.fail(`the feed took ${key} from ${known.state} to ${state}`);
       }
+      if (cause?.name === "update" && state !== 2) sim.fail(`an update left ${key} at ${state}`);
       copy.set(key, { state, listing, position });
     }
   };
@@ -47,15 +48,22 @@ export function history({ sim }: Life): Workload {
       node.follow(tally, "copy", apply, { onListed });
     },
     async request(node, id) {
-      await node.session(tally, sim.random.pick(keys)).step(undefined, {
-        metadata: { "request.id": id },
-      });
+      await node.session(tally, sim.random.pick(keys)).step();
+      if (node.self.type !== "sclerotia" || sim.random.pick(keys) !== "a") return;
+      const all = node.sessions(tally);
+      const prefix = `${id}/`;
+      await all.importMany([{ key: prefix, state: 1 }]);
+      const update = await all.updateMany({ prefix }, (_, session) => session.state++);
+      await all.undo(update.id);
+      await all.deleteMany({ prefix });
     },
     async check(node) {
       const listed = new Map(
         await Array.fromAsync(node.sessions(tally).list(), (it) => [it.key, it.state]),
       );
-      return keys.filter((key) => listed.get(key) !== copy.get(key)?.state)
+      return [...listed.keys(), ...copy.keys()].filter((key) =>
+        listed.get(key) !== copy.get(key)?.state
+      )
         .map((key) => `${key} is ${listed.get(key)}, but ${copy.get(key)?.state} in the copy`);
     },
   };

@@ -1,0 +1,174 @@
+/** The subcommands of `mycnet sessions` that export, import and delete many sessions. */
+import { resolve } from "node:path";
+import { textOf } from "@mycnet/protocols/text";
+import type { SessionBulkReport } from "../../../core/contracts/session_bulk.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { readLines, type TextLine } from "../../../core/kit/text_lines.ts";
+import { BulkTally } from "../../../plugins/shared/shards/bulk_requests.ts";
+import { eachPage } from "../../../plugins/shared/shards/paging.ts";
+import type { CommandContext } from "../../command.ts";
+import { confirm } from "../../confirm.ts";
+import { printable, printableJson } from "../../output.ts";
+import { countOf } from "../jobs/bulk_change.ts";
+import { parseCondition, whereOf } from "./index_conditions.ts";
+import { ask, showKey } from "./session_data.ts";
+import { migrationOptions } from "./session_migration.ts";
+import { Steps } from "./steps.ts";
+
+/** The options of these subcommands. */
+export const bulkOptions = {
+  ...migrationOptions,
+  overwrite: { type: "boolean", description: "With import: replace the sessions that exist." },
+} as const;
+
+type Context = CommandContext<typeof bulkOptions>;
+
+const maxLineBytes = 12 * 1024 * 1024;
+/** A request has at most so many lines, and ends with the one that passes this length. */
+const batchLines = 4096;
+const batchLength = 1024 * 1024;
+
+/** The subcommands, by name. */
+export const bulkCommands = {
+  "export": { options: ["prefix"], run: exportSessions },
+  "import": { options: ["overwrite", "dry-run"], operand: "a file", run: importSessions },
+  "delete-many": {
+    options: ["prefix", "erase-history", "dry-run", "yes"],
+    takesConditions: true,
+    run: deleteMany,
+  },
+} as const;
+
+async function exportSessions(context: Context, type: string): Promise<void> {
+  const { io: { stdout }, out, options: { prefix } } = context;
+  const steps = new Steps(context);
+  const pages = eachPage((after) =>
+    steps.run(() =>
+      ask(context, "GET /api/v1/sessions/:type/export", {
+        params: { type },
+        query: { prefix, after },
+      })
+    )
+  );
+  let count = 0;
+  for await (const { lines } of pages) {
+    stdout.write(lines.map((it) => `${printableJson(it)}\n`).join(""));
+    if (stdout.broken) {
+      throw new MycnetError("unavailable", "standard output did not take the whole export", {
+        remedy: "Check the disk or the program that it goes to.",
+      });
+    }
+    count += lines.length;
+    steps.showProgress(countOf(count, "sessions"));
+  }
+  if (!out.json) out.note(`Exported ${countOf(count, "sessions")}.`);
+}
+
+async function importSessions(context: Context, type: string, file: string): Promise<void> {
+  const { "dry-run": dryRun, overwrite } = context.options;
+  const query = { id: startOperation(context), dryRun, overwrite };
+  const steps = new Steps(context);
+  const tally = new BulkTally();
+  for await (const batch of batchesOf(readLines(chunksOf(context, file), maxLineBytes))) {
+    const body = { lines: batch.map((it) => "text" in it ? it.text : "") };
+    const { outcomes } = await steps.run(() =>
+      ask(context, "POST /api/v1/sessions/:type/import", { params: { type }, query, body })
+    );
+    for (const [at, line] of batch.entries()) {
+      tally.add(`line ${line.number}`, "problem" in line ? { reason: line.problem } : outcomes[at]);
+    }
+    steps.showProgress(countOf(batch.at(-1)!.number, "lines"));
+  }
+  finish(context, dryRun ? "to import" : "imported", tally.report(query.id));
+}
+
+async function* chunksOf({ io }: Context, file: string): AsyncGenerator<Uint8Array> {
+  try {
+    yield* file === "-" ? io.stdin : (await Deno.open(resolve(io.cwd, file))).readable;
+  } catch (cause) {
+    throw new MycnetError("usage", `${file} cannot be read: ${textOf(cause)}`, { cause });
+  }
+}
+
+async function* batchesOf(lines: AsyncIterable<TextLine>): AsyncGenerator<TextLine[]> {
+  let batch: TextLine[] = [];
+  let length = 0;
+  for await (const line of lines) {
+    batch.push(line);
+    if ("text" in line) length += line.text.length;
+    if (batch.length < batchLines && length < batchLength) continue;
+    yield batch;
+    batch = [];
+    length = 0;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+async function deleteMany(context: Context, type: string, index?: string): Promise<void> {
+  const { prefix, yes, "dry-run": dryRun } = context.options;
+  // An empty prefix is more often an unset variable than a wish to delete everything.
+  if (prefix === "" || (prefix ?? index) === undefined) {
+    throw new MycnetError(
+      "usage",
+      "sessions delete-many: expected a --prefix that is not empty, or an index",
+      {
+        remedy: "`mycnet sessions drop` deletes a whole type.",
+      },
+    );
+  }
+  if (!yes && !dryRun) {
+    const { changed } = await deletePages(context, "count", true);
+    await confirm(context, `Delete ${countOf(changed, "sessions")} of ${type}`);
+  }
+  const report = await deletePages(context, startOperation(context), dryRun);
+  finish(context, dryRun ? "to delete" : "deleted", report);
+}
+
+async function deletePages(
+  context: Context,
+  id: string,
+  dryRun: boolean,
+): Promise<SessionBulkReport> {
+  const [, type, index, ...conditions] = context.positionals;
+  const { prefix = "", "erase-history": eraseHistory } = context.options;
+  const where = index && whereOf(conditions.map(parseCondition));
+  const steps = new Steps(context);
+  const pages = eachPage((after) => {
+    const query = { id, dryRun, prefix, index, where, eraseHistory, after };
+    return steps.run(() =>
+      ask(context, "POST /api/v1/sessions/:type/delete-many", { params: { type }, query })
+    );
+  });
+  const tally = new BulkTally();
+  for await (const page of pages) {
+    tally.addAll(page);
+    steps.showProgress(countOf(tally.report(id).changed, "sessions"));
+  }
+  return tally.report(id);
+}
+
+/** Returns a new id, and shows it first, so that an interrupted operation can be undone too. */
+function startOperation({ out, options, runtime }: Context): string {
+  const id = runtime.host.id();
+  if (!out.json && !options["dry-run"]) out.note(`Starting the operation with the id ${id}.`);
+  return id;
+}
+
+/** @throws `conflict` if any session has failed. */
+function finish({ out, options }: Context, verb: string, report: SessionBulkReport): void {
+  const { changed, unchanged, failed, failures } = report;
+  const dryRun = options["dry-run"];
+  if (out.json) out.value({ dryRun, ...report });
+  else {
+    for (const { key, reason } of failures) out.line(`${showKey(key)}: ${printable(reason)}`);
+    out.line(
+      `${
+        dryRun ? "Dry run" : "Done"
+      }: ${changed} ${verb}, ${unchanged} unchanged, ${failed} failed.`,
+    );
+  }
+  if (failed === 0) return;
+  throw new MycnetError("conflict", `${countOf(failed, "sessions")} failed`, {
+    remedy: "Correct those, and run the command again.",
+  });
+}

@@ -1,0 +1,65 @@
+/** Reads a user's text of any length line by line, in the encodings of text_input.ts. */
+import { Buffer, isUtf8 } from "node:buffer";
+import { encodingError, utf16Of } from "./text_input.ts";
+
+/** A line without its ending, or why it cannot be read. */
+export type TextLine =
+  & { readonly number: number }
+  & ({ readonly text: string } | { readonly problem: string });
+
+const newline = 0x0a;
+
+/** Yields the lines that are not blank. It holds at most `maxBytes` of a line in memory. */
+export async function* readLines(
+  stream: AsyncIterable<Uint8Array>,
+  maxBytes: number,
+): AsyncGenerator<TextLine> {
+  let pieces: Uint8Array[] = [];
+  let bytes = 0;
+  let number = 1;
+  const add = (piece: Uint8Array): void => {
+    bytes += piece.length;
+    if (bytes <= maxBytes) pieces.push(piece);
+  };
+  function* finish(): Generator<TextLine> {
+    const line = Buffer.concat(pieces);
+    const text = line.toString().trim(); // That removes a byte order mark too.
+    if (bytes > maxBytes) yield { number, problem: `it is longer than ${maxBytes} bytes` };
+    else if (!isUtf8(line)) {
+      yield { number, problem: "it is not valid text; save the file as UTF-8" };
+    } else if (text !== "") yield { number, text };
+    pieces = [];
+    bytes = 0;
+    number++;
+  }
+  for await (let chunk of asUtf8(stream)) {
+    for (let end = chunk.indexOf(newline); end >= 0; end = chunk.indexOf(newline)) {
+      add(chunk.subarray(0, end));
+      yield* finish();
+      chunk = chunk.subarray(end + 1);
+    }
+    add(chunk);
+  }
+  yield* finish();
+}
+
+async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let decoder: TextDecoder | undefined;
+  let isFirst = true;
+  const convert = (chunk?: Uint8Array): Uint8Array => {
+    try {
+      return Buffer.from(decoder!.decode(chunk, { stream: chunk !== undefined }));
+    } catch {
+      throw encodingError("the input", "starts as UTF-16 but is truncated or damaged", {
+        code: "invalid_argument",
+      });
+    }
+  };
+  for await (const chunk of stream) {
+    const utf16 = isFirst ? utf16Of(chunk) : undefined;
+    if (utf16 !== undefined) decoder = new TextDecoder(utf16, { fatal: true });
+    isFirst = false;
+    yield decoder === undefined ? chunk : convert(chunk);
+  }
+  if (decoder !== undefined) yield convert();
+}

@@ -1,0 +1,77 @@
+/** Changes selected sessions by compare-and-set, and starts again on those that a call has changed. */
+import { textOf } from "@mycnet/protocols/text";
+import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { BulkTally } from "../../../shared/shards/bulk_requests.ts";
+import { concurrentShards } from "../data/client.ts";
+import { isSelected, type Selection } from "./selection.ts";
+import type { BulkWriter, PlannedWrite } from "./writer.ts";
+
+const maxAttempts = 50;
+
+/** The parts of an update or deletion. */
+export interface BulkChange {
+  readonly shards: TypeShards;
+  readonly selection: Selection;
+  readonly writer: BulkWriter;
+  readonly tally: BulkTally;
+  /** Returns a function for each session that returns its state, or throws. */
+  decode(sessions: readonly ListedSession[]): Promise<(() => unknown)[]>;
+  /** Returns the write for a session, or undefined if it needs none. */
+  plan(key: string, state: unknown): PlannedWrite | undefined | Promise<PlannedWrite | undefined>;
+}
+
+/** Applies a change to a page. A session that was listed without its state is written in any case. */
+export async function changePage(
+  change: BulkChange,
+  page: readonly ListedSession[],
+): Promise<void> {
+  const { shards, writer, tally } = change;
+  let sessions = page;
+  for (let attempt = 1; sessions.length > 0; attempt++) {
+    const writes = await planWrites(change, sessions, attempt > 1);
+    const conflicts: string[] = [];
+    for (const [at, outcome] of (await writer.write(writes)).entries()) {
+      const { key } = writes[at];
+      if (outcome !== "conflict") tally.add(key, outcome);
+      else if (attempt < maxAttempts) conflicts.push(key);
+      else {tally.add(key, {
+          reason: `calls have changed it during each of ${maxAttempts} attempts`,
+        });}
+    }
+    sessions = await readAgain(shards, conflicts);
+  }
+}
+
+async function planWrites(
+  change: BulkChange,
+  sessions: readonly ListedSession[],
+  isRetry: boolean,
+): Promise<PlannedWrite[]> {
+  const states = await change.decode(sessions);
+  const writes: PlannedWrite[] = [];
+  for (const [at, [key, , , , stateVersion, stored]] of sessions.entries()) {
+    try {
+      const state = states[at]();
+      if (isRetry && !isSelected(change.selection, key, state)) continue;
+      const write = await change.plan(key, state);
+      if (write === undefined) change.tally.add(key, "unchanged");
+      else writes.push({ ...write, expected: stored && { stateVersion, state: stored } });
+    } catch (error) {
+      change.tally.add(key, { reason: textOf(error) });
+    }
+  }
+  return writes;
+}
+
+/** Returns those of the sessions that still exist. */
+async function readAgain(shards: TypeShards, keys: readonly string[]): Promise<ListedSession[]> {
+  const sessions: ListedSession[] = [];
+  await forEachConcurrently(keys, concurrentShards, async (key) => {
+    const image = await shards.ask(shards.shardOf(key), "get", { key });
+    if (image === null) return;
+    const [, stateVersion, state] = image;
+    sessions.push([key, state.length, 0, [], stateVersion, state]);
+  });
+  return sessions;
+}

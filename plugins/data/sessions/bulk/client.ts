@@ -1,0 +1,227 @@
+/** A program's bulk operations: `updateMany`, `deleteMany` and `importMany`. */
+import { sameBytes } from "@mycnet/protocols/bytes";
+import { encodeShared } from "@mycnet/protocols/codec";
+import { textOf } from "@mycnet/protocols/text";
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import type {
+  SessionBulk,
+  SessionBulkOptions,
+  SessionBulkReport,
+  SessionSelection,
+} from "../../../../core/contracts/session_bulk.ts";
+import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import { parseDuration } from "../../../../core/kernel/config.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
+import { copyOf } from "../../../../core/kit/slab.ts";
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import { type BulkOperation, BulkTally } from "../../../shared/shards/bulk_requests.ts";
+import { keyPart } from "../collection.ts";
+import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
+import { finalizedOpener } from "../data/finalized.ts";
+import { entryOf } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
+import { declaredSpec } from "../indexes/client.ts";
+import { entriesFor } from "../indexes/conditions.ts";
+import type { IndexHosts } from "../indexes/requests.ts";
+import { type BulkChange, changePage } from "./changes.ts";
+import { selectedPages, type Selection } from "./selection.ts";
+import { BulkWriter, type PlannedWrite } from "./writer.ts";
+
+/** An import holds at most about so much in memory. */
+const roundSessions = 4096;
+const roundBytes = 4 * 1024 * 1024;
+
+const rules = {
+  timeout: option.duration,
+  signal: option.signal,
+  dryRun: option.boolean,
+  onProgress: option.function,
+};
+const selectionRules = { prefix: keyPart, index: option.string, where: option.object };
+
+/** The dependencies of bulk operations. */
+export interface BulkDependencies {
+  readonly host: Host;
+  readonly log: ReplicationLog;
+  readonly open: OpenClient;
+}
+
+/** An operation in progress. */
+interface Run extends Pick<BulkChange, "writer" | "tally" | "decode"> {
+  readonly shards: Awaited<ReturnType<OpenClient>>;
+  showProgress(): void;
+}
+
+/** Returns the bulk operations of a type. */
+export function bulkOf(dependencies: BulkDependencies, definition: SessionDefinition): SessionBulk {
+  const { stateVersion = 1 } = definition.session;
+  return {
+    updateMany(given, update, options = {}) {
+      validateStrictly<SessionBulkOptions>("updateMany", options, rules);
+      if (typeof update !== "function") {
+        throw invalidOption("updateMany", "the second argument must be a function");
+      }
+      const selection = selectionOf("updateMany", definition, given);
+      const plan: BulkChange["plan"] = async (key, state) => {
+        const before = encodeState(state);
+        const session = { key, state };
+        await update(state, session);
+        const after = encodeState(session.state);
+        return sameBytes(before, after) ? undefined : { key, stateVersion, state: after };
+      };
+      return runOperation(
+        dependencies,
+        definition,
+        "update",
+        options,
+        (it) => updateAll(it, selection, plan),
+      );
+    },
+    deleteMany(given, options = {}) {
+      validateStrictly("deleteMany", options, { ...rules, eraseHistory: option.boolean });
+      const selection = selectionOf("deleteMany", definition, given);
+      return runOperation(dependencies, definition, "delete", options, async (run) => {
+        for await (const { sessions } of selectedPages(run.shards, selection, "none")) {
+          await changePage({ ...run, selection, plan: (key) => ({ key }) }, sessions);
+          run.showProgress();
+        }
+      });
+    },
+    importMany(sessions, options = {}) {
+      validateStrictly("importMany", options, { ...rules, overwrite: option.boolean });
+      const isIterable = Symbol.iterator in Object(sessions) ||
+        Symbol.asyncIterator in Object(sessions);
+      if (!isIterable) throw invalidOption("importMany", "expected an iterable of { key, state }");
+      return runOperation(dependencies, definition, "import", options, async (run) => {
+        for await (const writes of roundsOf(sessions, stateVersion)) {
+          const outcomes = await run.writer.create(writes, options.overwrite ?? false);
+          outcomes.forEach((outcome, at) => run.tally.add(writes[at].key, outcome));
+          run.showProgress();
+        }
+      });
+    },
+  };
+}
+
+function encodeState(state: unknown): Uint8Array {
+  return copyOf(encodeShared(state, "state"));
+}
+
+function selectionOf(
+  method: string,
+  definition: SessionDefinition,
+  given: SessionSelection,
+): Selection {
+  validateStrictly<{ prefix?: unknown; index?: unknown; where?: unknown }>(
+    method,
+    given,
+    selectionRules,
+  );
+  const { prefix, index, where } = given ?? {};
+  if (index !== undefined) {
+    const spec = declaredSpec(definition, index);
+    return {
+      prefix: prefix ?? "",
+      index: { spec, entries: entriesFor(definition.name, spec, where ?? {}) },
+    };
+  }
+  if (prefix !== undefined && where === undefined) return { prefix };
+  throw invalidOption(
+    method,
+    'select by { prefix } or { index, where }; the prefix "" selects all',
+  );
+}
+
+async function runOperation(
+  { host, log, open }: BulkDependencies,
+  definition: SessionDefinition,
+  name: BulkOperation["name"],
+  options: SessionBulkOptions & Pick<BulkOperation, "eraseHistory">,
+  work: (run: Run) => Promise<void>,
+): Promise<SessionBulkReport> {
+  const { signal, dryRun = false, eraseHistory, onProgress } = options;
+  const timeoutMs = parseDuration(options.timeout ?? defaultTimeoutMs);
+  const shards = await finalizedOpener("a bulk change", log, open)(definition.name, {
+    signal,
+    timeoutMs,
+  });
+  const id = host.id();
+  const tally = new BulkTally();
+  const label = `the ${name} ${id} of ${definition.name}`;
+  await work({
+    shards,
+    tally,
+    writer: new BulkWriter(shards, { id, name, dryRun, eraseHistory }, id, timeoutMs),
+    decode: (sessions) => decodeEach(shards, definition, sessions),
+    showProgress: () => onProgress?.(tally.report(id)),
+  }).catch((cause) => {
+    const details = tally.report(id);
+    const message = `${label} stopped after at least ${details.changed} sessions: ${textOf(cause)}`;
+    const { code, remedy } = cause instanceof MycnetError
+      ? cause
+      : { code: "aborted" as const, remedy: undefined };
+    throw new MycnetError(code, message, { cause, remedy, details });
+  });
+  const report = tally.report(id);
+  if (report.failed === 0 || dryRun) return report;
+  const [{ key, reason }] = report.failures;
+  const message = `${label} changed ${report.changed} sessions, but ${report.failed} failed, ` +
+    `such as ${JSON.stringify(key)}: ${reason}`;
+  const remedy = "Those are unchanged, and the error's details.failures lists them.";
+  throw new MycnetError("conflict", message, { remedy, details: report });
+}
+
+async function updateAll(run: Run, selection: Selection, plan: BulkChange["plan"]): Promise<void> {
+  // A change of the ordered field can move a session into a later page.
+  const seen = selection.index?.spec.orderBy === undefined ? undefined : new Set<string>();
+  for await (const page of selectedPages(run.shards, selection, "stored")) {
+    const sessions = page.sessions.filter(([key]) => !seen?.has(key));
+    for (const [key] of sessions) seen?.add(key);
+    await changePage({ ...run, selection, plan }, sessions);
+    run.showProgress();
+  }
+}
+
+/** A state that cannot be migrated fails alone. */
+async function decodeEach(
+  hosts: IndexHosts,
+  definition: SessionDefinition,
+  sessions: readonly ListedSession[],
+): Promise<(() => unknown)[]> {
+  const errors = new Map<string, Error>();
+  const { stateVersion = 1 } = definition.session;
+  const converted = await inVersion(
+    hosts,
+    stateVersion,
+    sessions,
+    (key, error) => errors.set(key, error),
+  );
+  return converted.map((session) => () => {
+    if (errors.has(session[0])) throw errors.get(session[0]);
+    return entryOf(definition, session).state;
+  });
+}
+
+async function* roundsOf(
+  sessions: Parameters<SessionBulk["importMany"]>[0],
+  stateVersion: number,
+): AsyncGenerator<PlannedWrite[]> {
+  let writes: PlannedWrite[] = [];
+  let bytes = 0;
+  for await (const { key, state: given } of sessions) {
+    try {
+      const state = encodeState(given);
+      writes.push({ key, stateVersion, state });
+      bytes += state.length;
+    } catch (error) {
+      writes.push({ key, reason: textOf(error) });
+    }
+    if (writes.length < roundSessions && bytes < roundBytes) continue;
+    yield writes;
+    writes = [];
+    bytes = 0;
+  }
+  if (writes.length > 0) yield writes;
+}

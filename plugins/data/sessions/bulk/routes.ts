@@ -1,0 +1,172 @@
+/** The admin routes that export, import and delete many sessions. Each request does one part. */
+import { z } from "zod";
+import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import type { Host } from "../../../../core/kernel/host.ts";
+import type { SessionBulkReport } from "../../../../core/contracts/session_bulk.ts";
+import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import { limitBody, readChecked } from "../../../shared/http/body.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
+import { BulkTally } from "../../../shared/shards/bulk_requests.ts";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { concurrentShards } from "../data/client.ts";
+import { finalizedOpener } from "../data/finalized.ts";
+import { entriesFor } from "../indexes/conditions.ts";
+import { findIndex } from "../indexes/operations.ts";
+import type { IndexHosts } from "../indexes/requests.ts";
+import { parseConditions } from "../indexes/routes.ts";
+import { asStored } from "../indexes/spec.ts";
+import { type BulkChange, changePage } from "./changes.ts";
+import type { BulkDependencies } from "./client.ts";
+import { lineOf, writeOfLine } from "./lines.ts";
+import { selectedPages, type Selection } from "./selection.ts";
+import { BulkWriter } from "./writer.ts";
+
+/** How long a request waits for a shard, in ms. */
+const shardMs = 20_000;
+/** A deletion starts no page after this time, in ms. */
+const stepMs = 3000;
+/** An export starts no page beyond these. */
+const exportLines = 8192;
+const exportBytes = 4 * 1024 * 1024;
+/** Fits the largest state with every character escaped. */
+const maxImportBytes = 32 * 1024 * 1024;
+
+const flag = () => z.stringbool().default(false);
+const operation = () => ({
+  id: z.string().regex(/^[\w-]{1,64}$/).describe("A new id for each operation, for undo."),
+  dryRun: flag(),
+});
+const after = () => z.string().default("").describe("The `next` of the previous answer.");
+const exportQuery = z.lazy(() =>
+  z.strictObject({ prefix: z.string().default(""), after: after() })
+);
+const importQuery = z.lazy(() => z.strictObject({ ...operation(), overwrite: flag() }));
+const importBody = z.lazy(() => z.strictObject({ lines: z.array(z.string()).max(10_000) }));
+const deleteQuery = z.lazy(() =>
+  z.strictObject({
+    ...operation(),
+    prefix: z.string().describe("An empty prefix selects all sessions."),
+    index: z.string().optional(),
+    where: z.string().optional().describe("The conditions of the index, as JSON."),
+    eraseHistory: flag(),
+    after: after(),
+  }).refine(
+    (it) => (it.index === undefined) === (it.where === undefined),
+    "index and where go together",
+  )
+);
+
+type Shards = TypeShards & IndexHosts;
+
+/** Returns the routes. */
+export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
+  const path = "/api/v1/sessions";
+  const openFinalized = finalizedOpener("a bulk change", log, open);
+  const shardsFor = (
+    { params, visitor, request: { signal } }: AdminRouteInput,
+    opener = openFinalized,
+  ) => opener(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/:type/export`, {
+      summary: "Returns the next sessions with their timers, in the form that an import takes.",
+      scope: "operate",
+      query: exportQuery,
+      handler: async (input) => exportSome(await shardsFor(input, open), input.query),
+    }),
+    typedRoute("POST", `${path}/:type/import`, {
+      summary: "Creates a session for each line of JSON, and returns the outcome of each.",
+      query: importQuery,
+      documented: { body: importBody },
+      async handler(input) {
+        const { id, dryRun, overwrite } = input.query;
+        const { lines } = await readChecked(limitBody(input.request, maxImportBytes), importBody);
+        const writer = new BulkWriter(
+          await shardsFor(input),
+          { id, name: "import", dryRun },
+          host.id(),
+          shardMs,
+        );
+        return { outcomes: await writer.create(lines.map(writeOfLine), overwrite) };
+      },
+    }),
+    typedRoute("POST", `${path}/:type/delete-many`, {
+      summary: "Deletes the next sessions with a prefix, or with some values in an index.",
+      query: deleteQuery,
+      handler: async (input) => deleteSome(host, await shardsFor(input), input.query),
+    }),
+  ]);
+}
+
+async function exportSome(
+  shards: Shards,
+  { prefix, after }: z.output<typeof exportQuery>,
+): Promise<{ lines: object[]; next?: string | undefined }> {
+  const lines: object[] = [];
+  let bytes = 0;
+  for await (const { sessions, next } of selectedPages(shards, { prefix }, "stored", after)) {
+    for (const line of await linesOf(shards, sessions)) lines.push(line);
+    for (const [, size] of sessions) bytes += size;
+    if (lines.length >= exportLines || bytes >= exportBytes) return { lines, next };
+  }
+  return { lines };
+}
+
+/** A listing lacks the inputs of timers, so a session that has any is read again. */
+async function linesOf(shards: Shards, sessions: readonly ListedSession[]): Promise<object[]> {
+  const lines = new Map(
+    sessions.map((
+      [key, , , , stateVersion, state],
+    ) => [key, lineOf(key, { stateVersion, state: state! }, [])]),
+  );
+  const withTimers = sessions.filter(([, , , timers]) => timers.length > 0);
+  await forEachConcurrently(withTimers, concurrentShards, async ([key]) => {
+    const image = await shards.ask(shards.shardOf(key), "get", { key });
+    if (image === null) return void lines.delete(key);
+    const [, stateVersion, state, , , timers = []] = image;
+    lines.set(key, lineOf(key, { stateVersion, state }, timers));
+  });
+  return [...lines.values()];
+}
+
+async function deleteSome(
+  host: Host,
+  shards: Shards,
+  query: z.output<typeof deleteQuery>,
+): Promise<SessionBulkReport & { next?: string | undefined }> {
+  const { id, dryRun, eraseHistory } = query;
+  const change: BulkChange = {
+    shards,
+    selection: await selectionOf(shards, query),
+    tally: new BulkTally(),
+    writer: new BulkWriter(
+      shards,
+      { id, name: "delete", dryRun, eraseHistory },
+      host.id(),
+      shardMs,
+    ),
+    decode: (sessions) =>
+      Promise.resolve(sessions.map(({ 5: state }) => () => state && decodeState(state))),
+    plan: (key) => ({ key }),
+  };
+  const untilMs = host.now() + stepMs;
+  for await (
+    const { sessions, next } of selectedPages(shards, change.selection, "none", query.after)
+  ) {
+    await changePage(change, sessions);
+    if (host.now() >= untilMs) return { ...change.tally.report(id), next };
+  }
+  return change.tally.report(id);
+}
+
+async function selectionOf(
+  shards: Shards,
+  { prefix, index, where }: z.output<typeof deleteQuery>,
+): Promise<Selection> {
+  if (index === undefined) return { prefix };
+  const conditions = parseConditions(where!);
+  const spec = await findIndex(shards, index, Object.keys(conditions));
+  return {
+    prefix,
+    index: { spec, entries: { ...entriesFor(shards.type, spec, conditions), ...asStored } },
+  };
+}

@@ -1,0 +1,56 @@
+/** Finds the sessions that a bulk operation applies to. */
+import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import type { Page, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import { eachPage } from "../../../shared/shards/paging.ts";
+import { partitionOf } from "../../../shared/shards/placement.ts";
+import { sortable } from "../../shard_store/row_order.ts";
+import { listSessions } from "../data/listing.ts";
+import { pageInputOf } from "../indexes/client.ts";
+import { cursorOf } from "../indexes/conditions.ts";
+import { entriesOf } from "../indexes/entries.ts";
+import { queryPage } from "../indexes/pages.ts";
+import type { EntriesInput, IndexHosts } from "../indexes/requests.ts";
+import { positionOf } from "../indexes/rows.ts";
+import type { IndexSpec } from "../indexes/spec.ts";
+
+/** A prefix, and the entries of an index if there is one. */
+export interface Selection {
+  readonly prefix: string;
+  readonly index?: { readonly spec: IndexSpec; readonly entries: EntriesInput } | undefined;
+}
+
+/** Yields the selected sessions. @param start the `next` of an earlier page, or "". */
+export async function* selectedPages(
+  shards: TypeShards & IndexHosts,
+  { prefix, index }: Selection,
+  states: "stored" | "none",
+  start = "",
+): AsyncGenerator<Page> {
+  if (index === undefined) {
+    for await (
+      const sessions of listSessions(shards, { prefix, after: start, states, hasLateTimer: false })
+    ) {
+      if (sessions.length > 0) yield { sessions, next: sessions.at(-1)![0] };
+    }
+    return;
+  }
+  const partition = shards.isPartitioned ? partitionOf(prefix) : undefined;
+  const entries = { ...index.entries, partition };
+  yield* eachPage(async (cursor) => {
+    const options = { after: cursor || start || undefined, limit: indexLimits.pageItems };
+    const { sessions, next } = await queryPage(shards, pageInputOf(entries, options), false);
+    return {
+      sessions: sessions.filter(([key]) => key.startsWith(prefix)),
+      next: next && cursorOf(entries.signature, next),
+    };
+  });
+}
+
+/** True if a session that was selected still is, with this state. */
+export function isSelected({ index }: Selection, key: string, state: unknown): boolean {
+  if (index === undefined) return true;
+  const { spec, entries: { term, range: [after, before] } } = index;
+  const places = entriesOf(spec, state, spec.stateVersion);
+  const position = sortable(positionOf(places, key));
+  return places.terms.includes(term) && position > sortable(after) && position < sortable(before);
+}

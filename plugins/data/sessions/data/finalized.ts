@@ -1,0 +1,21 @@
+/** Keeps requests that release 5 does not know from a cluster that may have such hosts. */
+import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { historyFormat } from "../../../shared/shards/history_requests.ts";
+import type { OpenClient } from "./client.ts";
+
+/** Returns an opener that throws `not_finalized` until the upgrade is finalized. */
+export function finalizedOpener(
+  feature: string,
+  log: ReplicationLog,
+  open: OpenClient,
+): OpenClient {
+  return async (type, options) => {
+    const shards = await open(type, options);
+    const routes = log.routes(type);
+    // The routes of a type that is new to this node know the format once a shard has answered.
+    if (routes.shards === undefined) await shards.ask(0, "hasEngine", null);
+    if ((routes.format ?? historyFormat) >= historyFormat) return shards;
+    throw notFinalized(historyFormat, `${feature} of "${type}"`);
+  };
+}

@@ -1,0 +1,112 @@
+// Updates, imports and deletions of many sessions.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineSession } from "../../../mod.ts";
+import { scenario } from "../harness.ts";
+import { once, patient } from "./fixture.ts";
+import { ProgramCluster } from "./program.ts";
+
+const parts = {
+  version: 1,
+  shards: 3,
+  history: "1h",
+  state: z.object({ team: z.string(), n: z.int(), email: z.string().toLowerCase().optional() }),
+  methods: {
+    move: { input: z.string(), output: z.void() },
+    add: { input: z.int(), output: z.void() },
+  },
+  indexes: { byTeam: { on: ["team"], orderBy: "n" }, byEmail: { on: ["email"], unique: true } },
+};
+const user = defineSession("user", parts);
+const hosting = (type) => (node) =>
+  node.host(type, {
+    create: () => assert.fail("no handler may run"),
+    migrate: (state) => state.n === 13 ? assert.fail("unlucky") : { ...state, n: -state.n },
+    move: (team, { state }) => void (state.team = team),
+    add: (n, { state }) => void (state.n += n),
+  });
+const many = (length) =>
+  Array.from({ length }, (_, at) => ({ key: `acme/${at}`, state: { team: "red", n: 0 } }));
+const red = { index: "byTeam", where: { team: "red" } };
+const valuesOf = (users) => Array.fromAsync(users.list(), (it) => it.state.n);
+
+scenario(
+  "an update changes each session once through a crash, and can be undone",
+  { seeds: 3 },
+  async (sim) => {
+    const cluster = await ProgramCluster.start(sim, "abc", hosting(user));
+    const users = cluster.node("a").sessions(user);
+    await users.importMany(many(1100));
+    let calls = 0;
+    const { id, changed } = await users.updateMany(red, (state) => {
+      state.n++;
+      calls++;
+      if (calls === 1000) {
+        setTimeout(() => cluster.nodes.get("b").crash(), sim.random.pick([1, 2, 3, 4, 6]));
+      }
+    }, patient);
+    assert.equal(changed, 1100);
+    assert.deepEqual(new Set(await valuesOf(users)), new Set([1]));
+    assert.equal((await users.undo(id)).undone, 1100);
+    assert.deepEqual(new Set(await valuesOf(users)), new Set([0]));
+  },
+);
+
+scenario(
+  "a concurrent call's change is kept, and may take a session out of the selection",
+  once,
+  async (sim) => {
+    const node = (await ProgramCluster.start(sim, "a", hosting(user))).node("a");
+    const users = node.sessions(user);
+    await users.importMany(many(3));
+    await users.updateMany(red, async (state, { key }) => {
+      if (key === "acme/2") {
+        await node.session(user, "acme/0").add(10);
+        await node.session(user, "acme/1").move("blue");
+      }
+      state.n++;
+    });
+    assert.deepEqual(await valuesOf(users), [11, 0, 1]);
+    assert.equal((await users.deleteMany(red, { dryRun: true })).changed, 2);
+    assert.equal((await users.deleteMany({ ...red, prefix: "acme/2" })).changed, 1);
+    await assert.rejects(users.deleteMany({ prefix: undefined }), { code: "invalid_argument" });
+    await assert.rejects(users.deleteMany({ prefix: "", wehre: {} }), { code: "invalid_argument" });
+    assert.equal((await users.deleteMany({ prefix: "acme/" }, { eraseHistory: true })).changed, 2);
+    assert.equal((await Array.fromAsync(users.history("acme/0"))).length, 1);
+  },
+);
+
+scenario("the schema, unique fields and migrate refuse single sessions", once, async (sim) => {
+  const cluster = await ProgramCluster.start(sim, "a", hosting(user));
+  const users = cluster.node("a").sessions(user);
+  const row = (key, n, email) => ({ key, state: { team: "red", n, email } });
+  const refusedBy = (work) =>
+    work.then(
+      assert.fail,
+      ({ details }) => details.failures.map((it) => `${it.key}: ${it.reason}`).join("\n"),
+    );
+  await users.importMany([row("a", 1, "Ada@x")]);
+  const rows = [
+    row("a", 1, "Ada@x"),
+    row("a", 2),
+    row("b", 1, "ADA@x"),
+    row("c", "1"),
+    row("", 1),
+    row("d", 3),
+  ];
+  assert.match(
+    await refusedBy(users.importMany(rows)),
+    /^a: it exists.*\nb: .*email.*\nc: .*n: .*\n: the session key.*$/i,
+  );
+  await users.importMany([row("d", 13)], { overwrite: true });
+  assert.deepEqual(await valuesOf(users), [1, 13]);
+  const newer = defineSession("user", { ...parts, stateVersion: 2 });
+  await cluster.deploy("a", hosting(newer));
+  const migrated = cluster.node("a").sessions(newer);
+  assert.match(
+    await refusedBy(migrated.updateMany({ prefix: "" }, (it) => it.n *= 5)),
+    /^d: .*unlucky/,
+  );
+  await migrated.deleteMany({ prefix: "d" });
+  assert.deepEqual(await valuesOf(migrated), [-5]);
+});
