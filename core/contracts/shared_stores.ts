@@ -3,6 +3,7 @@ import { type Capability, capability } from "../kernel/plugin.ts";
 import type { Schema, SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { CommitResult, Coordination, CoordinationOptions } from "./coordination.ts";
 import type { Lock } from "./locks.ts";
+import type { Presence } from "./presence.ts";
 import type { Spores } from "./spores.ts";
 
 /** A record of a store. */
@@ -173,6 +174,12 @@ export interface SharedStores {
     schema: S,
     options: StoreOptions,
   ): SharedStore<S>;
+  /** See `Node.presence`. */
+  presence?<S extends Schema<unknown, unknown>>(
+    owner: StoreOwner & { readonly id: string },
+    topic: string,
+    schema: S,
+  ): Presence<S>;
 }
 
 /** The capability token of {@linkcode SharedStores}. */

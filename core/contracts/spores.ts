@@ -42,6 +42,11 @@ export interface Spores {
   readonly trust: number;
   /** Resolves when the persisted spores have been loaded into the table. */
   readonly loaded: Promise<void>;
+  /**
+   * Resolves after this node's first exchange with its peers, or after a few seconds without one.
+   * Returns undefined from then on.
+   */
+  catchingUp?(): Promise<void> | undefined;
   /** Aborts when the table is closed. */
   readonly closed: AbortSignal;
   /**

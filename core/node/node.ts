@@ -57,6 +57,7 @@ import type {
   QueueDefinition,
   WorkOptions,
 } from "../contracts/queues.ts";
+import type { Presence } from "../contracts/presence.ts";
 import {
   type SharedStore,
   type SharedStores,
@@ -94,6 +95,7 @@ import { NodeLifecycle } from "./lifecycle.ts";
 import {
   acquireLock,
   checkStoreArguments,
+  openPresence,
   relyOnStores,
   scheduleCronJob,
   standForElection,
@@ -733,6 +735,26 @@ export class Node extends NodeMessages implements AsyncDisposable {
     relyOnStores(this.#context, options);
     const owner = storeOwner(this.get, () => this.#lifecycle.stopStarted);
     return (this.#stores ?? this.get(sharedStores)).open(owner, name, schema, options);
+  }
+
+  /**
+   * Opens a presence topic, such as who is in a room. Any node lists and watches the entries that
+   * nodes track in it. An entry ends when it is disposed of, or when its node stops or fails.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * async function visit(node: Node) {
+   *   const lobby = node.presence("lobby", z.string());
+   *   using _ada = await lobby.track("ada", "reading");
+   *   console.log(await lobby.list());
+   * }
+   * ```
+   */
+  presence<S extends Schema<unknown, unknown>>(topic: string, schema: S): Presence<S> {
+    return openPresence(this.#context, this.#stores, topic, schema);
   }
 
   /**

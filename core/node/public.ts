@@ -57,6 +57,12 @@ export type { CronRecord, CronRun } from "../contracts/cron.ts";
 export type { Candidacy, Leadership } from "../contracts/locks.ts";
 export type { Fence } from "../contracts/locks.ts";
 export type { Lock, LockOptions } from "../contracts/locks.ts";
+export type {
+  Presence,
+  PresenceChanges,
+  PresenceEntry,
+  TrackedPresence,
+} from "../contracts/presence.ts";
 export type { SharedStore } from "../contracts/shared_stores.ts";
 export type { StoreEngine, StoreOptions, StoreRecord } from "../contracts/shared_stores.ts";
 export type { WriteOptions } from "../contracts/shared_stores.ts";

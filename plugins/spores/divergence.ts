@@ -1,34 +1,52 @@
-/** Health checks for spores that cannot converge: a full table, or a timestamp in the future. */
+/** Health checks for spores that cannot converge: a full table, a wrong clock, unequal policies. */
 import { sporeChanged, sporeRefused, type Spores } from "../../core/contracts/spores.ts";
 import type { HealthReport } from "../../core/contracts/telemetry.ts";
 import type { Host } from "../../core/kernel/host.ts";
 
-/**
- * How long a full table is reported. While it stays full, anti-entropy triggers the refusal again.
- */
-const fullMs = 60_000;
+/** How long a refusal is reported. While its cause lasts, anti-entropy repeats it. */
+const refusalMs = 60_000;
+
+/** What to do about a value that a peer holds and this node refuses, by the failed check. */
+const remedies: Readonly<Record<string, string>> = {
+  temporal: "correct the wrong clock, and write the value again on that node",
+  trust: "give every node the same plugins.policy",
+};
+
+interface Problem {
+  readonly reason: string;
+  readonly atMs: number;
+}
 
 /** Reports why this node's values differ from other nodes' when gossip cannot repair them. */
 export class Divergence implements Disposable {
   readonly #spores: Spores;
   readonly #stop = new DisposableStack();
-  #full: { reason: string; atMs: number } | undefined;
+  #full: Problem | undefined;
+  #refused: Problem & { readonly key: string } | undefined;
   /** An upper bound on the clocks of all values, so that the table is rarely searched. */
   #latest = 0;
 
   constructor(host: Host, spores: Spores) {
     this.#spores = spores;
-    this.#stop.use(host.on(sporeRefused, ({ check, reason }) => {
-      if (check === "room") this.#full = { reason, atMs: host.now() };
+    this.#stop.use(host.on(sporeRefused, ({ key, check, reason, from, isFault }) => {
+      if (check === "room") {
+        const problem = `${reason}: raise maxRecords and maxBytes in plugins.spores`;
+        this.#full = { reason: problem, atMs: host.now() };
+      }
+      if (isFault || !key.startsWith("store/") || !(check in remedies)) return;
+      const problem = `this node refuses ${key} from ${from} (${reason}): ${remedies[check]}`;
+      this.#refused = { key, reason: problem, atMs: host.now() };
     }));
-    this.#stop.use(host.on(sporeChanged, ({ held: { spore: { kind, clock } } }) => {
+    this.#stop.use(host.on(sporeChanged, ({ held: { spore: { key, kind, clock } } }) => {
+      if (key === this.#refused?.key) this.#refused = undefined;
       if (kind === "store") this.#latest = Math.max(this.#latest, clock);
     }));
   }
 
   /** @param maxSkewMs How far ahead of their clocks other nodes accept a timestamp. */
   health(maxSkewMs: number): HealthReport {
-    const reason = this.#capacityProblem() ?? this.#clockProblem(maxSkewMs);
+    const reason = this.#recent(this.#full) ?? this.#clockProblem(maxSkewMs) ??
+      this.#recent(this.#refused);
     return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
   }
 
@@ -36,10 +54,9 @@ export class Divergence implements Disposable {
     this.#stop.dispose();
   }
 
-  #capacityProblem(): string | undefined {
-    const full = this.#full;
-    if (full === undefined || this.#spores.now.monotonicMs - full.atMs > fullMs) return undefined;
-    return `${full.reason}: raise maxRecords and maxBytes in plugins.spores`;
+  #recent(problem: Problem | undefined): string | undefined {
+    if (problem === undefined) return undefined;
+    return this.#spores.now.monotonicMs - problem.atMs > refusalMs ? undefined : problem.reason;
   }
 
   /**

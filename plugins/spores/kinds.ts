@@ -8,7 +8,7 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { isNodeId } from "@mycnet/protocols/identity";
-import type { Spore, SporeKind } from "@mycnet/protocols/spore";
+import type { Spore, SporeKind, SporeQuota } from "@mycnet/protocols/spore";
 import { hash, X509Certificate } from "node:crypto";
 import { z } from "zod";
 import type { Identity, Policy } from "../../core/contracts/identity.ts";
@@ -16,13 +16,15 @@ import type { Host } from "../../core/kernel/host.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
 import { readRecord } from "../shared/calls/service_record.ts";
-import { deletionMs } from "../shared/stores/latent_tables.ts";
+import { deletionMs, isPresencePage, tombstoneQuota } from "../shared/stores/latent_tables.ts";
 
 /**
  * The longest tombstone lifetime, plus a day for clock skew. Tombstones are not listed, so a
  * permanent one would take space unnoticed.
  */
 const maxDeletionMs = deletionMs.lasting + 86_400_000;
+
+const presenceQuota: SporeQuota = { name: "presence", scale: 1 };
 
 const count = z.int().min(0);
 const label = z.string().max(255).optional();
@@ -102,10 +104,20 @@ export function sporeKinds(
       tiers: ["latent"],
       owned: false,
       read: () => undefined, // The reader of a value supplies its schema.
-      refusal: ({ cluster, type, origin: id, body, expiresAt }) =>
-        body.length === 0 && (expiresAt || Infinity) > host.wallTime() + maxDeletionMs
-          ? "it is a tombstone that would last longer than a week"
-          : policy.refusal({ cluster, type, id }, "send", "spore"),
+      refusal(spore) {
+        const { cluster, type, origin: id, subject, body, expiresAt } = spore;
+        if (body.length === 0 && (expiresAt || Infinity) > host.wallTime() + maxDeletionMs) {
+          return "it is a tombstone that would last longer than a week";
+        }
+        if (isPresencePage(spore) && subject.split("/")[1] !== id) {
+          return "it is the presence of another node";
+        }
+        return policy.refusal({ cluster, type, id }, "send", "spore");
+      },
+      quota(spore) {
+        if (spore.body.length === 0) return tombstoneQuota;
+        return isPresencePage(spore) ? presenceQuota : undefined;
+      },
     },
   }));
 }

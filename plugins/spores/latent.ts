@@ -44,7 +44,9 @@ import { isEnrolled } from "../shared/certificates/enrolled.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";
 import { ownNames } from "../shared/node/removed_nodes.ts";
+import { presenceStore } from "../shared/stores/latent_tables.ts";
 import { Announcements } from "./announcements.ts";
+import { exchangeEnded } from "./first_exchange.ts";
 import type { NodeEntry } from "./kinds.ts";
 import { LatentHolder } from "./latent_holder.ts";
 
@@ -317,7 +319,9 @@ export class LinkExchange implements LatentExchange, Disposable {
   #exchanged(link: PeerLink, outcome: SporeOutcome | undefined): void {
     this.#sessions.get(link)?.resolve(outcome);
     this.#sessions.delete(link);
-    const keys = outcome?.merged.filter((it) => it.startsWith("store/")) ?? [];
+    this.#dependencies.host.emit(exchangeEnded, { link, isComplete: outcome !== undefined });
+    const keys = (outcome?.merged ?? [])
+      .filter((it) => it.startsWith("store/") && !it.startsWith(`store/${presenceStore}/`));
     if (keys.length > 0) this.#dependencies.host.emit(sporesCaughtUp, { from: link.peer.id, keys });
   }
 }

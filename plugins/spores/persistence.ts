@@ -2,60 +2,22 @@
  * Persists the unbound latent spores (values and node entries), so that one surviving node has them
  * all.
  *
- * The file is a cache, written shortly after a change and verified when read. It is a sequence of
- * entries, each with a four-byte length prefix, because the whole may be too large to decode at
- * once. Version 1 has no header. Later versions start with `MYS` and a digit, which is too large to
- * be an entry's length. With a state key, the whole file is one encrypted record.
+ * The files are a cache, written shortly after a change and verified when read. A stop folds the log
+ * into the snapshot, which is all that release 5 reads.
  */
-import { decode, encode } from "@mycnet/protocols/codec";
-import { readSpore, type Spore } from "@mycnet/protocols/spore";
+import type { Spore } from "@mycnet/protocols/spore";
 import { textOf } from "@mycnet/protocols/text";
 import { sporeChanged } from "../../core/contracts/spores.ts";
 import type { Store } from "../../core/contracts/store.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
-import { checkFormat, isFormatTooNew, versionInMagic } from "../shared/storage/formats.ts";
+import { isFormatTooNew } from "../shared/storage/formats.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
-import { hasher } from "./kinds.ts";
+import { type Change, type Entry, snapshotFile, SporeFiles } from "./spore_files.ts";
 import { type NodeSpores, sporesPerTurn } from "./spores.ts";
 
-const file = "spores";
-/**
- * The delay from a change to its write. One ms per spore is added, so large tables are written
- * rarely.
- */
+/** The delay from a change to its write. */
 const delayMs = 1000;
 const retryMs = 30_000;
-
-/** A spore, and when its origin was last heard of, in ms since 1970. */
-type Entry = readonly [spore: Spore, seenAt: number];
-
-function encodeEntries(entries: readonly Entry[]): Uint8Array {
-  const parts = entries.map(([{ signed, hash }, seenAt]) => encode([signed, hash, seenAt]));
-  const bytes = new Uint8Array(parts.reduce((sum, it) => sum + 4 + it.length, 0));
-  const view = new DataView(bytes.buffer);
-  let at = 0;
-  for (const part of parts) {
-    view.setUint32(at, part.length);
-    bytes.set(part, at + 4);
-    at += 4 + part.length;
-  }
-  return bytes;
-}
-
-/**
- * Decodes the entries, skipping spores whose hash does not match. @throws if the framing is
- * damaged.
- */
-function* decodeEntries(bytes: Uint8Array): Generator<Entry> {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  for (let at = 0; at < bytes.length;) {
-    const part = bytes.subarray(at + 4, at + 4 + view.getUint32(at));
-    at += 4 + part.length;
-    const [signed, hash, seenAt] = decode(part) as [unknown, string, number];
-    const spore = readSpore(signed, hasher);
-    if (spore !== undefined && spore.hash === hash) yield [spore, seenAt];
-  }
-}
 
 /** Persists the latent spores that are not bound to a node. */
 export class SporePersistence implements AsyncDisposable {
@@ -65,8 +27,11 @@ export class SporePersistence implements AsyncDisposable {
   problem: string | undefined;
   readonly #host: Host;
   readonly #spores: NodeSpores;
-  readonly #store: Store;
-  readonly #cipher: RecordCipher;
+  readonly #files: SporeFiles;
+  /** The keys of the spores that belong on disk. */
+  readonly #kept = new Set<string>();
+  /** The keys that have changed since the last write. */
+  readonly #changed = new Set<string>();
   readonly #listening: Disposable;
   #work: Promise<void>;
   #timer: Timer | undefined;
@@ -83,15 +48,11 @@ export class SporePersistence implements AsyncDisposable {
   constructor(host: Host, spores: NodeSpores, store: Store) {
     this.#host = host;
     this.#spores = spores;
-    this.#store = store;
-    this.#cipher = RecordCipher.of(host);
-    this.#listening = host.on(sporeChanged, ({ held: { spore }, gone }) => {
-      // When a node's services expire, its last-seen time is worth saving.
-      const matters = spore.tier === "latent" && (!spore.bound || gone && spore.type !== "hyphae");
-      if (matters) this.#plan(delayMs + spores.table.tier("latent").size);
-    });
+    this.#files = new SporeFiles(store, RecordCipher.of(host));
+    for (const { spore } of spores.table.tier("latent").values()) this.#note(spore, false);
+    this.#listening = host.on(sporeChanged, ({ held, gone }) => this.#note(held.spore, gone));
     this.#work = this.loaded = this.#read().catch((error) => {
-      const fields = { path: store.locate(file), error: textOf(error) };
+      const fields = { path: store.locate(snapshotFile), error: textOf(error) };
       if (isFormatTooNew(error) || isKeyMissing(error)) {
         this.#isReadOnly = true;
         this.problem = error.message;
@@ -112,17 +73,32 @@ export class SporePersistence implements AsyncDisposable {
     this.#isStopped = true;
     this.#listening[Symbol.dispose]();
     this.#retry?.[Symbol.dispose]();
-    if (this.#timer !== undefined) this.#flush();
+    await this.#work;
+    if (this.#timer !== undefined || this.#files.hasLog) this.#flush();
     await this.#work;
   }
 
+  #note({ tier, kind, key, bound, origin }: Spore, gone: boolean): void {
+    if (tier !== "latent") return;
+    // When a node's services expire, the last-seen time in its entry is worth saving.
+    const changed = kind === "services" && gone ? `node/${origin}` : key;
+    if (bound && !this.#kept.has(changed)) return;
+    if (bound || gone) this.#kept.delete(key);
+    else this.#kept.add(key);
+    this.#changed.add(changed);
+    this.#plan(delayMs);
+  }
+
   async #read(): Promise<void> {
-    const stored = await this.#store.read(file);
-    if (stored === undefined) return;
-    const bytes = this.#cipher.decode(file, stored, this.#store.locate(file));
-    checkFormat(file, this.#store.locate(file), versionInMagic("MYS", bytes));
-    if (!this.#cipher.isCurrent(stored)) await this.#write(bytes);
-    await this.#restore(decodeEntries(bytes));
+    const { entries, isCurrent } = await this.#files.read();
+    if (isCurrent) return await this.#restore(entries);
+    const readable: Entry[] = [];
+    try {
+      for (const entry of entries) readable.push(entry);
+    } finally {
+      await this.#write(() => this.#files.replace(readable));
+      await this.#restore(readable);
+    }
   }
 
   async #restore(entries: Iterable<Entry>): Promise<void> {
@@ -150,17 +126,38 @@ export class SporePersistence implements AsyncDisposable {
     this.#work = this.#work.then(async () => {
       // Cleared only here, so that at most one write queues behind a slow disk.
       this.#timer = undefined;
+      const changes = Array.from(this.#changed, (key): Change => this.#entryOf(key) ?? key);
+      this.#changed.clear();
       if (this.#isReadOnly) return;
-      const { table, now } = this.#spores;
-      const kept = table.tier("latent").values().filter(({ spore }) => !spore.bound)
-        .map(({ spore }): Entry => [spore, now.wallMs - table.ageMs(spore.origin, now)]);
-      await this.#write(encodeEntries([...kept, ...this.#futureEntries]));
+      await this.#write(async () => {
+        const isAppended = !this.#isStopped && await this.#files.append(changes);
+        if (!isAppended) await this.#files.replace(this.#allEntries());
+      });
     });
   }
 
-  async #write(bytes: Uint8Array): Promise<void> {
+  #entryOf(key: string): Entry | undefined {
+    const { table, now } = this.#spores;
+    const spore = table.tier("latent").get(key)?.spore;
+    if (spore === undefined || spore.bound) return undefined;
+    return [spore, now.wallMs - table.ageMs(spore.origin, now)];
+  }
+
+  /** Values come first, because release 5 has one quota for them and for tombstones. */
+  #allEntries(): Entry[] {
+    const entries = [...this.#kept].map((key) => this.#entryOf(key)).filter((it) =>
+      it !== undefined
+    );
+    const { values = [], tombstones = [] } = Object.groupBy(
+      entries,
+      ([spore]) => spore.body.length > 0 ? "values" : "tombstones",
+    );
+    return [...values, ...tombstones, ...this.#futureEntries];
+  }
+
+  async #write(write: () => Promise<void>): Promise<void> {
     try {
-      await this.#store.write(file, this.#cipher.encode(file, bytes));
+      await write();
       this.problem = undefined;
     } catch (error) {
       this.problem = textOf(error);

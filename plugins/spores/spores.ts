@@ -6,10 +6,11 @@
  * generation as its sequence, since its clock may have been wrong or may follow another writer's.
  *
  * A spore is verifiable only while its certificate is valid. A node therefore re-signs its spores
- * when it gets a new certificate. Full nodes adopt the values of writers that were removed or are
- * long gone: they sign the same body and clock with the next sequence, which beats only the
- * original.
+ * when it gets a new certificate. Full nodes adopt the values of writers that were removed, are
+ * long gone or have lost their permission: they sign the same body and clock with the next
+ * sequence, which beats only the original.
  */
+import { encode } from "@mycnet/protocols/codec";
 import { trustOf } from "@mycnet/protocols/policy";
 import {
   encodeSpore,
@@ -33,6 +34,7 @@ import {
   type Identity,
   nodesRemoved,
   type Policy,
+  policyChanged,
   type Proof,
   selfChanged,
   type Verdict,
@@ -48,8 +50,9 @@ import type { Host } from "../../core/kernel/host.ts";
 import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
+import { FirstExchange } from "./first_exchange.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
-import { checkSize, deletionMs } from "../shared/stores/latent_tables.ts";
+import { checkSize, deletionMs, isPresencePage } from "../shared/stores/latent_tables.ts";
 
 /** Higher sequences are implausible: at a thousand a second they would take 278 years. */
 const highestSequence = 2 ** 43;
@@ -83,6 +86,7 @@ export class NodeSpores implements Spores, Disposable {
   readonly #dependencies: SporesDependencies;
   readonly #kinds: ReadonlyMap<string, SporeKind>;
   readonly #stop = new DisposableStack();
+  readonly #firstExchange: FirstExchange;
   /** The bound values that this run has written and no other node has replaced, by key. */
   readonly #bound = new Map<string, Spore>();
   readonly #signedHere = new WeakSet<Spore>();
@@ -97,6 +101,7 @@ export class NodeSpores implements Spores, Disposable {
     const { self } = identity;
     this.closed = this.#stop.adopt(new AbortController(), (it) => it.abort()).signal;
     this.trust = this.#certifiedTrust();
+    this.#firstExchange = this.#stop.use(new FirstExchange(host));
     this.table = new SporeTable({
       self: self.id,
       cluster: self.cluster,
@@ -125,12 +130,17 @@ export class NodeSpores implements Spores, Disposable {
       for (const held of [...this.table.tier("latent").values()]) this.#disown(held);
     }));
     this.#stop.use(host.on(nodesRemoved, () => this.#dropRemoved()));
+    this.#stop.use(host.on(policyChanged, () => this.#applyPolicy()));
     this.#stop.use(host.every(hourMs, () => this.#adopt()));
   }
 
   get now(): SporeTime {
     const { host } = this.#dependencies;
     return { monotonicMs: host.now(), wallMs: host.wallTime() };
+  }
+
+  catchingUp(): Promise<void> | undefined {
+    return this.#firstExchange.wait();
   }
 
   sign(tier: SporeTier, draft: SporeDraft): Spore {
@@ -142,6 +152,8 @@ export class NodeSpores implements Spores, Disposable {
     }
     const wallMs = host.wallTime();
     const last = this.table.tier(tier).get(`${draft.kind}/${draft.subject}`)?.spore.clock ?? 0;
+    // A page has one writer, so a counter orders it, whatever the date.
+    if (isPresencePage(draft)) return this.#signed(tier, draft, last + 1, identity.self.generation);
     // Written here while the clock was far ahead. No other node accepted it, or would accept a
     // successor.
     const isAstray = last / 1000 - wallMs > config().maxSkewMs;
@@ -178,8 +190,8 @@ export class NodeSpores implements Spores, Disposable {
     const full = this.table.roomRefusal(spore, promised);
     if (full !== undefined) {
       throw new MycnetError("overloaded", full.reason, {
-        remedy: "Write fewer keys (deleted keys count until their tombstones expire), or raise " +
-          "maxRecords and maxBytes in plugins.spores on every node.",
+        remedy:
+          "Write fewer keys, or raise maxRecords and maxBytes in plugins.spores on every node.",
       });
     }
     return { spore, value, provableUntil: Infinity };
@@ -203,7 +215,8 @@ export class NodeSpores implements Spores, Disposable {
 
   /**
    * Restores a spore that this node verified in an earlier run. A full node adopts a value whose
-   * signer has since become invalid, because no node may have been running to do so in time.
+   * signer has since become invalid or lost its permission, because no node may have been running
+   * to do so in time.
    * @returns False if the spore is dated in the future and must be retried.
    */
   restore(spore: Spore, ageMs: number): boolean {
@@ -211,7 +224,9 @@ export class NodeSpores implements Spores, Disposable {
     const fate = table.merge(spore.signed, "latent", now, ageMs);
     if (fate === undefined || !("check" in fate) || fate.isFault) return true;
     const mayAdopt = this.#dependencies.identity.self.type === "sclerotia" && isAdoptable(spore);
-    if (fate.check === "cryptographic" && mayAdopt) this.#signValue(spore);
+    const isOrphan = fate.check === "cryptographic" ||
+      fate.check === "trust" && this.#isDenied(spore);
+    if (isOrphan && mayAdopt) this.#signValue(spore);
     return fate.check !== "temporal" || spore.clock / 1000 <= now.wallMs;
   }
 
@@ -302,7 +317,22 @@ export class NodeSpores implements Spores, Disposable {
     const { host, identity } = this.#dependencies;
     if (identity.self.type !== "sclerotia") return;
     const soon = host.wallTime() + adoptionMs;
-    this.#signAgain(({ spore, provableUntil }) => isAdoptable(spore) && provableUntil < soon);
+    this.#signAgain(({ spore, provableUntil }) =>
+      isAdoptable(spore) && (provableUntil < soon || this.#isDenied(spore))
+    );
+  }
+
+  #isDenied({ cluster, type, origin: id }: Spore): boolean {
+    return this.#dependencies.policy.refusal({ cluster, type, id }, "send", "spore") !== undefined;
+  }
+
+  /** Adopts the values of denied writers. Bound ones end, as their writer could not delete them. */
+  #applyPolicy(): void {
+    for (const { spore } of this.table.tier("latent").values()) {
+      const isBoundValue = spore.kind === "store" && spore.bound;
+      if (isBoundValue && this.#isDenied(spore)) this.table.drop("latent", spore.key);
+    }
+    this.#adopt();
   }
 
   /** Drops the spores signed by removed nodes, or by nodes that they certified. */
@@ -328,7 +358,7 @@ export class NodeSpores implements Spores, Disposable {
 
   /**
    * Replaces a bound value from an earlier run, which would otherwise live as long as this run. The
-   * replacement is this run's value for the key, or a tombstone.
+   * replacement is this run's value for the key, an empty presence page, or a tombstone.
    */
   #disown({ spore }: HeldSpore): void {
     const { host, identity: { self } } = this.#dependencies;
@@ -337,8 +367,10 @@ export class NodeSpores implements Spores, Disposable {
     if (this.#signedHere.has(spore)) this.#bound.set(spore.key, spore);
     if (spore.sequence >= self.generation) return;
     const expiresAt = host.wallTime() + deletionMs.bound;
-    const draft = this.#bound.get(spore.key) ??
-      { ...spore, body: new Uint8Array(), bound: false, expiresAt };
+    const ended = isPresencePage(spore)
+      ? { ...spore, body: encode([]) }
+      : { ...spore, body: new Uint8Array(), bound: false, expiresAt };
+    const draft = this.#bound.get(spore.key) ?? ended;
     const anew = this.#signed("latent", draft, spore.clock + 1, draft.bound ? self.generation : 0);
     this.table.put({ spore: anew, value: undefined, provableUntil: Infinity });
   }
@@ -366,6 +398,6 @@ export class NodeSpores implements Spores, Disposable {
   }
 }
 
-function isAdoptable({ kind, bound }: Spore): boolean {
-  return kind === "store" && !bound;
+function isAdoptable(spore: Spore): boolean {
+  return spore.kind === "store" && !spore.bound && !isPresencePage(spore);
 }

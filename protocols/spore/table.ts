@@ -24,6 +24,7 @@ import {
   type SporeTier,
 } from "./record.ts";
 import {
+  type SporeQuota,
   type SporeRefusal,
   type SporeRules,
   validateSpore,
@@ -222,6 +223,7 @@ export class SporeTable {
   ): SporeRefusal | undefined {
     if (this.#isOwn(spore)) return undefined;
     const { maxRecords, maxBytes } = this.#setup.config();
+    const scale = this.#quotaOf(spore)?.scale ?? 1;
     const before = this.#tiers[spore.tier].get(spore.key)?.spore;
     const freed = before === undefined ? [] : this.#accounts(before);
     const [all, own] = this.#accounts(spore).map((account, at) => {
@@ -230,13 +232,20 @@ export class SporeTable {
       const moreBytes = sporeBytes(spore) - (replaces ? sporeBytes(before!) : 0);
       promised?.set(account, { records: records + (replaces ? 0 : 1), bytes: bytes + moreBytes });
       return (share: number) =>
-        (replaces || records < maxRecords * share) &&
-        (moreBytes <= 0 || bytes + moreBytes <= maxBytes * share);
+        (replaces || records < maxRecords * scale * share) &&
+        (moreBytes <= 0 || bytes + moreBytes <= maxBytes * scale * share);
     });
     const fits = own === undefined || own(1 / 200) ? all(1) : own(0.5) && all(0.9);
     if (fits) return undefined;
     const reason = `the table has no room for another "${spore.kind}" spore from ${spore.origin}`;
     return { key: spore.key, check: "room", reason, isFault: false };
+  }
+
+  /** Returns the fraction of a quota that is in use, by records or by bytes if that is more. */
+  usage(kind: string, { name, scale }: SporeQuota): number {
+    const { maxRecords, maxBytes } = this.#setup.config();
+    const { records = 0, bytes = 0 } = this.#used.get(`latent ${kind}/${name}`) ?? {};
+    return Math.max(records / maxRecords, bytes / maxBytes) / scale;
   }
 
   /** Stores a spore without checks, replacing any with the same key and tier. */
@@ -350,12 +359,17 @@ export class SporeTable {
    * Returns the quotas that a spore counts against: its kind's, and also its origin's for a latent
    * spore that is neither owned nor adopted by a full node.
    */
-  #accounts({ tier, kind, origin, type, bound, sequence }: Spore): string[] {
+  #accounts(spore: Spore): string[] {
+    const { tier, kind, origin, type, bound, sequence } = spore;
     const isAdopted = type === "sclerotia" && !bound && sequence > 0;
-    const all = `${tier} ${kind}`;
+    const all = `${tier} ${kind}/${this.#quotaOf(spore)?.name ?? ""}`;
     return tier !== "latent" || isAdopted || this.#setup.kinds.get(kind)?.owned
       ? [all]
       : [all, `${all} ${origin}`];
+  }
+
+  #quotaOf(spore: Spore): SporeQuota | undefined {
+    return this.#setup.kinds.get(spore.kind)?.quota?.(spore);
   }
 
   #count({ spore, sum }: HeldSpore, sign: 1 | -1): void {

@@ -47,6 +47,14 @@ export interface SporeRefusal {
   readonly isFault: boolean;
 }
 
+/** A separate quota for some latent spores of a kind. */
+export interface SporeQuota {
+  /** Its name within the kind. */
+  readonly name: string;
+  /** Its size, as a multiple of the table's limits. */
+  readonly scale: number;
+}
+
 /** The rules of one kind of spores. */
 export interface SporeKind {
   /** The tiers in which the kind is allowed. */
@@ -60,6 +68,8 @@ export interface SporeKind {
   read(spore: Spore): unknown;
   /** Returns why this node rejects a well-formed spore, or undefined to accept it. */
   refusal?(spore: Spore, value: unknown): string | undefined;
+  /** Returns the quota that a spore counts against, if not the kind's own. */
+  quota?(spore: Spore): SporeQuota | undefined;
 }
 
 /** The result of verifying a signature. */

@@ -69,6 +69,11 @@ clusterTest("a stream goes to another node, and goes on where it broke off", asy
   ]);
 });
 
+clusterTest("presence shows who comes, and who goes with a node", async () => {
+  await using child = startExample("presence.ts");
+  assert.deepEqual(await outputOf(child), ["ada joins, reading", "ada is typing", "ada has left"]);
+});
+
 clusterTest("the distributed query gives the same answers after a node has stopped", async () => {
   await using child = startExample("distributed_query/main.ts");
   const report = ["cleo spent 600", "tea earned 1800", "cake earned 2100"];

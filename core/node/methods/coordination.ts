@@ -9,7 +9,13 @@ import {
   type LockOptions,
   locks,
 } from "../../contracts/locks.ts";
-import { sharedStores, type StoreOptions, type StoreOwner } from "../../contracts/shared_stores.ts";
+import type { Presence } from "../../contracts/presence.ts";
+import {
+  type SharedStores,
+  sharedStores,
+  type StoreOptions,
+  type StoreOwner,
+} from "../../contracts/shared_stores.ts";
 import { spores } from "../../contracts/spores.ts";
 import { MycnetError } from "../../kernel/errors.ts";
 import type { Capability } from "../../kernel/plugin.ts";
@@ -117,6 +123,26 @@ export function relyOnStores(context: MethodContext, { tier }: StoreOptions): vo
   requireEnabled(context, "node.store", sharedStores, "mycnet.stores");
   context.program.relyOn(sharedStores, "shared stores");
   context.program.relyOn(tier === "latent" ? spores : coordination, "shared stores");
+}
+
+/** Implements `node.presence`. */
+export function openPresence<S extends Schema<unknown, unknown>>(
+  context: MethodContext,
+  stores: SharedStores | undefined,
+  topic: string,
+  schema: S,
+): Presence<S> {
+  const { node, program, lifecycle } = context;
+  const isSchema = schema?.["~standard"] !== undefined;
+  checkArgument(isSchema, "presence", "the second argument must be the schema of the values");
+  requireEnabled(context, "node.presence", sharedStores, "mycnet.stores");
+  if (stores?.presence === undefined) {
+    throw new MycnetError("plugin_missing", "node.presence needs the mycnet.stores plugin");
+  }
+  program.relyOn(sharedStores, "presence");
+  program.relyOn(spores, "presence");
+  const owner = storeOwner(node.get, () => lifecycle.stopStarted);
+  return stores.presence({ ...owner, id: node.id }, topic, schema);
 }
 
 /** Checks the arguments of `node.store`. @throws `invalid_argument`. */

@@ -10,6 +10,7 @@ import { RestoreGate } from "./restore_gate.ts";
 import type { OpenedSchemas } from "./routes/opened_schemas.ts";
 import { storeRoutes } from "./routes/routes.ts";
 import { TableStore } from "./table_store.ts";
+import { limitTombstones } from "./tombstone_limit.ts";
 
 /** How often a watch checks for the engine that replaces a stopped one, in ms. */
 const pollIntervalMs = 100;
@@ -34,7 +35,8 @@ export function startCaller(
   return {
     open(owner, name, schema, options) {
       if (options.tier === "latent") {
-        const engine = () => new LatentTables(host, owner.spores(), options.bound === true);
+        const engine = () =>
+          new LatentTables(host, owner.spores(), options.bound === true, limitTombstones);
         return new TableStore(host, engine, name, schema);
       }
       const replaced = (signal: AbortSignal) => nextEngine(host, owner, needs.engines, signal);

@@ -2,6 +2,8 @@
 import { z } from "zod";
 import { coordination, tableUsed } from "../../../core/contracts/coordination.ts";
 import { settings } from "../../../core/contracts/node.ts";
+import { memberStates } from "../../../core/contracts/peers.ts";
+import type { Presence } from "../../../core/contracts/presence.ts";
 import {
   type SharedStore,
   type SharedStores,
@@ -21,6 +23,7 @@ const needs = {
   engines: live(coordination),
   served: live(servedStoreEngines),
   settings: live(settings),
+  states: live(memberStates),
 };
 
 /** The scope of this plugin, for its parts. */
@@ -39,6 +42,7 @@ const methods: MethodKinds<SharedStore<Schema<unknown, unknown>>> = {
 };
 
 const callerModule = lazyModule(() => import("./caller.ts"));
+const presenceModule = lazyModule(() => import("./presence/part.ts"));
 
 const plugin: Plugin<SharedStores> = definePlugin({
   name: "mycnet.stores",
@@ -57,7 +61,22 @@ const plugin: Plugin<SharedStores> = definePlugin({
       callerModule,
       (it) => it.startCaller(scope, schemas),
     );
+    const presence = await deferOnClient(
+      scope,
+      node,
+      presenceModule,
+      (it) => it.startPresence(scope),
+    );
     return {
+      presence(owner, topic, schema): Presence<typeof schema> {
+        checkName(topic);
+        const kinds: MethodKinds<Presence<typeof schema>> = {
+          track: "promise",
+          list: "promise",
+          watch: "watch",
+        };
+        return deferMethods(presence, kinds, (open) => open(owner, topic, schema));
+      },
       open(owner, name, schema, options) {
         const tier = options.tier ?? "primary";
         if (tier === "primary") host.emit(tableUsed, storeTable(name));

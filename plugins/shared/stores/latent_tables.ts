@@ -1,12 +1,14 @@
 /**
  * A store engine over latent spores: each key is a spore, and the last write wins.
  *
- * Operations use only this node's table, so they never wait for the network, and revisions and
- * comparisons are local. A deletion is a tombstone (an empty spore), which keeps a returning node
+ * Operations use only this node's table, so revisions and comparisons are local, and only a
+ * starting node's reads wait for the network.
+ *
+ * A deletion is a tombstone (an empty spore), which keeps a returning node
  * from restoring the value.
  */
 import { inRange, selectEntries } from "@mycnet/protocols/coordination/ranges";
-import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
+import { type HeldSpore, sporeLimits, type SporeQuota } from "@mycnet/protocols/spore";
 import type {
   CoordinationOptions,
   TableChanges,
@@ -14,18 +16,24 @@ import type {
   TableQuery,
   TableRange,
   TableView,
+  TableWrite,
   Transaction,
 } from "../../../core/contracts/coordination.ts";
 import { sporeChanged, type SporeDraft, type Spores } from "../../../core/contracts/spores.ts";
 import type { StoreEngine } from "../../../core/contracts/shared_stores.ts";
+import { parseDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { orAborted } from "../../../core/kit/timeout.ts";
 import { guardedNamesStore } from "../calls/guarded_names.ts";
 
 const kind = "store";
 /** The lifetime of a tombstone in ms, for ordinary and for bound values. */
 export const deletionMs = { lasting: 7 * 86_400_000, bound: 3 * 3_600_000 };
+/** Tombstones have their own quota, so that they take no room from values. */
+export const tombstoneQuota: SporeQuota = { name: "tombstones", scale: 4 };
+/** The store whose values are the pages of `node.presence`. */
+export const presenceStore = "mycnet.presence";
 /** The maximum number of unread changes. Beyond it, the watcher gets a snapshot. */
 const maxUnread = 1000;
 
@@ -36,8 +44,13 @@ const maxUnread = 1000;
 const revisionOffsets = new WeakMap<Spores["table"], number>();
 
 /** Returns the key prefix of a table's spores. Slashes in the store's name are escaped. */
-function prefixOf(table: string): string {
+export function prefixOf(table: string): string {
   return `${kind}/${table.slice(kind.length + 1).replace(/[%/]/g, encodeURIComponent)}/`;
+}
+
+/** True for a value of {@linkcode presenceStore}. */
+export function isPresencePage(spore: SporeDraft): boolean {
+  return spore.kind === kind && spore.subject.startsWith(`${presenceStore}/`);
 }
 
 /** Returns the values of all latent stores, except those that expire with their node. */
@@ -52,6 +65,9 @@ export function lastingEntries(spores: Spores): Pick<TableEntry, "table" | "key"
   });
 }
 
+/** Throws to refuse a commit. */
+type WriteCheck = (spores: Spores, writes: readonly TableWrite[]) => void;
+
 /** The engine of eventually consistent stores, backed by latent spores. */
 export class LatentTables implements StoreEngine {
   readonly lacksExpiry = true;
@@ -59,17 +75,19 @@ export class LatentTables implements StoreEngine {
   readonly #host: Host;
   readonly #spores: Spores;
   readonly #bound: boolean;
+  readonly #check: WriteCheck | undefined;
 
   /** @param bound true if values expire some time after this node is gone. */
-  constructor(host: Host, spores: Spores, bound: boolean) {
+  constructor(host: Host, spores: Spores, bound: boolean, check?: WriteCheck) {
     this.#host = host;
     this.#spores = spores;
     this.#bound = bound;
+    this.#check = check;
   }
 
   async commit(
     { if: expected = [], then }: Transaction,
-    { signal }: CoordinationOptions = {},
+    options: CoordinationOptions = {},
   ): ReturnType<StoreEngine["commit"]> {
     const spores = this.#spores;
     if (expected.some(({ table }) => !table.startsWith(`${kind}/`))) {
@@ -86,7 +104,10 @@ export class LatentTables implements StoreEngine {
       throw new MycnetError("invalid_argument", "key: contains an unpaired surrogate");
     }
     await spores.loaded;
-    signal?.throwIfAborted();
+    const catchingUp = expected.length > 0 ? this.#catchingUp(options) : undefined;
+    if (catchingUp !== undefined) await catchingUp;
+    options.signal?.throwIfAborted();
+    this.#check?.(spores, then);
     const bound = this.#bound;
     const drafts = then.map(({ table, key, value }): SporeDraft => ({
       kind,
@@ -102,8 +123,9 @@ export class LatentTables implements StoreEngine {
     return { held, revision: this.#revision };
   }
 
-  async read(table: string, query: TableQuery = {}): Promise<TableView> {
+  async read(table: string, query: TableQuery & CoordinationOptions = {}): Promise<TableView> {
     await this.#spores.loaded;
+    await this.#catchingUp(query);
     return this.#view(table, query);
   }
 
@@ -114,6 +136,7 @@ export class LatentTables implements StoreEngine {
   ): AsyncGenerator<TableChanges> {
     const { closed, loaded } = this.#spores;
     await loaded;
+    await this.#catchingUp({ signal })?.catch(() => {});
     const prefix = prefixOf(table);
     const ended = AbortSignal.any([signal, closed]);
     /** The changed keys, or undefined if a snapshot is due. */
@@ -139,6 +162,15 @@ export class LatentTables implements StoreEngine {
         : { kind: "view", ...this.#view(table, range) };
       await orAborted(news.promise, ended).catch(() => {});
     }
+  }
+
+  /** Waits for the first exchange. After the caller's timeout, the local copy has to do. */
+  #catchingUp({ timeout, signal }: CoordinationOptions): Promise<void> | undefined {
+    const exchange = this.#spores.catchingUp?.();
+    if (exchange === undefined) return undefined;
+    const waiting = signal ? orAborted(exchange, signal) : exchange;
+    if (timeout === undefined) return waiting;
+    return raceTimeout(this.#host, parseDuration(timeout, "timeout"), waiting, () => {});
   }
 
   get #offset(): number {

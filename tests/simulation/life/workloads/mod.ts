@@ -10,6 +10,7 @@ export * from "./log.ts";
 export * from "./memory_sessions.ts";
 export * from "./messages.ts";
 export * from "./partitions.ts";
+export * from "./presence.ts";
 export * from "./regions.ts";
 export * from "./runs.ts";
 export * from "./services.ts";

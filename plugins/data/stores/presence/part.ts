@@ -1,0 +1,50 @@
+/** The part of the plugin that implements `node.presence`. */
+import { textOf } from "@mycnet/protocols/text";
+import { memberState } from "../../../../core/contracts/peers.ts";
+import type { SharedStores } from "../../../../core/contracts/shared_stores.ts";
+import type { Spores } from "../../../../core/contracts/spores.ts";
+import { healthSources } from "../../../../core/contracts/telemetry.ts";
+import { onAbort } from "../../../../core/kit/timeout.ts";
+import type { StoresScope } from "../plugin.ts";
+import { RemotePages } from "./remote_pages.ts";
+import { Roster } from "./roster.ts";
+import { type NodePresence, PresenceTopic } from "./topic.ts";
+import { Tracker } from "./tracker.ts";
+
+/** Starts the part. It does nothing until a topic is opened. */
+export function startPresence(scope: StoresScope): NonNullable<SharedStores["presence"]> {
+  let node: NodePresence | undefined;
+  return (owner, topic, schema) => {
+    node ??= startNodePresence(scope, owner.spores(), owner.id);
+    return new PresenceTopic(node, topic, schema);
+  };
+}
+
+function startNodePresence(scope: StoresScope, spores: Spores, self: string): NodePresence {
+  const { host, own, needs, closing } = scope;
+  const roster = new Roster();
+  const tracker = own(new Tracker(host, spores, self, roster));
+  // The links are still open then.
+  own(onAbort(closing, () => tracker[Symbol.dispose]()));
+  scope.contribute(
+    healthSources,
+    () =>
+      tracker.failure === undefined
+        ? { status: "healthy" }
+        : { status: "degraded", reason: `cannot publish presence: ${textOf(tracker.failure)}` },
+  );
+  const stateOf = (node: string) => memberState(needs.states, node);
+  let others: RemotePages | undefined;
+  return {
+    host,
+    tracker,
+    roster,
+    closed: closing,
+    async followOthers() {
+      await spores.catchingUp?.();
+      if (!closing.aborted) {
+        others ??= own(new RemotePages({ host, spores, self, roster, stateOf }));
+      }
+    },
+  };
+}

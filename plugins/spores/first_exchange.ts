@@ -1,0 +1,56 @@
+/** Lets reads wait for a starting node's first exchange, so that they do not miss existing values. */
+import { linkUp, type PeerLink } from "../../core/contracts/peers.ts";
+import { type Host, raceTimeout, type Topic, topic } from "../../core/kernel/host.ts";
+
+/** The longest wait for a link, in ms. */
+const linkMs = 2000;
+/** The longest wait for an exchange that has begun, in ms. A node this old expects no first link. */
+const exchangeMs = 5000;
+
+/** Emitted when a comparison with a peer has ended, or its link is lost. */
+export const exchangeEnded: Topic<{ readonly link: PeerLink; readonly isComplete: boolean }> =
+  topic("spores.exchange_ended");
+
+/** Follows the first comparisons with full nodes and workers. */
+export class FirstExchange implements Disposable {
+  readonly #host: Host;
+  readonly #startMs: number;
+  readonly #stop = new DisposableStack();
+  readonly #done = Promise.withResolvers<void>();
+  /** All of them count, because the fastest peer may be new too. */
+  readonly #running = new Set<PeerLink>();
+  #waiting: Promise<void> | undefined;
+
+  constructor(host: Host) {
+    this.#host = host;
+    this.#startMs = host.now();
+    this.#stop.use(host.on(linkUp, (link) => {
+      if (link.peer.type !== "hyphae") this.#running.add(link);
+    }));
+    let hasCompleted = false;
+    this.#stop.use(host.on(exchangeEnded, ({ link, isComplete }) => {
+      this.#running.delete(link);
+      hasCompleted ||= isComplete && link.peer.type !== "hyphae";
+      if (hasCompleted && this.#running.size === 0) this[Symbol.dispose]();
+    }));
+  }
+
+  /** See `Spores.catchingUp`. All callers share one wait. */
+  wait(): Promise<void> | undefined {
+    if (this.#stop.disposed) return undefined;
+    return this.#waiting ??= this.#wait();
+  }
+
+  [Symbol.dispose](): void {
+    this.#stop.dispose();
+    this.#running.clear();
+    this.#done.resolve();
+  }
+
+  async #wait(): Promise<void> {
+    const atMost = (ms: number) => raceTimeout(this.#host, ms, this.#done.promise, () => {});
+    if (this.#host.now() - this.#startMs < exchangeMs) await atMost(linkMs);
+    if (this.#running.size > 0) await atMost(exchangeMs);
+    this[Symbol.dispose]();
+  }
+}
