@@ -1,5 +1,5 @@
 /**
- * A chunk: a few pages, or a piece of an attachment, as one message. docs/reference/WIRE.md has the
+ * A chunk: a few pages, or a piece of an attachment, as one message. protocols/link/README.md has the
  * layout.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Gossip of latent spores over links. docs/reference/WIRE.md describes the messages.
+ * Gossip of latent spores over links. protocols/link/README.md describes the messages.
  *
  * An origin pushes an update to all its links. A node that merges it pushes it to three links and
  * announces it to the rest, which request it if they lack it (Leitão et al., "Epidemic Broadcast

@@ -89,8 +89,8 @@ Deno.test("a migration of delivery.db that is killed leaves the old schema or th
   assert.deepEqual(await contentsOf(Runtime.current, fixture, "plain"), firstContents);
 });
 
-Deno.test("docs/reference/stored-formats.md has the version of every format", async () => {
-  const page = await Deno.readTextFile(`${rootPath}docs/reference/stored-formats.md`);
+Deno.test("plugins/shared/storage/README.md has the version of every format", async () => {
+  const page = await Deno.readTextFile(`${rootPath}plugins/shared/storage/README.md`);
   const rows = page.split("\n").map((line) => line.split("|").map((it) => it.trim()));
   for (const [format, version] of Object.entries(formatVersions)) {
     const name = format === "journal" ? "raft-*.journal" : format; // Not the shard journal.

@@ -1,5 +1,5 @@
 /**
- * The backup file, which docs/reference/stored-formats.md specifies. Integers are big-endian.
+ * The backup file, which plugins/shared/storage/README.md specifies. Integers are big-endian.
  *
  *     file  = "MYCNETBK" version:u8 encrypted:u8 id:16 frame*
  *     frame = kind:u8 length:u32 sessions:u32 payload crc:u32

@@ -2,7 +2,7 @@
  * The versions of all stored formats, and the check that refuses a newer one.
  *
  * Check the version before parsing or writing anything else: a newer file may have any layout, and
- * must not be mistaken for a damaged one. docs/reference/stored-formats.md says where each format
+ * must not be mistaken for a damaged one. plugins/shared/storage/README.md says where each format
  * keeps its version.
  */
 import type { Databases } from "../../../core/contracts/store.ts";

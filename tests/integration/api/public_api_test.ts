@@ -115,7 +115,9 @@ Deno.test("the documents name no verb that a node does not have", async () => {
   });
   const [node] = cluster.nodes;
   // The wire protocol names settings such as `node.connectionTimeout`, not verbs.
-  const pages = readTree().filter(({ path }) => !path.endsWith("/WIRE.md") && path.endsWith(".md"));
+  const pages = readTree().filter(({ path }) =>
+    path !== "protocols/link/README.md" && path.endsWith(".md")
+  );
   let named = 0;
   for (const { path, text: page } of pages) {
     const [text] = page.split(aboutKeys);
