@@ -6,7 +6,7 @@
  */
 import { coordination } from "../../core/contracts/coordination.ts";
 import type { Region } from "../../core/contracts/memory.ts";
-import { orAborted } from "../../core/kit/timeout.ts";
+import { untilAborted } from "../../core/kit/timeout.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
 /** The state that a node reports. */
@@ -79,8 +79,11 @@ const drill: Drill<State> = {
       const group = () => node.get(coordination).status({ signal }).catch(() => undefined);
       while ((await group())?.spare !== 1) await host.sleep(100, signal);
       note({ isSteady: true });
-      const options = { bytes, wait: Infinity, requireBackup: true, signal };
-      await using region = await node.memory("orders", options);
+    } catch (error) {
+      if (signal.aborted) return;
+      throw error;
+    }
+    node.hostRegion("orders", { bytes, requireBackup: true }, async (region, term) => {
       const { epoch, tracking } = region;
       const count = new Uint32Array(region.bytes.buffer, 0, 1);
       const order = (n: number) => region.bytes.subarray(n * orderBytes, (n + 1) * orderBytes);
@@ -89,13 +92,12 @@ const drill: Drill<State> = {
       note({ found: { orders: count[0], isIntact, epoch }, tracking });
       while (true) {
         order(++count[0]).fill(byteOf(count[0]));
-        const { backup } = await orAborted(region.commit(), signal);
+        const { backup } = await region.commit();
         note({ committed: count[0], backup });
-        await host.sleep(10, signal);
+        await host.sleep(10, term.signal);
       }
-    } catch (error) {
-      if (!signal.aborted) throw error;
-    }
+    });
+    await untilAborted(signal);
   },
 };
 export default drill;

@@ -78,7 +78,10 @@ export interface PageChannel extends Disposable {
 
 /** The receiving end of a memory's replication. */
 export interface PageTarget {
-  /** The target memory. Each checkpoint is written whole, within one event loop turn. */
+  /**
+   * The target memory. Each checkpoint is written whole, within one event loop turn. Read it anew
+   * for each one: a region that grows detaches its buffer.
+   */
   readonly bytes: Uint8Array;
   /** Called after a checkpoint is written. It is acknowledged unless this throws. */
   applied(checkpoint: number, attachment: Uint8Array): void;
@@ -102,7 +105,7 @@ export const memoryExchange: Capability<MemoryExchange> = capability("memory-exc
 
 // Replication.
 
-/** The immutable description of a replicated memory. */
+/** The description of a replicated memory. */
 export interface MemorySpec {
   /** The name, 1 to 200 characters. It is unique in the cluster across all kinds. */
   readonly name: string;
@@ -195,6 +198,8 @@ export interface MemoryStatus extends MemorySpec {
   readonly backup: string | undefined;
   /** The primary's statistics. Undefined if the primary does not respond or has lost the memory. */
   readonly status: PrimaryStatus | undefined;
+  /** True if no copy is left. */
+  readonly lost?: boolean;
 }
 
 /** Primary-backup replication of memories, each on two nodes. */
@@ -216,6 +221,20 @@ export interface Replication {
   list(): Promise<readonly MemoryStatus[]>;
   /** Opens a replicated memory region. See `Node.memory`. */
   region(name: string, options: RegionOptions): Promise<Region>;
+  /** See `Node.hostRegion`. */
+  hostRegion?(name: string, options: HostRegionOptions, run: RegionCallback): HostedRegion;
+  /** See `Node.saveRegion`. */
+  saveRegion?(
+    name: string,
+    to: string | WritableStream<Uint8Array>,
+    options: SaveRegionOptions,
+  ): Promise<SavedRegion>;
+  /** See `Node.loadRegion`. */
+  loadRegion?(
+    name: string,
+    from: string | AsyncIterable<Uint8Array>,
+    options: LoadRegionOptions,
+  ): Promise<SavedRegion>;
 }
 
 /** The capability token of {@linkcode Replication}. */
@@ -242,7 +261,7 @@ export const memoryChanged: Topic<MemoryEvent> = topic("memory.changed");
 
 /** Options of `node.memory`. Durations are `"1s"` or milliseconds. */
 export interface RegionOptions {
-  /** The size in bytes: a multiple of 4096, at most 4 GiB, and the same on every node. */
+  /** The least size in bytes: a multiple of 4096, at most 4 GiB. A smaller region grows to it. */
   readonly bytes: number;
   /** The interval of automatic commits, which run between event loop turns. Default: none. */
   readonly commitEvery?: number | string | undefined;
@@ -256,6 +275,47 @@ export interface RegionOptions {
   readonly ifLost?: "fail" | "empty" | undefined;
   /** Cancels opening the region. */
   readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of `node.hostRegion`. */
+export interface HostRegionOptions extends Omit<RegionOptions, "bytes" | "wait" | "signal"> {
+  /** The least size, in bytes or such as `"256Mi"`. See {@linkcode RegionOptions.bytes}. */
+  readonly bytes: number | string;
+}
+
+/** The work of a region's primary. A disposable result is disposed of when the signal aborts. */
+export type RegionCallback = (region: Region, term: { readonly signal: AbortSignal }) => unknown;
+
+/** A node's part in hosting a region. Disposing waits up to 5 s for the callback to end. */
+export interface HostedRegion extends AsyncDisposable {
+  /** True while this node has the region open. */
+  readonly isPrimary: boolean;
+}
+
+/** Options of `node.saveRegion`. */
+export interface SaveRegionOptions {
+  /** Called with the number of the region's bytes that are done, and its size. */
+  readonly onProgress?: ((done: number, total: number) => void) | undefined;
+  /** Cancels the transfer. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of `node.loadRegion`. */
+export interface LoadRegionOptions extends SaveRegionOptions {
+  /** Replaces a region that exists and is not lost, even if it is open. Default false. */
+  readonly overwrite?: boolean | undefined;
+}
+
+/** The description of a saved region. */
+export interface SavedRegion {
+  /** The name under which it was saved. */
+  readonly name: string;
+  /** The region's size. */
+  readonly bytes: number;
+  /** The file has exactly the commits up to this checkpoint number. */
+  readonly checkpoint: number;
+  /** The wall-clock time of the save, in ms. */
+  readonly savedAt: number;
 }
 
 /** The result of a region commit. */

@@ -89,7 +89,7 @@ export const errorCodes = {
   no_connections_available:
     "Check that the node is running and reachable, directly or through a relay.",
   no_connections_remaining: "The node is down or unreachable. A new backup is being selected.",
-  memory_lost: 'Both copies are lost. Start over with `mycnet memory remove` or ifLost: "empty".',
+  memory_lost: 'Both copies are lost. Use `mycnet memory load` or `remove`, or ifLost: "empty".',
   // Sessions and transactions
   state_lost:
     "Bring back a node that has a copy, or give the data up with `mycnet sessions accept-loss`.",

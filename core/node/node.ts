@@ -12,7 +12,17 @@ import { type Bulk, bulk } from "../contracts/bulk.ts";
 import { publicGateway } from "../contracts/gateway.ts";
 import { identity } from "../contracts/identity.ts";
 import { type Membership, membership } from "../contracts/membership.ts";
-import { type Region, type RegionOptions, replication } from "../contracts/memory.ts";
+import {
+  type HostedRegion,
+  type HostRegionOptions,
+  type LoadRegionOptions,
+  type Region,
+  type RegionCallback,
+  type RegionOptions,
+  replication,
+  type SavedRegion,
+  type SaveRegionOptions,
+} from "../contracts/memory.ts";
 import { type DrainOptions, nodeControl, settings } from "../contracts/node.ts";
 import { memberState, memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
 import {
@@ -102,6 +112,7 @@ import {
   storeOwner,
 } from "./methods/coordination.ts";
 import { queueClient, startWorker } from "./methods/queues.ts";
+import { hostRegion, regionMethod } from "./methods/regions.ts";
 import { serveService, serviceClient } from "./methods/services.ts";
 import {
   followSessions,
@@ -778,6 +789,40 @@ export class Node extends NodeMessages implements AsyncDisposable {
   async memory(name: string, options: RegionOptions): Promise<Region> {
     validateOptions(this.#host, "node.memory", options, rules.region);
     return await this.get(replication).region(name, options);
+  }
+
+  /**
+   * Hosts a replicated memory region until disposed. Of the nodes that call this, one opens the
+   * region and runs the callback. After a crash, drain or deploy, it runs on the successor.
+   * @param run the primary's work. It must stop when its signal aborts.
+   * @throws `invalid_argument`, `duplicate_handler`, `permission_denied`, `plugin_missing`.
+   */
+  hostRegion(name: string, options: HostRegionOptions, run: RegionCallback): HostedRegion {
+    return hostRegion(this.#context, name, options, run);
+  }
+
+  /**
+   * Saves a region as of one commit to a file or stream, while commits continue.
+   * @throws `not_found`, `memory_lost`; `unavailable` if the primary changes meanwhile.
+   */
+  async saveRegion(
+    name: string,
+    to: string | WritableStream<Uint8Array>,
+    options: SaveRegionOptions = {},
+  ): Promise<SavedRegion> {
+    return await regionMethod(this.get(replication), "saveRegion")(name, to, options);
+  }
+
+  /**
+   * Creates a region from a saved one. Nothing changes unless the whole file is intact.
+   * @throws `already_exists`, `corrupted`; `overloaded` if this node has no room for it.
+   */
+  async loadRegion(
+    name: string,
+    from: string | AsyncIterable<Uint8Array>,
+    options: LoadRegionOptions = {},
+  ): Promise<SavedRegion> {
+    return await regionMethod(this.get(replication), "loadRegion")(name, from, options);
   }
 
   /**

@@ -101,10 +101,16 @@ export type {
   QueryReply,
 } from "../contracts/membership.ts";
 export type {
+  HostedRegion,
+  HostRegionOptions,
+  LoadRegionOptions,
   MemoryEvent,
   Region,
+  RegionCallback,
   RegionCommit,
   RegionOptions,
+  SavedRegion,
+  SaveRegionOptions,
   SharedRegion,
 } from "../contracts/memory.ts";
 export { writeRegion } from "../kit/region_gate.ts";

@@ -10,7 +10,9 @@
  * - local_replica.ts is one replica, and leadership.ts its role as primary, with backup_search.ts.
  * - evacuation.ts moves the replicas away for a stop, a drain or a leave.
  * - records.ts reads and writes the records.
- * - regions.ts and region.ts implement regions, one kind of memory.
+ * - regions.ts, region.ts and image.ts implement regions, one kind of memory.
+ * - hosting.ts runs a program's standby, and region_files.ts saves and loads, with snapshots.ts.
+ * - lost_memories.ts finds the memories that no node holds.
  * - views.ts has the admin routes, health and metrics.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
@@ -21,11 +23,18 @@ import { holders } from "../../core/contracts/holders.ts";
 import { identity, nodeRemoval, policy, policyChanged } from "../../core/contracts/identity.ts";
 import { memoryExchange, type Replication, replication } from "../../core/contracts/memory.ts";
 import { messenger } from "../../core/contracts/messenger.ts";
-import { nodeControl } from "../../core/contracts/node.ts";
+import { nodeControl, settings } from "../../core/contracts/node.ts";
 import { peers } from "../../core/contracts/peers.ts";
 import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+import { MycnetError } from "../../core/kernel/errors.ts";
+import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../core/kernel/reload_guard.ts";
+import { auditLogs } from "../shared/node/audit.ts";
+import { upgrade } from "../shared/node/cluster_format.ts";
+import type { ReplicationDependencies } from "./replication/dependencies.ts";
+import { RegionHosts } from "./replication/hosting.ts";
+import { LostMemories } from "./replication/lost_memories.ts";
+import { RegionFiles } from "./replication/region_files.ts";
 import { ReplicaManager } from "./replication/replica_manager.ts";
 import { controlClient, controlHandler } from "./replication/control_messages.ts";
 import { Evacuation } from "./replication/evacuation.ts";
@@ -33,6 +42,9 @@ import { Records } from "./replication/records.ts";
 import { Regions } from "./replication/regions.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
 import { RestoreVerifier } from "./replication/restore_verifier.ts";
+
+/** The first release that opens a region which is larger than its program asks for. */
+const growthFormat = 6;
 
 /** The replication plugin. */
 const plugin: Plugin<Replication> = definePlugin({
@@ -48,6 +60,9 @@ const plugin: Plugin<Replication> = definePlugin({
     nodeRemoval,
     exchange: memoryExchange,
     control: nodeControl,
+    settings: live(settings),
+    upgrades: live(upgrade),
+    auditLogs: live(auditLogs),
   },
   config: z.strictObject({
     maxRegionBytes: z.int().min(0).default(2 ** 32)
@@ -69,14 +84,40 @@ const plugin: Plugin<Replication> = definePlugin({
     const ask = controlClient(messenger);
     const verifier = new RestoreVerifier({ ...scope.needs, ask });
     const records = new Records(host, scope.needs.coordination, verifier);
-    const config = { ...scope.config };
+    const memoryLimitBytes = () => [...scope.needs.settings][0]?.memoryLimitBytes ?? Infinity;
+    const config = { ...scope.config, memoryLimitBytes };
     const needsRemoteBackup = () => config.minDatacenters > 1;
     const { self } = identity;
-    const dependencies = { host, self, policy, peers, exchange, records, ask, needsRemoteBackup };
+    const dependencies: ReplicationDependencies = {
+      host,
+      self,
+      policy,
+      peers,
+      exchange,
+      records,
+      ask,
+      needsRemoteBackup,
+      isRemoved: (node) => scope.needs.nodeRemoval.plan(node).isRemoved,
+      async requireGrowth(name) {
+        const [provider] = scope.needs.upgrades;
+        const feature = `growing region "${name}"`;
+        if (provider !== undefined) return await provider.require(growthFormat, feature);
+        throw new MycnetError("plugin_missing", `${feature} needs the mycnet.upgrade plugin`);
+      },
+    };
     const replicas = own(
       new ReplicaManager(dependencies, scope.lasting("remains", () => []), scope.closing),
     );
     const regions = new Regions(dependencies, replicas, config, scope.signal);
+    const hosts = own(new RegionHosts(host, regions, scope.signal));
+    const files = new RegionFiles(
+      dependencies,
+      replicas,
+      regions,
+      scope.needs.auditLogs,
+      scope.signal,
+    );
+    const lost = own(new LostMemories(dependencies, replicas));
     const police = () => replicas.led().forEach(([, it]) => it.police());
     scope.onReconfigure((next) => {
       Object.assign(config, next);
@@ -87,21 +128,30 @@ const plugin: Plugin<Replication> = definePlugin({
       peers.handle(messageTypes["memory.control"], controlHandler(replicas.answer.bind(replicas))),
     );
     own(host.on(policyChanged, police));
-    contribute(adminRoutes, memoryRoutes(replicas));
-    contribute(healthSources, () => memoryHealth(replicas, records));
+    contribute(adminRoutes, memoryRoutes(replicas, lost, files));
+    contribute(
+      healthSources,
+      () => memoryHealth(replicas, records, [...lost.problems(), ...hosts.problems()]),
+    );
     const evacuation = own(new Evacuation(dependencies, replicas, regions, scope.needs.control));
     for (const holder of evacuation.holders) contribute(holders, holder);
     contribute(reloadGuards, {
-      holds: () => replicas.all().length > 0 || regions.isInUse ? "replicated memory" : undefined,
+      holds: () =>
+        replicas.all().length > 0 || regions.isInUse || hosts.isInUse
+          ? "replicated memory"
+          : undefined,
     });
-    for (const family of memoryFamilies(replicas)) contribute(metricFamilies, family);
+    for (const family of memoryFamilies(replicas, lost)) contribute(metricFamilies, family);
     return {
       keep: (kind, prepare) => replicas.keep(kind, { prepare }),
       create: (spec, replica, backup) => replicas.create(spec, replica, backup),
       failOver: (name) => replicas.failOver(name),
       remove: (name) => replicas.remove(name),
-      list: () => replicas.list(),
+      list: () => lost.list(),
       region: (name, options) => regions.open(name, options),
+      hostRegion: (name, options, run) => hosts.add(name, options, run),
+      saveRegion: (name, to, options) => files.save(name, to, options),
+      loadRegion: (name, from, options) => files.load(name, from, options),
     };
   },
 });

@@ -217,7 +217,7 @@ Deno.test("what is wrong with opening a region is said", async () => {
   await fails(a, {}, "lock_held", /already open on this node/);
   await fails(b, {}, "lock_held", /open on "node-2"/);
   await fails(b, { wait: 50 }, "lock_held", /open on "node-2"/);
-  await fails(b, { bytes: 4096 }, "invalid_argument", /has 262144 bytes, not 4096/);
+  await fails(b, { bytes: 4096 }, "lock_held", /open on "node-2"/);
   await fails(await cluster.add({ log: () => {} }), {}, "plugin_missing", /replication/);
   const client = await cluster.add({
     node: { type: "hyphae" },

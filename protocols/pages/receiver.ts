@@ -36,7 +36,7 @@ export class PageReceiver {
   /** The limit of {@linkcode excessBytes}: the largest attachment plus the maximum lag. */
   static readonly maxExcessBytes: number = 1.01 *
     (pageLimits.attachmentBytes + pageLimits.lagBytes);
-  readonly #memory: Uint8Array;
+  readonly #currentMemory: () => Uint8Array;
   readonly #compression: PageCompression;
   readonly #applied: (checkpoint: number, attachment: Uint8Array) => void;
   readonly #held = new Map<number, EarlyChunk>();
@@ -50,15 +50,20 @@ export class PageReceiver {
   /**
    * Creates a receiver.
    * @param applied called after each checkpoint is applied.
+   * @param memory the target, or a function that returns it if it can grow.
    */
   constructor(
-    memory: Uint8Array,
+    memory: Uint8Array | (() => Uint8Array),
     compression: PageCompression,
     applied: (checkpoint: number, attachment: Uint8Array) => void,
   ) {
-    this.#memory = memory;
+    this.#currentMemory = typeof memory === "function" ? memory : () => memory;
     this.#compression = compression;
     this.#applied = applied;
+  }
+
+  get #memory(): Uint8Array {
+    return this.#currentMemory();
   }
 
   /** Bytes buffered beyond one checkpoint of the whole memory. */

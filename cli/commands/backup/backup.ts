@@ -1,19 +1,18 @@
 /** `mycnet backup`. */
-import { resolve } from "node:path";
+import { defined } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../core/kernel/errors.ts";
-import { readBlocks } from "../../../plugins/shared/backup/file.ts";
+import { backupFile, readBlocks } from "../../../plugins/shared/backup/file.ts";
 import { isS3Url } from "../../../plugins/shared/backup/s3/location.ts";
 import { summarize } from "../../../plugins/shared/backup/summary.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
-import type { CliWriter } from "../../io.ts";
 import { exitCodes, printable, printableJson } from "../../output.ts";
 import { saveObject } from "./bucket.ts";
 import { progressBar, showOmitted, showSummary } from "./display.ts";
 import { linesOf } from "./lines.ts";
 import { listBackups } from "./list.ts";
-import { saveFile } from "./save.ts";
 import { chunksOf, newestInPrefix } from "./source.ts";
+import { writeLocal } from "./target.ts";
 import { download } from "./transfer.ts";
 import { formatBytes } from "../cp/progress.ts";
 
@@ -27,19 +26,6 @@ async function* blocksOf(context: Context, given: string): ReturnType<typeof rea
   yield* readBlocks(chunksOf(context, file), name, context.runtime.host);
 }
 
-async function writeOutput(stdout: CliWriter, parts: AsyncIterable<Uint8Array>): Promise<void> {
-  if (stdout.isTerminal || stdout.writeBytes === undefined) {
-    throw new MycnetError("usage", "backup -: a backup is binary, so redirect standard output");
-  }
-  for await (const part of parts) {
-    stdout.writeBytes(part);
-    if (!stdout.broken) continue;
-    throw new MycnetError("unavailable", "standard output did not take the whole backup", {
-      remedy: "Check the disk or the program that it goes to, and take the backup again.",
-    });
-  }
-}
-
 async function take(context: Context, file: string): Promise<void> {
   const { io, out } = context;
   if (file === "-" && out.json) throw new MycnetError("usage", "backup -: cannot go with --json");
@@ -47,24 +33,30 @@ async function take(context: Context, file: string): Promise<void> {
   const result = { file, sessions: 0, bytes: 0 };
   let omittedTypes: readonly string[] | undefined;
   const onOmitted = (types: readonly string[]) => void (omittedTypes = types);
+  let omittedRegions: readonly string[] | undefined;
+  const onRegions = (names: readonly string[]) => void (omittedRegions = names);
   async function* parts() {
     using bar = progressBar(context, "Starting the backup…");
     const onProgress = (done: number, total: number) =>
       bar.onProgress(result.sessions = done, total);
-    for await (const part of download(client, { onProgress, onOmitted })) {
+    for await (const part of download(client, { onProgress, onOmitted, onRegions })) {
       result.bytes += part.length;
       yield part;
     }
   }
-  if (file === "-") await writeOutput(io.stdout, parts());
-  else if (isS3Url(file)) result.file = await saveObject(context, client, file, parts());
-  else await saveFile(resolve(io.cwd, file), parts());
-  if (out.json) return out.value(omittedTypes ? { ...result, omittedTypes } : result);
+  if (isS3Url(file)) result.file = await saveObject(context, client, file, parts());
+  else await writeLocal(io, file, parts(), backupFile);
+  if (out.json) return out.value(defined({ ...result, omittedTypes, omittedRegions }));
   const place = file === "-" ? "standard output" : printable(result.file);
   out.note(
     `Saved a backup to ${place}. Sessions: ${result.sessions}; ${formatBytes(result.bytes)}.`,
   );
   showOmitted(out, omittedTypes);
+  for (const name of omittedRegions ?? []) {
+    out.note(
+      printable(`The backup does not have the region "${name}": use \`mycnet memory save\`.`),
+    );
+  }
 }
 
 async function exportLines(context: Context, file: string): Promise<void> {

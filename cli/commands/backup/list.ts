@@ -16,7 +16,7 @@ import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";
 import { openS3 } from "./bucket.ts";
-import { isBackupOrEmpty } from "./save.ts";
+import { isBackupOrEmpty } from "../../../plugins/shared/backup/save.ts";
 
 type Context = CommandContext<typeof adminOptions>;
 

@@ -43,7 +43,11 @@ async function* objectChunks(context: Context, url: string): AsyncGenerator<Uint
   yield* downloadObject(await openS3(context), location, context.signal);
 }
 
-async function* fileChunks({ io, signal }: Context, file: string): AsyncGenerator<Uint8Array> {
+/** Reads a file, or standard input for `-`. */
+export async function* fileChunks(
+  { io, signal }: Context,
+  file: string,
+): AsyncGenerator<Uint8Array> {
   try {
     const source = file === "-" ? io.stdin : (await Deno.open(resolve(io.cwd, file))).readable;
     yield* source.pipeThrough(new TransformStream(), { signal });

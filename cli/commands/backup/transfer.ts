@@ -14,23 +14,27 @@ import type { QueryOf } from "../../../plugins/admin_api.ts";
 /** How long a node may take to start a backup, or to send its next part, in ms. */
 export const stalledMs: number = 3 * 60_000;
 /** How long an upload may take, in ms. */
-const uploadMs = 24 * 3_600_000;
+export const uploadMs: number = 24 * 3_600_000;
 
 interface DownloadOptions extends BackupOptions {
   /** Called if the file lacks types that no node hosts. */
   readonly onOmitted?: (types: readonly string[]) => void;
+  /** Called if the cluster has memory regions, which no backup holds. */
+  readonly onRegions?: (names: readonly string[]) => void;
 }
 
 /** Yields a new backup in checked parts. It ends without an error only if the file is whole. */
 export async function* download(
   client: AdminClient,
-  { onProgress, onOmitted }: DownloadOptions = {},
+  { onProgress, onOmitted, onRegions }: DownloadOptions = {},
 ): AsyncGenerator<Uint8Array> {
   const { body, headers } = await client.request("GET /api/v1/backup", { limitMs: stalledMs })
     .catch(explainMissingRoute("mycnet backup"));
   const total = Number(headers.get("mycnet-sessions"));
   const omitted = headers.get("mycnet-omitted-types");
   if (omitted !== null) onOmitted?.(omitted.split(","));
+  const regions = headers.get("mycnet-omitted-regions");
+  if (regions !== null) onRegions?.(regions.split(",").map(decodeURIComponent));
   let done = 0;
   try {
     const chunks = client.chunksOf(body!, stalledMs / 1000);

@@ -1,4 +1,4 @@
-/** `mycnet memory`: shows, fails over and removes replicated memory regions. */
+/** `mycnet memory`: shows, fails over, saves, loads and removes replicated memory regions. */
 import type { MemoryStatus } from "../../../core/contracts/memory.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
@@ -6,6 +6,7 @@ import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_cli
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";
+import { loadRegion, saveRegion } from "./files.ts";
 
 const operations = ["show", "failover", "remove"];
 const ms = (value: number) => `${value.toFixed(1)} ms`;
@@ -24,7 +25,9 @@ function showAll(out: Output, memories: readonly MemoryStatus[]): void {
     memories.map((memory): Cell[] => {
       const { name, kind, bytes, epoch, primary, status: it } = memory;
       const figures = it && [`${it.checkpointsPerSecond}/s`, ms(it.lagMs), ms(it.pauseMs.p99)];
-      const leader: Cell = it ? primary : ["red", `${primary} (missing)`];
+      const leader: Cell = it
+        ? primary
+        : ["red", `${primary} (${memory.lost ? "lost" : "missing"})`];
       const roles = [`${epoch}`, leader, backupOf(memory)];
       return [name, kind, formatBytes(bytes), ...roles, ...figures ?? ["", "", ""]];
     }),
@@ -62,25 +65,41 @@ function list(client: AdminClient): Promise<{ memories: MemoryStatus[] }> {
     .catch(explainMissingPlugin("memory replication is not enabled on this node", remedy));
 }
 
+function checkUsage([operation, ...rest]: readonly string[]): void {
+  if (operation === undefined) return;
+  if (operations.includes(operation) && rest.length === 1) return;
+  if (["save", "load"].includes(operation) && rest.length === 2) return;
+  throw new MycnetError(
+    "usage",
+    `memory ${operation}: expected show, failover or remove, and a region name; ` +
+      "or save or load, a region name and a file",
+  );
+}
+
 export const memory: Command = defineCommand({
   summary: "Show replicated memory regions, with their primary, backup and lag.",
-  usage: ["memory", "memory show <name>", "memory failover <name>", "memory remove <name> --yes"],
+  usage: [
+    "memory",
+    "memory show <name>",
+    "memory failover <name>",
+    "memory save <name> <file>",
+    "memory load <name> <file> [--overwrite]",
+    "memory remove <name> --yes",
+  ],
   details:
     "`show` adds the network paths to the backup. `failover` promotes the backup, as if the primary\n" +
-    "had failed. `remove` deletes a region and its contents on all nodes.",
-  maxPositionals: 2,
+    "had failed. `remove` deletes a region and its contents on all nodes.\n\n" +
+    "`save` writes a region to a file as of one commit, while it runs. `load` checks the whole file,\n" +
+    "and then creates the region on the connected node. The file - is standard output or input.",
+  maxPositionals: 3,
   options: {
     ...adminOptions,
     yes: { type: "boolean", short: "y", description: "Confirm the removal." },
+    overwrite: { type: "boolean", description: "Let `load` replace a region that is not lost." },
   },
   async run(context) {
-    const { out, options: { yes }, positionals: [operation, name] } = context;
-    if (operation !== undefined && (!operations.includes(operation) || name === undefined)) {
-      throw new MycnetError(
-        "usage",
-        `memory ${operation}: expected show, failover or remove, and a region name`,
-      );
-    }
+    const { out, options: { yes, overwrite }, positionals: [operation, name, file] } = context;
+    checkUsage(context.positionals);
     const client = await AdminClient.open(context);
     const { memories } = await list(client);
     if (operation === undefined) {
@@ -89,12 +108,20 @@ export const memory: Command = defineCommand({
       else showAll(out, memories);
       return exitCodes.ok;
     }
+    if (operation === "load") {
+      await loadRegion(context, client, { name, overwrite: overwrite === true }, file);
+      return exitCodes.ok;
+    }
     const found = memories.find((it) => it.name === name);
     if (found === undefined) {
       const hint = didYouMean(name, memories.map((it) => it.name));
       throw new MycnetError("not_found", `there is no memory region "${name}"${hint}`, {
         remedy: "`mycnet memory` lists the regions.",
       });
+    }
+    if (operation === "save") {
+      await saveRegion(context, client, name, file);
+      return exitCodes.ok;
     }
     if (operation === "remove" && !yes) {
       throw new MycnetError("usage", "confirmation required; nothing was changed", {

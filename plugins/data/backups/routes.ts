@@ -4,6 +4,7 @@ import type { RestoreOptions } from "../../../core/contracts/backups.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { BackupWriter, readParts } from "../../shared/backup/file.ts";
+import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 import { uploadOf } from "../../shared/http/body.ts";
 import { eventResponse } from "../../shared/http/event_stream.ts";
 import { problemOf } from "../../shared/http/problem.ts";
@@ -107,8 +108,22 @@ async function download(
     },
     cancel: stop,
   });
+  const regions = await regionNames(dependencies);
+  if (regions.length > 0) {
+    headers.set("mycnet-omitted-regions", regions.map(encodeURIComponent).join());
+  }
   headers.set("mycnet-sessions", `${total}`);
   return new Response(body, { headers });
+}
+
+/** Names the memory regions, up to what fits in a header. A failure must not fail the backup. */
+async function regionNames({ engine, signal }: BackupDependencies): Promise<string[]> {
+  const { entries } = await engine.read("memory", { signal }).catch(() => ({ entries: [] }));
+  const region = z.object({ kind: z.literal("region"), name: z.string() });
+  return entries.flatMap((it) => tryDecodeAs(region, it.value)?.name.toWellFormed() ?? []).slice(
+    0,
+    100,
+  );
 }
 
 function selectionOf(

@@ -62,7 +62,7 @@ export class Receivers implements Disposable {
         this.lose(node, id, `no message from "${node}" for ${limitMs} ms`);
       }
     });
-    const receiver = new PageReceiver(target.bytes, zstd, (...it) => target.applied(...it));
+    const receiver = new PageReceiver(() => target.bytes, zstd, (...it) => target.applied(...it));
     const channel: IncomingChannel = {
       node,
       id,

@@ -17,12 +17,12 @@ export class BackupSearch {
   /** The node that is asked last, because it has just failed. */
   suspect: string | undefined;
   readonly #dependencies: ReplicationDependencies;
-  readonly #spec: MemorySpec;
+  readonly #spec: () => MemorySpec;
   readonly #signal: AbortSignal;
   /** When each standby last asked for the memory. */
   readonly #standbys = new Map<string, number>();
 
-  constructor(dependencies: ReplicationDependencies, spec: MemorySpec, signal: AbortSignal) {
+  constructor(dependencies: ReplicationDependencies, spec: () => MemorySpec, signal: AbortSignal) {
     this.#dependencies = dependencies;
     this.#spec = spec;
     this.#signal = signal;
@@ -62,6 +62,20 @@ export class BackupSearch {
     return this.#dependencies.peers.get(node)?.machine !== undefined;
   }
 
+  /** True if a node is known to be in this node's rack. */
+  sharesRack(node: string | undefined): boolean {
+    const { self, peers } = this.#dependencies;
+    if (node === undefined || self.rack === undefined) return false;
+    return peers.get(node)?.rack === self.rack;
+  }
+
+  /** True if a node is known to be outside the machine or rack that `other` shares with this one. */
+  isFurther(node: string | undefined, other: string | undefined): boolean {
+    if (this.sharesMachine(other)) return this.isOnOtherMachine(node);
+    if (node === undefined || this.sharesMachine(node) || this.sharesRack(node)) return false;
+    return this.sharesRack(other) && this.#dependencies.peers.get(node)?.rack !== undefined;
+  }
+
   /** The known full and worker nodes other than this one. */
   others(): PeerInfo[] {
     const { peers } = this.#dependencies;
@@ -78,8 +92,8 @@ export class BackupSearch {
       peer.id === this.suspect || peer.state === "suspect",
       peer.id !== this.favourite,
       hasOtherMachine && this.sharesMachine(peer.id),
+      this.sharesRack(peer.id),
       !this.isStandby(peer.id), // A standby would replace any other backup, with a second copy.
-      peer.rack === self.rack && self.rack !== undefined,
       peer.datacenter !== self.datacenter,
       peer.type !== "sclerotia",
     ];
@@ -96,7 +110,7 @@ export class BackupSearch {
     const { peers, policy, needsRemoteBackup } = this.#dependencies;
     const datacenter = peers.get(successor)?.datacenter;
     return this.others()
-      .filter((it) => it.id !== successor && !policy.refusal(it, "hold", this.#spec.name))
+      .filter((it) => it.id !== successor && !policy.refusal(it, "hold", this.#spec().name))
       .filter((it) => !needsRemoteBackup?.() || it.datacenter !== datacenter)
       .map((it) => it.id);
   }
@@ -109,7 +123,7 @@ export class BackupSearch {
     nodes: readonly string[],
     use?: (node: string) => Promise<void>,
   ): Promise<string | undefined> {
-    const { name, kind, bytes } = this.#spec;
+    const { name, kind, bytes } = this.#spec();
     const { ask, self } = this.#dependencies;
     const refusals: string[] = [];
     for (let at = 0; at < nodes.length && !this.#signal.aborted; at += askedAtOnce) {

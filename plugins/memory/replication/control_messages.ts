@@ -30,6 +30,14 @@ const requestSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("replace"), name, id }),
   /** Tells the backup to take over. The response says whether it did. */
   z.object({ do: z.literal("take"), name }),
+  /** Tells the backup to enlarge its replica. */
+  z.object({ do: z.literal("grow"), name, id, bytes: z.int().positive() }),
+  /** Tells a region's primary to keep its latest commit readable under this id. */
+  z.object({ do: z.literal("snapshot"), name, id }),
+  /** Asks for a snapshot's block. Blocks are read in order. */
+  z.object({ do: z.literal("read"), name, id, offset: z.int() }),
+  /** Ends a snapshot. */
+  z.object({ do: z.literal("release"), name, id }),
   /** Answered by a `PrimaryStatus`, or null. */
   z.object({ do: z.literal("status"), name }),
 ]);
@@ -87,11 +95,20 @@ export type Prospect = "coming" | "busy" | "absent";
 /** Sends a control request. Rejects like `Messenger.request`. */
 export type Ask = (node: string, question: ControlRequest, signal: AbortSignal) => Promise<unknown>;
 
+const slowRequests: readonly ControlRequest["do"][] = [
+  "prepare",
+  "take",
+  "grow",
+  "snapshot",
+  "read",
+];
+
 /** Creates a function that sends control requests through the messenger. */
 export function controlClient(messenger: Messenger): Ask {
   return async (node, question, signal) => {
-    const timeout = question.do === "prepare" || question.do === "take" ? 30_000 : 2000;
-    const options = { timeout, signal, priority: "high" } as const;
+    const timeout = slowRequests.includes(question.do) ? 30_000 : 2000;
+    const priority = question.do === "read" ? "low" : "high";
+    const options = { timeout, signal, priority } as const;
     return decode(await messenger.request(node, "memory.control", encode(question), options));
   };
 }

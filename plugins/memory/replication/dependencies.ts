@@ -18,4 +18,8 @@ export interface ReplicationDependencies {
   readonly ask: Ask;
   /** True if a backup must be in another datacenter. */
   needsRemoteBackup?(): boolean;
+  /** True if an operator has removed the node from the cluster. */
+  isRemoved(node: string): boolean;
+  /** @throws `not_finalized` while a release that cannot open a grown region may return. */
+  requireGrowth(name: string): Promise<void>;
 }

@@ -40,7 +40,7 @@ import type { MemoryRecord } from "./records.ts";
 
 /** The backoff between searches for a backup. */
 const searches = { initial: 250, cap: 5000, least: 0.5 };
-/** The backoff between attempts to move a backup off the primary's machine. */
+/** The backoff between attempts to move a backup off the primary's machine or rack. */
 const separations = { initial: 5000, cap: 30_000, least: 0.5 };
 /** The loss of a backup is planned if it asked for a replacement within this time, in ms. */
 const noticeMs = 10_000;
@@ -115,6 +115,7 @@ export class Leadership implements Primary {
   #isAloneByPlan = false;
   #isRecruiting = false;
   #isLeaving = false;
+  #isGrowing = false;
 
   constructor(dependencies: ReplicationDependencies, setup: LeadershipSetup) {
     this.#dependencies = dependencies;
@@ -124,7 +125,7 @@ export class Leadership implements Primary {
     this.#name = setup.record.name;
     this.#id = setup.record.primary.id;
     this.#number = setup.checkpoint;
-    this.search = new BackupSearch(dependencies, setup.record, this.signal);
+    this.search = new BackupSearch(dependencies, () => this.#record, this.signal);
     this.search.favourite = setup.favourite;
     this.search.suspect = setup.suspect;
     this.#chosenBackup = setup.favourite;
@@ -188,6 +189,11 @@ export class Leadership implements Primary {
   /** True during a handover. */
   get isLeaving(): boolean {
     return this.#isLeaving;
+  }
+
+  /** True during {@linkcode grow}. The memory must have no writer meanwhile. */
+  get isGrowing(): boolean {
+    return this.#isGrowing;
   }
 
   /** Makes the replica the primary, and keeps a backup from then on. */
@@ -260,9 +266,9 @@ export class Leadership implements Primary {
     await this.#recruit(node, () => this.backup !== node);
   }
 
-  /** False if a standby, as the backup, would bring both replicas onto this machine. */
+  /** False if a standby, as the backup, would bring both replicas onto this machine or rack. */
   suitsAsBackup(standby: string): boolean {
-    return !this.search.sharesMachine(standby) || !this.search.isOnOtherMachine(this.backup);
+    return !this.search.isFurther(this.backup, standby);
   }
 
   /** Makes a standby the backup, until a better one is found. */
@@ -283,6 +289,48 @@ export class Leadership implements Primary {
     const { copy } = this;
     if (copy !== undefined) return { copy };
     return this.#replacementProblem === undefined ? {} : { problem: this.#replacementProblem };
+  }
+
+  /**
+   * Enlarges both replicas, and then the record, so that no named replica is ever smaller than its
+   * record says. A backup that cannot grow is replaced.
+   */
+  async grow(bytes: number, enlargeReplica: () => Promise<void>): Promise<void> {
+    this.#isGrowing = true;
+    try {
+      // A copy in progress has the old size, and may take long.
+      for (const feed of this.#feeds) if (!feed.mayBeNamed) feed.channel[Symbol.dispose]();
+      await this.#state.until(() => !this.#isRecruiting, this.signal);
+      await this.#released;
+      await enlargeReplica();
+      await this.#growBackup(bytes);
+      await this.#write((record) => record.bytes < bytes ? { ...record, bytes } : undefined);
+      this.signal.throwIfAborted();
+      this.#dependencies.host.log.info("Memory has grown.", { memory: this.#name, bytes });
+    } finally {
+      this.#isGrowing = false;
+      this.#problem = undefined; // Commits wait for a search with the new size.
+      this.#state.changed();
+    }
+  }
+
+  async #growBackup(bytes: number): Promise<void> {
+    const feed = this.#backup;
+    if (feed === undefined) return;
+    const { ask, host } = this.#dependencies;
+    try {
+      const request = { do: "grow", name: this.#name, id: feed.id, bytes } as const;
+      await ask(feed.node, request, feed.channel.signal);
+    } catch (error) {
+      host.log.warn("The backup of a memory cannot grow.", {
+        memory: this.#name,
+        reason: textOf(error),
+      });
+      // The record comes first, or the backup would take over when its channel ends.
+      await this.#write((record) => withBackup(record, this.#id, undefined));
+      feed.channel[Symbol.dispose]();
+      await feed.dropped;
+    }
   }
 
   async handOver(): Promise<void> {
@@ -453,18 +501,24 @@ export class Leadership implements Primary {
     }
   }
 
-  /** Moves a backup off this machine, once a node on another one takes it. */
+  /** Moves a backup off this machine or rack, once a node on another one takes it. */
   async #separateBackup(): Promise<never> {
     const { search } = this;
     const isTooClose = () =>
-      search.sharesMachine(this.backup) && this.backup !== this.#chosenBackup && !this.#isLeaving;
+      (search.sharesMachine(this.backup) || search.sharesRack(this.backup)) &&
+      this.backup !== this.#chosenBackup && !this.#isLeaving;
     for (let failures = 0;;) {
       await this.#state.until(isTooClose, this.signal);
       await backOff(this.#dependencies.host, separations, failures, this.signal);
       this.signal.throwIfAborted();
-      const nodes = search.candidates().filter((it) => !search.sharesMachine(it));
+      // A node's machine is known only once the offer has made a link.
+      const mayBeFurther = (node: string) =>
+        search.sharesMachine(this.backup)
+          ? !search.sharesMachine(node)
+          : search.isFurther(node, this.backup);
+      const nodes = search.candidates().filter(mayBeFurther);
       await search.offer(nodes, async (node) => {
-        if (search.isOnOtherMachine(node)) return await this.#recruit(node, isTooClose);
+        if (search.isFurther(node, this.backup)) return await this.#recruit(node, isTooClose);
         throw new MycnetError("unavailable", "it may be on the primary's machine");
       });
       failures = isTooClose() ? failures + 1 : 0;
@@ -479,7 +533,8 @@ export class Leadership implements Primary {
 
   /** Makes a node the backup, if that is still wanted after any other recruitment has ended. */
   async #recruit(node: string, isWanted: () => boolean): Promise<void> {
-    while (this.#isRecruiting) await this.#state.until(() => !this.#isRecruiting, this.signal);
+    const isFree = () => !this.#isRecruiting && !this.#isGrowing;
+    while (!isFree()) await this.#state.until(isFree, this.signal);
     if (!isWanted()) return;
     const { host, ask } = this.#dependencies;
     const id = host.id();
@@ -490,6 +545,7 @@ export class Leadership implements Primary {
       if (reason !== undefined) throw new MycnetError("invalid_argument", reason);
       await ask(node, { do: "prepare", name: this.#name, id, epoch: this.epoch }, this.signal);
       const feed = spare = await this.#feed({ node, id }, false);
+      if (this.#isGrowing) throw new MycnetError("unavailable", "the memory is growing");
       await this.#fill(feed);
       feed.channel.signal.throwIfAborted();
       feed.mayBeNamed = true;

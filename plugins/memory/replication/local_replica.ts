@@ -42,7 +42,6 @@ export interface LocalReplicaSetup {
 
 /** Manages one replica on this node, as backup or primary, until it is discarded. */
 export class LocalReplica {
-  readonly spec: MemorySpec;
   readonly id: string;
   readonly replica: Replica;
   readonly #dependencies: ReplicationDependencies;
@@ -63,9 +62,13 @@ export class LocalReplica {
   constructor(dependencies: ReplicationDependencies, setup: LocalReplicaSetup) {
     this.#dependencies = dependencies;
     this.#setup = setup;
-    this.spec = this.#record = setup.record;
+    this.#record = setup.record;
     ({ id: this.id, replica: this.replica } = setup);
     this.#log = dependencies.host.log.with({ memory: this.spec.name });
+  }
+
+  get spec(): MemorySpec {
+    return this.record;
   }
 
   /** The leadership, while this replica is the primary. */
@@ -114,8 +117,11 @@ export class LocalReplica {
   /** Starts applying the checkpoints of the record's primary. */
   follow(record: MemoryRecord): void {
     const { primary: { node }, epoch } = this.#record = record;
+    const { replica } = this;
     const channel = this.#dependencies.exchange.accept(node, channelId(this.id, epoch), {
-      bytes: this.replica.bytes,
+      get bytes() {
+        return replica.bytes;
+      },
       applied: (checkpoint, attachment) => {
         this.#checkpoint = checkpoint;
         try {

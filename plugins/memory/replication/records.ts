@@ -126,6 +126,11 @@ export class Records {
     return { record, revision: entry?.revision ?? 0, version, recovery, latest: revision };
   }
 
+  /** The records as the watch last showed them. */
+  watched(): MemoryRecord[] {
+    return [...this.#watched.values()].flatMap((it) => recordOf(it) ?? []);
+  }
+
   /** @throws `no_quorum`. */
   async all(): Promise<MemoryRecord[]> {
     const { entries } = await this.#engine.read(table);

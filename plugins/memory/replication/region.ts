@@ -4,7 +4,6 @@
  * A commit copies the dirty pages into the image and checkpoints them. The bytes are a shared
  * WebAssembly memory because that, unlike a plain buffer, is page-aligned.
  */
-import { pageBytes } from "@mycnet/protocols/pages";
 import { textOf } from "@mycnet/protocols/text";
 import type { Region, RegionCommit, SharedRegion } from "../../../core/contracts/memory.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
@@ -14,17 +13,16 @@ import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { pauseWriters } from "../../../core/kit/region_gate.ts";
 import { changedPages, WrittenPages } from "../written_pages.ts";
+import { copyInTurns, type RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
 
 const wasmPageBytes = 65_536;
-/** Bytes copied from the image per event loop turn. */
-const turnBytes = 1024 * 1024;
 
 export interface RegionSetup {
   readonly host: Host;
   readonly name: string;
   readonly primary: Leadership;
-  readonly image: Uint8Array;
+  readonly image: RegionImage;
   readonly tracking: "auto" | "comparison";
   readonly everyMs: number | undefined;
   requireBackup(): boolean;
@@ -48,18 +46,17 @@ export class OpenRegion implements Region {
   readonly #over = new AbortController();
   readonly #closed = new AbortController();
   #isWatched = false;
+  #finalCommit: Promise<unknown> | undefined;
   readonly #deposed = () => this.#close(this.#setup.primary.signal.reason);
 
   /** Opens a region with a copy of the image. */
   static async of(setup: RegionSetup): Promise<OpenRegion> {
     const { host, image, primary } = setup;
-    const size = Math.ceil(image.length / wasmPageBytes);
+    const length = primary.record.bytes;
+    const size = Math.ceil(length / wasmPageBytes);
     const { buffer } = new WebAssembly.Memory({ initial: size, maximum: size, shared: true });
-    const bytes = new Uint8Array(buffer as unknown as SharedArrayBuffer, 0, image.length);
-    for (let at = 0; at < image.length; at += turnBytes) {
-      bytes.set(image.subarray(at, at + turnBytes), at);
-      await host.barrier();
-    }
+    const bytes = new Uint8Array(buffer as unknown as SharedArrayBuffer, 0, length);
+    await copyInTurns(host, image.bytes.subarray(0, length), bytes, primary.signal);
     primary.signal.throwIfAborted();
     return new OpenRegion(setup, bytes);
   }
@@ -138,10 +135,20 @@ export class OpenRegion implements Region {
     const { host, everyMs } = this.#setup;
     // The program counts on the next periodic commit. The handover waits for this checkpoint.
     if (this.isClosing && everyMs !== undefined) {
-      this.commit().catch((error) => {
+      this.#finalCommit = this.commit().catch((error) => {
         host.log.warn("Final commit failed.", { memory: this.name, ...errorFields(error) });
       });
     }
+    this.discard();
+  }
+
+  /** Settles with the commit that {@linkcode close} has started, if any. Never rejects. */
+  get finalCommit(): Promise<unknown> | undefined {
+    return this.#finalCommit;
+  }
+
+  /** Closes the region without a final commit. */
+  discard(): void {
     this.#close(new MycnetError("closed", `region "${this.name}" was closed`));
   }
 
@@ -153,10 +160,9 @@ export class OpenRegion implements Region {
   #copyWritten(): number[] {
     const { host, image } = this.#setup;
     using _pause = pauseWriters(host, this.shared);
-    const pages = this.#written?.take() ?? changedPages(this.bytes, image);
-    for (const page of pages) {
-      image.set(this.bytes.subarray(page * pageBytes, (page + 1) * pageBytes), page * pageBytes);
-    }
+    const pages = this.#written?.take() ??
+      changedPages(this.bytes, image.bytes.subarray(0, this.bytes.length));
+    image.write(pages, this.bytes);
     return pages;
   }
 

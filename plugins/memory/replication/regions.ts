@@ -7,20 +7,19 @@
  * region that is not open. The program then gets a copy of the image to write to.
  */
 import { textOf } from "@mycnet/protocols/text";
-import type {
-  MemorySpec,
-  Primary,
-  Region,
-  RegionOptions,
-  Replica,
-} from "../../../core/contracts/memory.ts";
+import type { MemorySpec, RegionOptions } from "../../../core/contracts/memory.ts";
 import { parseDuration } from "../../../core/kernel/config.ts";
 import { hasTrait } from "../../../core/kernel/error_traits.ts";
 import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { mebibyte } from "../../../core/kit/byte_size.ts";
 import { anySignal, orAborted, untilAborted } from "../../../core/kit/timeout.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
-import type { Prospect } from "./control_messages.ts";
+import type { ControlRequest, Prospect } from "./control_messages.ts";
+import { RegionImage } from "./image.ts";
+import type { Leadership } from "./leadership.ts";
+import type { LocalReplica } from "./local_replica.ts";
+import { Snapshots } from "./snapshots.ts";
 import { checkSpec } from "./records.ts";
 import { OpenRegion } from "./region.ts";
 
@@ -31,11 +30,15 @@ const maxBytes = 2 ** 32;
 const askEveryMs = 250;
 /** The minimum time that opening waits for a takeover. */
 const answerTimeoutMs = 30_000;
+/** The part of the memory limit that is left to the node itself. */
+const reserveBytes = 128 * mebibyte;
 
 /** The region settings of `plugins.replication`. */
 export interface RegionsConfig {
   readonly maxRegionBytes: number;
   readonly tracking: "auto" | "comparison";
+  /** See `Settings.memoryLimitBytes`. */
+  memoryLimitBytes(): number;
 }
 
 /** A program's use of a region on this node, from its request until the region is closed. */
@@ -44,6 +47,12 @@ export interface Claim {
   readonly isStandby: boolean;
   /** The region, once it is open. */
   region?: OpenRegion;
+}
+
+/** A region of which this node is the primary. */
+interface Held {
+  readonly primary: Leadership;
+  readonly image: RegionImage;
 }
 
 /** Opens regions by making this node the primary of their replicated memory. */
@@ -55,7 +64,8 @@ export class Regions {
   readonly #claims = new Map<string, Claim>();
   /** The names of the regions that may not be opened here, because they are about to move. */
   readonly #recalled = new Set<string>();
-  readonly #images = new Set<Replica>();
+  readonly #images = new Set<RegionImage>();
+  readonly #snapshots: Snapshots;
   #isSealed = false;
 
   constructor(
@@ -68,28 +78,36 @@ export class Regions {
     this.#replicas = replicas;
     this.#config = config;
     this.#stopping = stopping;
+    this.#snapshots = new Snapshots(dependencies.host, () => this.#freeMemory());
     replicas.keep(kind, {
-      prepare: (spec) => this.#blank(spec),
+      prepare: (spec) => this.blank(spec),
       checkRoom: (spec) => this.#checkRoom(spec),
       isRequested: (name) => !this.#isSealed && this.#claims.get(name)?.isStandby === false,
+      answer: (from, question, local) => this.#answer(from, question, local),
     });
     replicas.resume(kind, (name, bytes) => this.#image(name, bytes));
   }
 
-  /** See `Node.memory`. */
-  async open(name: string, options: RegionOptions): Promise<Region> {
+  /** Validates a request for a region. @throws `invalid_argument`, `permission_denied`. */
+  check(name: string, options: RegionOptions): { spec: MemorySpec; everyMs: number | undefined } {
     const spec = checkSpec({ name, kind, bytes: options?.bytes });
     if (spec.bytes > maxBytes) {
       throw new MycnetError("invalid_argument", "bytes: must be at most 4 GiB");
     }
     const { commitEvery } = options;
-    const requireBackup = () => options.requireBackup || !!this.#dependencies.needsRemoteBackup?.();
     const everyMs = commitEvery === undefined
       ? undefined
       : parseDuration(commitEvery, "commitEvery");
     if (this.#dependencies.self.type === "hyphae") {
       throw new MycnetError("permission_denied", "hyphae (client nodes) cannot hold regions");
     }
+    return { spec, everyMs };
+  }
+
+  /** See `Node.memory`. */
+  async open(name: string, options: RegionOptions): Promise<OpenRegion> {
+    const { spec, everyMs } = this.check(name, options);
+    const requireBackup = () => options.requireBackup || !!this.#dependencies.needsRemoteBackup?.();
     const claim: Claim = { isStandby: options.wait === Infinity };
     const previous = this.#claims.get(name);
     // A program need not dispose of a region whose signal has aborted before it opens it again.
@@ -165,10 +183,8 @@ export class Regions {
         throw new MycnetError("closed", "this node is stopping or reloading");
       }
       const local = this.#replicas.replicaOf(spec.name);
-      if (local?.leadership?.isLeaving === false && !this.#isWithheld(spec.name)) {
-        checkFit(spec, local.spec);
-        return { primary: local.leadership, image: local.replica.bytes };
-      }
+      const held = local && this.#held(local);
+      if (held !== undefined && held.primary.record.bytes >= spec.bytes) return held;
       const news = new AbortController();
       using round = new DisposableStack();
       round.use(host.on(rolesChanged, (name) => name === spec.name && news.abort()));
@@ -178,6 +194,10 @@ export class Regions {
         const { isDeparting } = this.#replicas;
         const waits = !isDeparting && host.now() < untilMs;
         const rests = this.#isWithheld(spec.name) || isDeparting && wait === Infinity;
+        if (held !== undefined) {
+          await this.#grow(spec, held, anySignal(signal, this.#stopping));
+          continue;
+        }
         if (!rests) await orAborted(this.#ask(spec, options, waits, over), over);
         answeredMs = host.now();
       } catch (error) {
@@ -187,12 +207,43 @@ export class Regions {
           : Math.max(untilMs, answeredMs + answerTimeoutMs);
         if (
           !over.aborted &&
-          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded") ||
+          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded", "not_finalized") ||
             host.now() >= limitMs)
         ) throw error;
       }
       await host.sleep(askEveryMs, over).catch(() => {});
     }
+  }
+
+  /** Returns a replica's parts if a program may open it now. */
+  #held({ leadership: primary, replica, spec }: LocalReplica): Held | undefined {
+    if (primary === undefined || primary.isLeaving || primary.isGrowing) return undefined;
+    if (this.#isWithheld(spec.name)) return undefined;
+    checkIsRegion(spec);
+    return { primary, image: replica as RegionImage };
+  }
+
+  async #grow(spec: MemorySpec, { primary, image }: Held, signal: AbortSignal): Promise<void> {
+    await orAborted(this.#checkGrowth(spec), signal);
+    await orAborted(primary.grow(spec.bytes, () => image.enlarge(spec.bytes)), signal);
+  }
+
+  async #checkGrowth(spec: MemorySpec): Promise<void> {
+    await this.#dependencies.requireGrowth(spec.name);
+    this.checkRoomToOpen(spec);
+  }
+
+  async #answer(from: string, question: ControlRequest, local: LocalReplica): Promise<unknown> {
+    const image = local.replica as RegionImage;
+    if (question.do !== "grow") {
+      return await this.#snapshots.answer(question, image, local.leadership);
+    }
+    const { name, id, bytes } = question;
+    if (local.id !== id || local.record.primary.node !== from) {
+      throw new MycnetError("lease_lost", `"${from}" is not the primary of "${name}"`);
+    }
+    this.#checkRoom(this.check(name, { bytes }).spec);
+    await image.enlarge(bytes);
   }
 
   /** Creates the region, or requests it from its primary. @throws if no handover has started. */
@@ -203,15 +254,16 @@ export class Regions {
     const { node } = found.record.primary;
     if (await this.#replicas.isLost(found)) {
       if (options.ifLost === "empty") return await this.#create(spec, options);
-      throw new MycnetError("memory_lost", `all replicas of region "${name}" were lost`);
+      throw regionLost(name);
     }
-    checkFit(spec, found.record);
-    if (this.#replicas.replicaOf(name) === undefined) this.#checkRoom(spec);
+    checkIsRegion(found.record);
+    if (spec.bytes > found.record.bytes) await this.#checkGrowth(spec);
+    if (this.#replicas.replicaOf(name) === undefined) this.#checkRoom(found.record);
     const unavailable = (why: string) =>
       new MycnetError("unavailable", `"${node}" did not hand over region "${name}": ${why}`, {
         remedy:
           "Restart that node or its backup, and check their health. If both are permanently " +
-          "lost, run `mycnet memory remove`.",
+          "lost, remove them with `mycnet remove`.",
       });
     if (node === this.#dependencies.self.id) throw unavailable("its backup has not taken over yet");
     const prospect = await this.#dependencies.ask(node, { do: "want", name, waits }, signal)
@@ -228,29 +280,22 @@ export class Regions {
 
   async #create(spec: MemorySpec, { backup }: RegionOptions): Promise<void> {
     await using failing = new AsyncDisposableStack();
-    await this.#replicas.create(spec, failing.use(this.#blank(spec)), backup);
+    await this.#replicas.create(spec, failing.use(this.blank(spec)), backup);
     failing.move();
   }
 
-  #blank(spec: MemorySpec): Replica {
+  /** Returns a zeroed image, which takes room until it is disposed of. @throws `overloaded`. */
+  blank(spec: MemorySpec): RegionImage {
     this.#checkRoom(spec);
     return this.#image(spec.name, new Uint8Array(spec.bytes));
   }
 
-  #image(name: string, bytes: Uint8Array): Replica {
-    const isIdle = () => this.#isIdle(name);
-    let primary: Primary | undefined;
-    const image: Replica = {
-      bytes,
-      get idle() {
-        return isIdle();
-      },
-      lead: (it) => void (primary = it),
-      // An image is always consistent, so an empty checkpoint will do. The requester learns of a
-      // failure itself.
-      checkpointWanted: () => void primary?.checkpoint([]).catch(() => {}),
-      [Symbol.asyncDispose]: () => Promise.resolve(void this.#images.delete(image)),
-    };
+  #image(name: string, bytes: Uint8Array): RegionImage {
+    const image: RegionImage = new RegionImage(name, bytes, {
+      host: this.#dependencies.host,
+      isIdle: () => this.#isIdle(name),
+      disposed: () => void this.#images.delete(image),
+    });
     this.#images.add(image);
     return image;
   }
@@ -260,27 +305,45 @@ export class Regions {
     return claim === undefined || claim.region === undefined && this.#isWithheld(name);
   }
 
-  #checkRoom({ name, bytes }: MemorySpec): void {
-    const others = this.#images.values().reduce((sum, it) => sum + it.bytes.length, 0);
-    const free = Math.max(0, this.#config.maxRegionBytes - others);
-    if (bytes <= free) return;
-    throw new MycnetError(
-      "overloaded",
-      `region "${name}" needs ${bytes} bytes, but "${this.#dependencies.self.id}" has only ${free} ` +
-        "available",
-      { remedy: "Raise plugins.replication.maxRegionBytes, or remove another region." },
-    );
+  /** @throws `overloaded` unless both a region's image and the program's copy of it fit. */
+  checkRoomToOpen(spec: MemorySpec): void {
+    const heldBytes = this.#replicas.replicaOf(spec.name)?.replica.bytes.length ?? 0;
+    this.#checkRoom(spec, 2 * Math.max(spec.bytes, heldBytes) - heldBytes);
+  }
+
+  /** @param addedBytes the memory that is about to be allocated. */
+  #checkRoom({ name, bytes }: MemorySpec, addedBytes: number = bytes): void {
+    const check = (needed: number, free: number, setting: string): void => {
+      if (needed <= free) return;
+      throw new MycnetError(
+        "overloaded",
+        `region "${name}" needs ${needed} bytes, but "${this.#dependencies.self.id}" has only ` +
+          `${Math.max(0, free)} available within ${setting}`,
+        { remedy: `Raise ${setting}, or remove another region.` },
+      );
+    };
+    const others = sizeOf([...this.#images].filter((it) => it.name !== name));
+    check(bytes, this.#config.maxRegionBytes - others, "plugins.replication.maxRegionBytes");
+    check(addedBytes, this.#freeMemory(), "node.memoryLimit");
+  }
+
+  #freeMemory(): number {
+    const open = [...this.#claims.values()].flatMap((it) => it.region ?? []);
+    return this.#config.memoryLimitBytes() - reserveBytes - sizeOf([...this.#images, ...open]);
   }
 }
 
-function checkFit(wanted: MemorySpec, { name, kind, bytes }: MemorySpec): void {
-  if (kind !== wanted.kind) {
-    throw new MycnetError("invalid_argument", `name: "${name}" is a ${kind}, not a region`);
-  }
-  if (bytes !== wanted.bytes) {
-    throw new MycnetError(
-      "invalid_argument",
-      `bytes: "${name}" has ${bytes} bytes, not ${wanted.bytes}`,
-    );
-  }
+function sizeOf(copies: readonly { readonly bytes: Uint8Array }[]): number {
+  return copies.reduce((sum, it) => sum + it.bytes.length, 0);
+}
+
+/** @throws `invalid_argument` for another kind of memory. */
+export function checkIsRegion(spec: MemorySpec): void {
+  if (spec.kind === kind) return;
+  throw new MycnetError("invalid_argument", `name: "${spec.name}" is a ${spec.kind}, not a region`);
+}
+
+/** Returns the error for a region of which no copy is left. */
+export function regionLost(name: string): MycnetError {
+  return new MycnetError("memory_lost", `all replicas of region "${name}" were lost`);
 }

@@ -25,6 +25,8 @@ export interface MemoryKind {
   checkRoom?(spec: MemorySpec): void;
   /** True if this node's program needs the memory here, even while the node departs. */
   isRequested?(name: string): boolean;
+  /** Answers the control messages that only this kind knows. */
+  answer?(from: string, question: ControlRequest, local: LocalReplica): unknown;
 }
 
 /** Manages this node's replicas. Undocumented methods are described on `Replication`. */
@@ -116,7 +118,13 @@ export class ReplicaManager implements AsyncDisposable {
     }
   }
 
-  async create(given: MemorySpec, replica: Replica, favourite?: string): Promise<Primary> {
+  /** @param overwrites true to replace a memory of the same name and kind, even if it is in use. */
+  async create(
+    given: MemorySpec,
+    replica: Replica,
+    favourite?: string,
+    overwrites = false,
+  ): Promise<Primary> {
     const { host, self, records } = this.#dependencies;
     const { signal } = this.#stop;
     const spec = checkSpec(given);
@@ -126,35 +134,49 @@ export class ReplicaManager implements AsyncDisposable {
     const found = await records.read(spec.name, signal);
     const epoch = found.latest + 1;
     const record = { ...spec, epoch, version: epoch, primary: { node: self.id, id } };
-    const isFree = !this.#replicas.has(spec.name) &&
-      (found.record
-        ? await this.isLost(found)
-        : !await this.#isForgotten(spec.name, found.version));
+    const isFree = overwrites && found.record?.kind === spec.kind ||
+      await this.#isVacant(spec.name, found);
     if (!isFree || !await records.create(record, found, signal)) {
       throw new MycnetError("already_exists", `memory "${spec.name}" already exists`);
     }
+    await this.#replicas.get(spec.name)?.end(
+      new MycnetError("lease_lost", `"${spec.name}" was replaced`),
+    );
     signal.throwIfAborted();
     return await this.#addReplica(record, id, replica).lead(record, { favourite });
   }
 
-  /**
-   * Whether both nodes in a record say that they lack their replicas, and the record is still
-   * current.
-   */
-  async isLost({ record, revision }: StoredRecord): Promise<boolean> {
-    if (record === undefined) return false;
-    const { ask, records } = this.#dependencies;
-    const { signal } = this.#stop;
-    const { name, primary, backup } = record;
+  async #isVacant(name: string, found: StoredRecord): Promise<boolean> {
+    if (this.#replicas.has(name)) return false;
+    return found.record ? await this.isLost(found) : !await this.#isForgotten(name, found.version);
+  }
+
+  /** Asks a record's nodes for their replicas. A node that was removed has none. */
+  async probe({ name, primary, backup }: MemoryRecord): Promise<"held" | "unreachable" | "gone"> {
+    const { ask, isRemoved } = this.#dependencies;
+    let isSilent = false;
     for (const { node, id } of backup ? [primary, backup] : [primary]) {
-      if (await ask(node, { do: "has", name, id }, signal).catch(() => true)) return false;
+      try {
+        if (await ask(node, { do: "has", name, id }, this.#stop.signal)) return "held";
+      } catch {
+        isSilent ||= !isRemoved(node);
+      }
     }
+    return isSilent ? "unreachable" : "gone";
+  }
+
+  /** Whether both replicas in a record are gone, and the record is still current. */
+  async isLost({ record, revision }: StoredRecord): Promise<boolean> {
+    if (record === undefined || await this.probe(record) !== "gone") return false;
+    const { records } = this.#dependencies;
+    const { signal } = this.#stop;
+    const { name } = record;
     if (await this.#isForgotten(name, record.version)) return false;
     return (await records.read(name, signal)).revision === revision;
   }
 
   async failOver(name: string): Promise<void> {
-    const { record: { backup } } = await this.#find(name);
+    const { record: { backup } } = await this.find(name);
     if (
       backup && await this.#dependencies.ask(backup.node, { do: "take", name }, this.#stop.signal)
     ) {
@@ -165,7 +187,7 @@ export class ReplicaManager implements AsyncDisposable {
 
   async remove(name: string): Promise<void> {
     for (let isGone = false; !isGone;) {
-      const { record, revision } = await this.#find(name);
+      const { record, revision } = await this.find(name);
       isGone = await this.#dependencies.records.remove(record, revision, this.#stop.signal);
     }
     await this.#replicas.get(name)?.verify();
@@ -209,6 +231,11 @@ export class ReplicaManager implements AsyncDisposable {
         return local?.leadership !== undefined;
       case "status":
         return local?.leadership?.status();
+      default:
+        if (local === undefined) {
+          throw new MycnetError("unavailable", `"${self.id}" does not hold "${question.name}"`);
+        }
+        return await this.#managerOf(local.spec.kind).answer?.(from, question, local);
     }
   }
 
@@ -256,7 +283,7 @@ export class ReplicaManager implements AsyncDisposable {
     { name, id, epoch }: ControlRequest & { do: "prepare" },
   ): Promise<void> {
     using _place = this.#reserve(name, id);
-    const { record } = await this.#find(name);
+    const { record } = await this.find(name);
     if (record.primary.node !== from || record.epoch !== epoch) {
       throw new MycnetError("lease_lost", `"${from}" is not the primary of "${name}"`);
     }
@@ -319,9 +346,10 @@ export class ReplicaManager implements AsyncDisposable {
     return local;
   }
 
-  async #find(name: string): Promise<{ record: MemoryRecord; revision: number }> {
-    const { record, revision } = await this.#dependencies.records.read(name, this.#stop.signal);
-    if (record !== undefined) return { record, revision };
+  /** Reads a record. @throws `not_found`, `no_quorum`. */
+  async find(name: string): Promise<StoredRecord & { record: MemoryRecord }> {
+    const { record, ...rest } = await this.#dependencies.records.read(name, this.#stop.signal);
+    if (record !== undefined) return { record, ...rest };
     throw new MycnetError("not_found", `unknown memory "${name}"`, {
       remedy: "`mycnet memory` lists the memories.",
     });

@@ -4,6 +4,9 @@ import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
 import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
 import type { Leadership } from "./leadership.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
+import { fileRoutes } from "./file_routes.ts";
+import type { LostMemories } from "./lost_memories.ts";
+import type { RegionFiles } from "./region_files.ts";
 import type { Records } from "./records.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
@@ -11,13 +14,13 @@ const path = "/api/v1/memory";
 const named = z.strictObject({ name: z.string().min(1).max(200) });
 
 /** Creates the admin routes. */
-export function memoryRoutes(replicas: ReplicaManager) {
+export function memoryRoutes(replicas: ReplicaManager, lost: LostMemories, files: RegionFiles) {
   return typedGroup(path, [
     typedRoute("GET", path, {
       summary: "Lists replicated memories with their replicas and lag.",
       view: "memories",
       handler: async () => ({
-        memories: (await replicas.list()).map(({ details: _, ...it }) => it),
+        memories: (await lost.list()).map(({ details: _, ...it }) => it),
       }),
     }),
     typedRoute("POST", `${path}/failover`, {
@@ -30,20 +33,26 @@ export function memoryRoutes(replicas: ReplicaManager) {
       body: named,
       handler: ({ body }) => replicas.remove(body.name).then(() => ({})),
     }),
-  ]);
+    ...fileRoutes(files),
+  ], { unboundedBodies: true });
 }
 
-/** Degraded while this node has the only copy of a memory, or cannot tell who holds one. */
-export function memoryHealth(replicas: ReplicaManager, { undecided }: Records): HealthReport {
+/** Degraded while this node has the only copy of a memory, or there is another problem. */
+export function memoryHealth(
+  replicas: ReplicaManager,
+  { undecided }: Records,
+  problems: readonly string[],
+): HealthReport {
   const reasons = replicas.led().filter(([, it]) => !it.hasRequiredBackup).slice(0, 3)
     .map(([name, it]) => `"${name}" has no backup (${it.status().problem ?? "none assigned yet"})`);
   for (const [name, why] of undecided.entries().take(3)) reasons.push(`"${name}" waits: ${why}`);
+  reasons.push(...problems);
   if (reasons.length === 0) return { status: "healthy" };
   return { status: "degraded", reason: reasons.join("; ") };
 }
 
-/** The metrics of each memory of which this node is the primary. */
-export function memoryFamilies(replicas: ReplicaManager): MetricFamily[] {
+/** The metrics of lost memories, and of those of which this node is the primary. */
+export function memoryFamilies(replicas: ReplicaManager, lost: LostMemories): MetricFamily[] {
   const family = (
     name: string,
     help: string,
@@ -57,6 +66,15 @@ export function memoryFamilies(replicas: ReplicaManager): MetricFamily[] {
         .map(([memory, it]) => ({ labels: { memory }, value: value(it.status(), it) ?? 0 })),
   });
   return [
+    {
+      name: "mycnet_memory_lost",
+      help: "1 for a memory of which no copy is left, or none can be reached.",
+      type: "gauge",
+      read: () => [
+        ...lost.names().map((memory) => ({ labels: { memory }, value: 1 })),
+        ...replicas.led().map(([memory]) => ({ labels: { memory }, value: 0 })),
+      ],
+    },
     family(
       "epoch",
       "The memory's epoch, which increases each time its primary changes.",

@@ -5,20 +5,41 @@
  *     frame = kind:u8 length:u32 sessions:u32 payload crc:u32
  *
  * Each CRC-32 covers the file so far without the earlier CRCs, so no frame can be dropped or moved.
- * The frames can be checked without the key.
+ * The frames can be checked without the key. A saved memory region has the same frames.
  */
 import { crc32 } from "node:zlib";
 import { joinBytes, sameBytes } from "@mycnet/protocols/bytes";
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
-import { checkFormat, formatVersions } from "../storage/formats.ts";
+import { checkFormat, type Format, formatVersions } from "../storage/formats.ts";
 import { keyMissing, sealerFor } from "../storage/sealing.ts";
 import { type Block, type PackedBlock, unpackBlock } from "./blocks.ts";
 import { isBlock } from "./validation.ts";
 
+/** A type of file that is made of these frames. */
+export interface FileType {
+  /** The first eight bytes. */
+  readonly magic: Uint8Array;
+  readonly format: Format;
+  /** What messages call such a file. */
+  readonly noun: string;
+  /** The command that writes it. */
+  readonly command: string;
+  /** The advice for a user who has passed a similar type of file. */
+  readonly hint: string;
+}
+
 /** The first bytes of every backup. */
 export const magic: Uint8Array = new TextEncoder().encode("MYCNETBK");
+/** The backup of a cluster. */
+export const backupFile: FileType = {
+  magic,
+  format: "cluster backup",
+  noun: "backup",
+  command: "mycnet backup",
+  hint: "A file from `mycnet coordination backup` is restored by `mycnet coordination restore`.",
+};
 const idBytes = 16;
 /** The size of the fields before the first frame. */
 const startBytes = 26;
@@ -42,10 +63,10 @@ export class BackupWriter {
   #crc: number;
   #frames = 0;
 
-  constructor(host: Pick<Host, "randomBytes">) {
+  constructor(host: Pick<Host, "randomBytes">, type: FileType = backupFile) {
     this.#sealer = sealerFor(purpose, host);
-    const flags = Uint8Array.of(formatVersions["cluster backup"], this.#sealer ? 1 : 0);
-    this.start = joinBytes([magic, flags, host.randomBytes(idBytes)]);
+    const flags = Uint8Array.of(formatVersions[type.format], this.#sealer ? 1 : 0);
+    this.start = joinBytes([type.magic, flags, host.randomBytes(idBytes)]);
     this.#crc = crc32(this.start);
   }
 
@@ -97,8 +118,9 @@ export interface FilePart {
 export async function* readParts(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   name: string,
+  type: FileType = backupFile,
 ): AsyncGenerator<FilePart> {
-  const parser = new PartParser(name);
+  const parser = new PartParser(name, type);
   for await (const chunk of chunks) {
     for (const part of parser.push(chunk)) yield part;
   }
@@ -108,6 +130,7 @@ export async function* readParts(
 /** Cuts a stream of chunks into parts, and checks each of them. */
 class PartParser {
   readonly #name: string;
+  readonly #type: FileType;
   /** The bytes after the last whole part. They are joined only once there are enough. */
   #pending: Uint8Array[] = [];
   #pendingBytes = 0;
@@ -118,7 +141,8 @@ class PartParser {
   #crc = 0;
   #hasEnded = false;
 
-  constructor(name: string) {
+  constructor(name: string, type: FileType) {
+    this.#type = type;
     this.#name = name;
   }
 
@@ -150,25 +174,31 @@ class PartParser {
     if (this.#hasEnded) return;
     // A short file of another kind is not a truncated backup.
     if (this.#offset === 0 && this.#pendingBytes > 0) {
-      checkStart(joinBytes(this.#pending), this.#name);
+      checkStart(joinBytes(this.#pending), this.#name, this.#type);
     }
-    throw damaged(this.#name, `it is truncated after ${this.#offset + this.#pendingBytes} bytes`);
+    throw damaged(
+      this.#type,
+      this.#name,
+      `it is truncated after ${this.#offset + this.#pendingBytes} bytes`,
+    );
   }
 
   /** Returns the length of the part with which `bytes` begin. */
   #lengthOfPart(bytes: Uint8Array): number {
     const offset = this.#offset;
-    if (this.#hasEnded) throw damaged(this.#name, `it has data after its end at byte ${offset}`);
+    if (this.#hasEnded) {
+      throw damaged(this.#type, this.#name, `it has data after its end at byte ${offset}`);
+    }
     if (offset === 0) return startBytes;
     const length = headBytes + viewOf(bytes).getUint32(lengthOffset) + crcBytes;
     if (length > maxPayloadBytes) {
-      throw damaged(this.#name, `the frame at byte ${offset} is too long`);
+      throw damaged(this.#type, this.#name, `the frame at byte ${offset} is too long`);
     }
     return length;
   }
 
   #readStart(bytes: Uint8Array): FilePart {
-    checkStart(bytes, this.#name);
+    checkStart(bytes, this.#name, this.#type);
     this.#crc = crc32(bytes);
     return { bytes, sessions: 0 };
   }
@@ -177,10 +207,14 @@ class PartParser {
     const view = viewOf(bytes);
     this.#crc = crc32(bytes.subarray(0, -crcBytes), this.#crc);
     if (this.#crc !== view.getUint32(bytes.length - crcBytes)) {
-      throw damaged(this.#name, `the frame at byte ${this.#offset} has a wrong checksum`);
+      throw damaged(
+        this.#type,
+        this.#name,
+        `the frame at byte ${this.#offset} has a wrong checksum`,
+      );
     }
     const kind = bytes[0];
-    if (kind === kinds.failure) throw failureOf(bytes);
+    if (kind === kinds.failure) throw failureOf(bytes, this.#type);
     this.#hasEnded = kind === kinds.end;
     return { bytes, sessions: view.getUint32(sessionsOffset) };
   }
@@ -193,17 +227,22 @@ export interface FileBlock {
   readonly encrypted: boolean;
 }
 
-/** Yields the blocks of a file. @throws as {@linkcode readParts}; `state_key_missing`. */
-export async function* readBlocks(
+/** The decrypted payload of a frame, with the facts of its file. */
+interface FilePayload extends Omit<FileBlock, "block"> {
+  readonly payload: Uint8Array;
+}
+
+/** Yields the payloads of a file. @throws as {@linkcode readParts}; `state_key_missing`. */
+export async function* readPayloads(
   chunks: Parameters<typeof readParts>[0],
   name: string,
   host: Pick<Host, "randomBytes">,
-): AsyncGenerator<FileBlock> {
+  type: FileType,
+): AsyncGenerator<FilePayload> {
   let start: Uint8Array | undefined;
   let sealer: ReturnType<typeof sealerFor>;
   let frames = 0;
-  let types: readonly string[] = [];
-  for await (const { bytes } of readParts(chunks, name)) {
+  for await (const { bytes } of readParts(chunks, name, type)) {
     if (start === undefined) {
       start = bytes;
       continue;
@@ -219,12 +258,26 @@ export async function* readBlocks(
     const isFirst = frames === 0;
     frames++;
     if (kind === kinds.end && !isFirst) continue;
+    yield { payload, id: start.slice(-idBytes).toHex(), encrypted };
+  }
+}
+
+/** Yields the blocks of a backup. @throws as {@linkcode readPayloads}. */
+export async function* readBlocks(
+  chunks: Parameters<typeof readParts>[0],
+  name: string,
+  host: Pick<Host, "randomBytes">,
+): AsyncGenerator<FileBlock> {
+  let blocks = 0;
+  let types: readonly string[] = [];
+  for await (const { payload, id, encrypted } of readPayloads(chunks, name, host, backupFile)) {
+    blocks++;
     const block = tryUnpack(payload);
-    if (!isBlock(block) || !isInPlace(block, isFirst, types)) {
-      throw damaged(name, `block ${frames} is malformed`);
+    if (!isBlock(block) || !isInPlace(block, blocks === 1, types)) {
+      throw damaged(backupFile, name, `block ${blocks} is malformed`);
     }
     if (block.kind === "header") types = block.types;
-    yield { block, id: start.slice(-idBytes).toHex(), encrypted };
+    yield { block, id, encrypted };
   }
 }
 
@@ -255,24 +308,25 @@ function labelOf(start: Uint8Array, frame: number, kind: number): string {
   return `backup ${start.toHex()} ${frame} ${kind}`;
 }
 
-function checkStart(bytes: Uint8Array, name: string): void {
+function checkStart(bytes: Uint8Array, name: string, type: FileType): void {
+  const { magic, command, hint, format } = type;
   if (!sameBytes(bytes.subarray(0, magic.length), magic.subarray(0, bytes.length))) {
-    throw new MycnetError("corrupted", `${name} is not a file that \`mycnet backup\` wrote`, {
-      remedy: "Pass the file unchanged: not compressed, exported or converted as text. A file " +
-        "from `mycnet coordination backup` is restored by `mycnet coordination restore`.",
+    throw new MycnetError("corrupted", `${name} is not a file that \`${command}\` wrote`, {
+      remedy: `Pass the file unchanged: not compressed, exported or converted as text. ${hint}`,
     });
   }
-  checkFormat("cluster backup", name, bytes[magic.length]);
+  checkFormat(format, name, bytes[magic.length]);
 }
 
-function failureOf(frame: Uint8Array): MycnetError {
+function failureOf(frame: Uint8Array, { noun }: FileType): MycnetError {
   const text = new TextDecoder().decode(payloadOf(frame));
   const { code = "internal", message, remedy } = JSON.parse(text);
-  return new MycnetError(code, `the backup failed before its end: ${message}`, { remedy });
+  return new MycnetError(code, `the ${noun} failed before its end: ${message}`, { remedy });
 }
 
-function damaged(name: string, why: string): MycnetError {
-  return new MycnetError("corrupted", `${name} is not a whole backup: ${why}`, {
-    remedy: "Copy the file again, or use another backup.",
+/** Returns the error for a file that is truncated or changed. */
+export function damaged({ noun }: FileType, name: string, why: string): MycnetError {
+  return new MycnetError("corrupted", `${name} is not a whole ${noun}: ${why}`, {
+    remedy: `Copy the file again, or use another ${noun}.`,
   });
 }

@@ -37,6 +37,7 @@ export const formatVersions = {
   "routing rules": 1,
   "guarded names": 1,
   "cluster backup": 1,
+  "saved region": 1,
   "workflow runs": 2,
 } as const;
 

@@ -58,8 +58,10 @@ export async function writeNew(
     for await (const chunk of content) await writeAll(file, chunk);
     await file.sync();
   } catch (error) {
-    // Deno names the file in errors from opening, but not from writing.
-    if (error instanceof Error && error.name !== "MycnetError") {
+    // Deno names the file in errors from opening, but not from writing. An abort is read-only.
+    if (
+      error instanceof Error && error.name !== "MycnetError" && !(error instanceof DOMException)
+    ) {
       error.message += `: write '${path}'`;
     }
     throw error;

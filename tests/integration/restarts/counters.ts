@@ -1,5 +1,4 @@
 /** The application of replacement_test.ts: counters on disk, in memory and in a region. */
-import { once } from "node:events";
 import { z } from "zod";
 import { defineService, defineSession, type Node } from "../../../mod.ts";
 
@@ -12,25 +11,22 @@ export const inMemory = defineSession("memory", { ...counter, durability: "memor
 export const tickets = defineService("tickets", { version: 1, methods });
 
 /** The hot standby of docs/guides/memory.md. */
-async function sell(node: Node): Promise<void> {
-  while (true) {
-    const options = { bytes: 4096, wait: Infinity, requireBackup: true };
-    await using region = await node.memory("tickets", options);
+function sell(node: Node): void {
+  node.hostRegion("tickets", { bytes: 4096, requireBackup: true }, (region) => {
     const sold = new Uint32Array(region.bytes.buffer, 0, 1);
-    await using _serving = node.serve(tickets, {
+    return node.serve(tickets, {
       async next() {
         const ticket = ++sold[0];
         await region.commit();
         return ticket;
       },
     });
-    await once(region.signal, "abort");
-  }
+  });
 }
 
 export default function counters(node: Node): void {
   for (const type of [onDisk, inMemory]) {
     node.host(type, { create: () => ({ count: 0 }), next: (_, { state }) => ++state.count });
   }
-  sell(node).catch(console.error);
+  sell(node);
 }

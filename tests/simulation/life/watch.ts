@@ -1,4 +1,4 @@
-/** Loops that an application runs for as long as its node: watches, subscriptions and standbys. */
+/** Loops that an application runs for as long as its node: watches and subscriptions. */
 import type { Node } from "../../../mod.ts";
 import type { Life } from "./life.ts";
 

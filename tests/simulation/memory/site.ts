@@ -1,5 +1,6 @@
 /** A simulated cluster with one region, and the operations that move it. */
 import assert from "node:assert/strict";
+import { joinBytes } from "@mycnet/protocols/bytes";
 import { z } from "zod";
 import { type Region, replication } from "../../../core/contracts/memory.ts";
 import { type Maintenance, maintenance } from "../../../core/contracts/node.ts";
@@ -79,6 +80,17 @@ export class Site {
   async assertIntact(name: string): Promise<void> {
     await using region = await this.nodes[name].value.memory("orders", { bytes });
     assert.ok(region.bytes.every((it) => it === 7));
+  }
+
+  async save(name: string, options = {}): Promise<Uint8Array> {
+    const parts: Uint8Array[] = [];
+    const file = new WritableStream({ write: (it) => void parts.push(it) });
+    await this.nodes[name].value.saveRegion("orders", file, options);
+    return joinBytes(parts);
+  }
+
+  async load(name: string, file: Uint8Array, options = {}): Promise<void> {
+    await this.nodes[name].value.loadRegion("orders", ReadableStream.from([file]), options);
   }
 
   /** Makes a copy of the region to z take this long. */

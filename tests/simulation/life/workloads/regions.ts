@@ -1,10 +1,9 @@
 /** The hot standby of the memory guide. The region holds the ids of its requests as text. */
-import { once } from "node:events";
+import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
-import { keepRunning } from "../watch.ts";
 
 const tickets = defineService("tickets", {
   version: 1,
@@ -13,13 +12,14 @@ const tickets = defineService("tickets", {
     sold: { input: z.void(), output: z.string() },
   },
 });
-const options = { bytes: 65_536, wait: Infinity, requireBackup: true, ifLost: "empty" } as const;
 
-async function standBy(life: Life, node: Node): Promise<void> {
-  while (true) {
-    await using region = await node.memory("tickets", options);
+/** Each release of the application asks for a larger region. */
+function host(life: Life, node: Node, release: number): void {
+  const options = { bytes: 65_536 * release, requireBackup: true, ifLost: "empty" } as const;
+  node.hostRegion("tickets", options, (region) => {
     const { bytes } = region;
-    await using _serving = node.serve(tickets, {
+    assert.ok(bytes.length >= options.bytes);
+    return node.serve(tickets, {
       async sell(id) {
         life.startsWork(node, id);
         bytes.set(new TextEncoder().encode(` ${id}`), bytes.indexOf(0));
@@ -31,14 +31,13 @@ async function standBy(life: Life, node: Node): Promise<void> {
         return text;
       },
     });
-    await once(region.signal, "abort");
-  }
+  });
 }
 
 export function regions(life: Life): Workload {
   const ledger = life.ledgers.open("memory");
   return {
-    host: (node) => void keepRunning(life, node, "the standby", () => standBy(life, node)),
+    host: (node, release) => host(life, node, release),
     async request(node, id) {
       await node.client(tickets).sell(id);
       ledger.acknowledge(id);

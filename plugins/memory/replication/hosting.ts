@@ -1,0 +1,209 @@
+/**
+ * Implements `node.hostRegion`: waits as a standby, runs the callback as the primary, and repeats.
+ *
+ * A term lasts until the region's signal aborts or the callback throws. A callback that outlasts
+ * its region cannot commit, so the next term need not wait for it.
+ */
+import { textOf } from "@mycnet/protocols/text";
+import type {
+  HostedRegion,
+  HostRegionOptions,
+  RegionCallback,
+} from "../../../core/contracts/memory.ts";
+import { inCleanContext } from "../../../core/kernel/async_context.ts";
+import { disposerOf } from "../../../core/kernel/callback.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { parseByteSize } from "../../../core/kit/byte_size.ts";
+import { oneOf, option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
+import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { backOff } from "../../../core/kit/time.ts";
+import { anySignal, untilAborted } from "../../../core/kit/timeout.ts";
+import { endingMs } from "../../shared/coordination/ending.ts";
+import type { OpenRegion } from "./region.ts";
+import type { Regions } from "./regions.ts";
+
+/** The pauses between terms. After a failure, another standby has time to ask for the region. */
+const pauses = { initial: 500, cap: 5000, least: 0.5 };
+/** An attempt that lasts this long without an error ends a series of failures, in ms. */
+const recoveredMs = 10_000;
+
+const rules: OptionRules<HostRegionOptions> = {
+  bytes: option.delegated,
+  commitEvery: option.delegated,
+  backup: option.string,
+  requireBackup: option.boolean,
+  ifLost: oneOf(["fail", "empty"]),
+};
+
+/** The regions that this node's program hosts. */
+export class RegionHosts implements AsyncDisposable {
+  readonly #host: Host;
+  readonly #regions: Regions;
+  readonly #stopping: AbortSignal;
+  readonly #standbys = new Map<string, Standby>();
+
+  constructor(host: Host, regions: Regions, stopping: AbortSignal) {
+    this.#host = host;
+    this.#regions = regions;
+    this.#stopping = stopping;
+  }
+
+  get isInUse(): boolean {
+    return this.#standbys.size > 0;
+  }
+
+  problems(): string[] {
+    return [...this.#standbys.values()].flatMap((it) => it.problem ?? []).slice(0, 3);
+  }
+
+  /** Ends the terms while their regions can still commit. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([...this.#standbys.values()].map((it) => it[Symbol.asyncDispose]()));
+  }
+
+  /** See `Node.hostRegion`. */
+  add(name: string, given: HostRegionOptions, run: RegionCallback): HostedRegion {
+    if (typeof run !== "function") {
+      throw new MycnetError(
+        "invalid_argument",
+        "node.hostRegion: the third argument must be a function",
+      );
+    }
+    validateStrictly("node.hostRegion", given, rules);
+    const options = { ...given, bytes: bytesOf(given.bytes), wait: Infinity };
+    const regions = this.#regions;
+    const { spec } = regions.check(name, options);
+    if (this.#standbys.has(name)) {
+      throw new MycnetError("duplicate_handler", `this node already hosts region "${name}"`);
+    }
+    const standby = new Standby({
+      host: this.#host,
+      name,
+      run,
+      stopping: this.#stopping,
+      open(signal) {
+        regions.checkRoomToOpen(spec);
+        return regions.open(name, { ...options, signal });
+      },
+      withdrawn: () => void this.#standbys.delete(name),
+    });
+    this.#standbys.set(name, standby);
+    return standby;
+  }
+}
+
+function bytesOf(size: number | string): number {
+  if (typeof size !== "string") return size;
+  const bytes = parseByteSize(size);
+  if (bytes !== undefined) return bytes;
+  throw new MycnetError("invalid_argument", `bytes: "${size}" is not a size such as "256Mi"`);
+}
+
+interface StandbySetup {
+  readonly host: Host;
+  readonly name: string;
+  readonly run: RegionCallback;
+  readonly stopping: AbortSignal;
+  open(signal: AbortSignal): Promise<OpenRegion>;
+  withdrawn(): void;
+}
+
+class Standby implements HostedRegion {
+  readonly #setup: StandbySetup;
+  readonly #log: RateLimitedLogger;
+  readonly #withdrawn = new AbortController();
+  readonly #loop: Promise<void>;
+  #region: OpenRegion | undefined;
+  #ending: Promise<void> | undefined;
+  #failures = 0;
+  #failure: string | undefined;
+  /** The number of callbacks that still run long after their region has closed. */
+  #overdue = 0;
+
+  constructor(setup: StandbySetup) {
+    this.#setup = setup;
+    this.#log = new RateLimitedLogger(setup.host);
+    this.#loop = this.#repeat(anySignal(this.#withdrawn.signal, setup.stopping));
+  }
+
+  get isPrimary(): boolean {
+    return this.#region?.closed.aborted === false;
+  }
+
+  get problem(): string | undefined {
+    if (this.#overdue === 0) return this.#failure;
+    return `the callback of region "${this.#setup.name}" ignores its signal`;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#ending ??= this.#withdraw();
+  }
+
+  async #withdraw(): Promise<void> {
+    const region = this.#region;
+    this.#withdrawn.abort();
+    region?.announceMove();
+    const ended = this.#loop.then(() => region?.finalCommit);
+    await raceTimeout(this.#setup.host, endingMs, ended, () => region?.close());
+    this.#setup.withdrawn();
+  }
+
+  async #repeat(signal: AbortSignal): Promise<void> {
+    const { host, name, open } = this.#setup;
+    while (!signal.aborted) {
+      try {
+        using _recovery = host.after(recoveredMs, () => {
+          this.#failures = 0;
+          this.#failure = undefined;
+        });
+        await using region = await open(signal);
+        if (!signal.aborted) await this.#serve(region);
+      } catch (error) {
+        if (signal.aborted) return;
+        this.#failures++;
+        this.#failure = `cannot host region "${name}": ${textOf(error)}`;
+        this.#log.say("warn", "Hosting a region failed; retrying.", {
+          memory: name,
+          ...errorFields(error),
+        });
+      } finally {
+        this.#region = undefined;
+      }
+      await backOff(host, pauses, this.#failures, signal);
+    }
+  }
+
+  /** Serves one term. @throws the callback's error. */
+  async #serve(region: OpenRegion): Promise<void> {
+    const { host, name } = this.#setup;
+    this.#region = region;
+    const work = this.#work(region);
+    await Promise.race([work, untilAborted(region.closed)]);
+    await raceTimeout(host, endingMs, work, () => {
+      host.log.warn("The callback of a region still runs after its region has closed.", {
+        memory: name,
+        remedy: "Make it return when its signal aborts.",
+      });
+      this.#overdue++;
+      void Promise.allSettled([work]).then(() => this.#overdue--);
+    });
+  }
+
+  async #work(region: OpenRegion): Promise<void> {
+    const { signal } = region;
+    const { run } = this.#setup;
+    try {
+      const result = await inCleanContext(() => run(region, { signal }));
+      await untilAborted(signal);
+      await disposerOf(result)?.();
+    } catch (error) {
+      // Aborted waits and refused commits are the usual way for a loop to end.
+      const isAbort = error instanceof Error && error.name === "AbortError";
+      if (signal.aborted && (isAbort || hasTrait(error, "closed", "lease_lost", "aborted"))) return;
+      region.discard();
+      throw error;
+    }
+  }
+}

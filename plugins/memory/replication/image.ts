@@ -1,0 +1,97 @@
+/** A region's replica: its bytes as of the last commit. */
+import { pageBytes } from "@mycnet/protocols/pages";
+import type { Primary, Replica } from "../../../core/contracts/memory.ts";
+import { MycnetError } from "../../../core/kernel/errors.ts";
+import type { Host } from "../../../core/kernel/host.ts";
+
+/** Bytes copied per event loop turn. */
+const turnBytes = 1024 * 1024;
+
+/** Copies bytes without blocking the event loop. @throws the signal's reason. */
+export async function copyInTurns(
+  host: Host,
+  from: Uint8Array,
+  to: Uint8Array,
+  signal: AbortSignal,
+): Promise<void> {
+  for (let at = 0; at < from.length; at += turnBytes) {
+    signal.throwIfAborted();
+    to.set(from.subarray(at, at + turnBytes), at);
+    await host.barrier();
+  }
+}
+
+interface ImageOwner {
+  readonly host: Host;
+  isIdle(): boolean;
+  disposed(): void;
+}
+
+/** The image of a region on its primary or backup. */
+export class RegionImage implements Replica {
+  readonly name: string;
+  /** After an interrupted growth, it is longer than the region, and ends in zeros. */
+  bytes: Uint8Array;
+  /** Each is called with the pages of a commit, while they still have their old contents. */
+  readonly beforeWrite = new Set<(pages: readonly number[]) => void>();
+  readonly #owner: ImageOwner;
+  #primary: Primary | undefined;
+  #enlarging: AbortController | undefined;
+
+  constructor(name: string, bytes: Uint8Array, owner: ImageOwner) {
+    this.name = name;
+    this.bytes = bytes;
+    this.#owner = owner;
+  }
+
+  get idle(): boolean {
+    return this.#owner.isIdle();
+  }
+
+  lead(primary: Primary): void {
+    this.#cancelEnlarging();
+    this.#primary = primary;
+  }
+
+  applied(): void {
+    this.#cancelEnlarging();
+  }
+
+  /** An image is always consistent, so an empty checkpoint will do. */
+  checkpointWanted(): void {
+    this.#primary?.checkpoint([]).catch(() => {}); // The requester learns of a failure itself.
+  }
+
+  /** Copies the pages of a commit from the program's bytes. */
+  write(pages: readonly number[], from: Uint8Array): void {
+    for (const listener of this.beforeWrite) listener(pages);
+    for (const page of pages) {
+      this.bytes.set(from.subarray(page * pageBytes, (page + 1) * pageBytes), page * pageBytes);
+    }
+  }
+
+  /** Moves to a larger buffer. @throws `unavailable` if the bytes or the role change meanwhile. */
+  async enlarge(length: number): Promise<void> {
+    if (length <= this.bytes.length) return;
+    this.#cancelEnlarging();
+    this.#enlarging = new AbortController();
+    const { signal } = this.#enlarging;
+    const larger = new Uint8Array(length);
+    await copyInTurns(this.#owner.host, this.bytes, larger, signal);
+    signal.throwIfAborted();
+    // Frees the memory at once, and fails an exchange that still writes to the old buffer.
+    (this.bytes.buffer as ArrayBuffer).transfer(0);
+    this.bytes = larger;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    this.#cancelEnlarging();
+    this.#owner.disposed();
+    return Promise.resolve();
+  }
+
+  #cancelEnlarging(): void {
+    this.#enlarging?.abort(new MycnetError("unavailable", `"${this.name}" changed as it grew`));
+    this.#enlarging = undefined;
+  }
+}

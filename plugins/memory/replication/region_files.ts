@@ -1,0 +1,238 @@
+/**
+ * Saves regions to files, and loads them.
+ *
+ * A load fills a new image on this node. Only when the whole file has passed its checks does one
+ * write of the record make that image the primary, which fences any earlier holders.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import { textOf } from "@mycnet/protocols/text";
+import { z } from "zod";
+import type {
+  LoadRegionOptions,
+  MemorySpec,
+  Primary,
+  SavedRegion,
+  SaveRegionOptions,
+} from "../../../core/contracts/memory.ts";
+import { hasTrait } from "../../../core/kernel/error_traits.ts";
+import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { option, validateStrictly } from "../../../core/kit/options.ts";
+import { backOff } from "../../../core/kit/time.ts";
+import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
+import { BackupWriter, damaged, readPayloads } from "../../shared/backup/file.ts";
+import { blockBytes, regionFile } from "../../shared/backup/region_file.ts";
+import { saveFile } from "../../shared/backup/save.ts";
+import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
+import type { AuditSink } from "../../shared/node/audit.ts";
+import type { ControlRequest } from "./control_messages.ts";
+import type { ReplicationDependencies } from "./dependencies.ts";
+import type { RegionImage } from "./image.ts";
+import { checkIsRegion, regionLost, type Regions } from "./regions.ts";
+import type { ReplicaManager } from "./replica_manager.ts";
+
+/** The first release whose primaries take snapshots. */
+const savingRelease = 6;
+/** The backoff and the limit of attempts to replace a record that keeps changing. */
+const retries = { initial: 50, cap: 1000, least: 0.5 };
+const maxAttempts = 8;
+
+const saveRules = { onProgress: option.function, signal: option.signal };
+const loadRules = { ...saveRules, overwrite: option.boolean };
+const snapshotSchema = z.object({ bytes: z.int(), checkpoint: z.int() });
+const headerSchema = snapshotSchema.extend({ name: z.string(), savedAt: z.number() });
+
+/** A save that has begun. Disposal releases its snapshot. */
+export interface Save extends Disposable {
+  readonly header: SavedRegion;
+  readonly writer: BackupWriter;
+  readonly parts: AsyncGenerator<Uint8Array>;
+}
+
+/** Implements `node.saveRegion` and `node.loadRegion`. */
+export class RegionFiles {
+  readonly #dependencies: ReplicationDependencies;
+  readonly #replicas: ReplicaManager;
+  readonly #regions: Regions;
+  readonly #auditLogs: Iterable<AuditSink>;
+  readonly #stopping: AbortSignal;
+
+  constructor(
+    dependencies: ReplicationDependencies,
+    replicas: ReplicaManager,
+    regions: Regions,
+    auditLogs: Iterable<AuditSink>,
+    stopping: AbortSignal,
+  ) {
+    this.#dependencies = dependencies;
+    this.#replicas = replicas;
+    this.#regions = regions;
+    this.#auditLogs = auditLogs;
+    this.#stopping = stopping;
+  }
+
+  async save(
+    name: string,
+    to: string | WritableStream<Uint8Array>,
+    options: SaveRegionOptions,
+  ): Promise<SavedRegion> {
+    validateStrictly("node.saveRegion", options, saveRules);
+    if (typeof to !== "string" && !(to instanceof WritableStream)) {
+      throw new MycnetError(
+        "invalid_argument",
+        "node.saveRegion: expected a path or a WritableStream",
+      );
+    }
+    using save = await this.beginSave(name, options);
+    const signal = anySignal(options.signal, this.#stopping);
+    if (typeof to === "string") {
+      await saveFile(to, save.parts, this.#dependencies.host.id(), regionFile);
+    } else await orAborted(ReadableStream.from(save.parts).pipeTo(to, { signal }), signal);
+    return save.header;
+  }
+
+  /** Takes a snapshot on the primary. @param token the admin token that has asked. */
+  async beginSave(name: string, options: SaveRegionOptions, token?: string): Promise<Save> {
+    const { host, ask } = this.#dependencies;
+    const signal = anySignal(options.signal, this.#stopping);
+    const node = await orAborted(this.#primaryOf(name), signal);
+    const id = host.id();
+    using failing = new DisposableStack();
+    // If this is lost, the snapshot expires.
+    failing.defer(() =>
+      void ask(node, { do: "release", name, id }, this.#stopping).catch(() => {})
+    );
+    const askPrimary = (request: ControlRequest) => this.#askPrimary(node, request, signal);
+    const { bytes, checkpoint } = snapshotSchema.parse(
+      await askPrimary({ do: "snapshot", name, id }),
+    );
+    const header = { name, bytes, checkpoint, savedAt: host.wallTime() };
+    const writer = new BackupWriter(host, regionFile);
+    async function* parts(): AsyncGenerator<Uint8Array> {
+      yield writer.start;
+      yield writer.block({ bytes: encode(header), sessions: 0 });
+      for (let offset = 0; offset < bytes; offset += blockBytes) {
+        const block = await askPrimary({ do: "read", name, id, offset }) as Uint8Array;
+        const size = Math.min(blockBytes, bytes - offset);
+        yield writer.block({ bytes: block, sessions: size });
+        options.onProgress?.(offset + size, bytes);
+      }
+      yield writer.end();
+    }
+    this.#audit(name, "saved the region", token);
+    const snapshot = failing.move();
+    return { header, writer, parts: parts(), [Symbol.dispose]: () => snapshot.dispose() };
+  }
+
+  /** @param token the admin token that has asked. */
+  async load(
+    name: string,
+    from: string | AsyncIterable<Uint8Array>,
+    options: LoadRegionOptions,
+    token?: string,
+  ): Promise<SavedRegion> {
+    validateStrictly("node.loadRegion", options, loadRules);
+    if (typeof from !== "string" && from?.[Symbol.asyncIterator] === undefined) {
+      throw new MycnetError("invalid_argument", "node.loadRegion: expected a path or a stream");
+    }
+    const { overwrite = false, onProgress } = options;
+    const signal = anySignal(options.signal, this.#stopping);
+    const place = typeof from === "string" ? from : "the file";
+    const chunks = typeof from === "string" ? fileChunks(from) : from;
+    const payloads = readPayloads(chunks, place, this.#dependencies.host, regionFile);
+    const next = async (): Promise<Uint8Array | undefined> =>
+      (await orAborted(payloads.next(), signal)).value?.payload;
+    await using failing = new AsyncDisposableStack();
+    // Not awaited, since a stalled stream would hold up a cancellation.
+    failing.defer(() => void payloads.return(undefined).catch(() => {}));
+    const header = tryDecodeAs(headerSchema, await next() ?? new Uint8Array());
+    if (header === undefined) throw damaged(regionFile, place, "its header is malformed");
+    const { spec } = this.#regions.check(name, { bytes: header.bytes });
+    await this.#checkReplaceable(name, overwrite, signal);
+    const image = failing.use(this.#regions.blank(spec));
+    for (let offset = 0; offset < spec.bytes; offset += blockBytes) {
+      const size = Math.min(blockBytes, spec.bytes - offset);
+      const block = await next();
+      if (block === undefined || ![0, size].includes(block.length)) {
+        throw damaged(regionFile, place, `the block for offset ${offset} is malformed`);
+      }
+      image.bytes.set(block, offset);
+      onProgress?.(offset + size, spec.bytes);
+    }
+    if (await next() !== undefined) throw damaged(regionFile, place, "it has too many blocks");
+    const primary = await this.#install(spec, image, overwrite, signal);
+    failing.move();
+    this.#audit(name, "loaded the region", token);
+    await primary.backed();
+    return header;
+  }
+
+  async #primaryOf(name: string): Promise<string> {
+    const found = await this.#replicas.find(name);
+    checkIsRegion(found.record);
+    if (await this.#replicas.isLost(found)) throw regionLost(name);
+    const { node } = found.record.primary;
+    if ((this.#dependencies.peers.get(node)?.release ?? Infinity) >= savingRelease) return node;
+    throw new MycnetError(
+      "unavailable",
+      `the primary "${node}" runs a release that cannot save regions`,
+      {
+        remedy: "Upgrade that node first.",
+      },
+    );
+  }
+
+  async #askPrimary(node: string, request: ControlRequest, signal: AbortSignal): Promise<unknown> {
+    try {
+      return await this.#dependencies.ask(node, request, signal);
+    } catch (cause) {
+      signal.throwIfAborted();
+      if (hasTrait(cause, "permission_denied", "overloaded")) throw cause;
+      const message = `cannot read region "${request.name}" from "${node}": ${textOf(cause)}`;
+      throw new MycnetError("unavailable", message, { cause, remedy: "Save the region again." });
+    }
+  }
+
+  async #checkReplaceable(name: string, overwrite: boolean, signal: AbortSignal): Promise<void> {
+    const found = await this.#dependencies.records.read(name, signal);
+    if (found.record === undefined) return;
+    checkIsRegion(found.record);
+    if (overwrite || await this.#replicas.isLost(found)) return;
+    throw new MycnetError("already_exists", `region "${name}" exists; nothing was changed`, {
+      remedy: "To replace its contents, pass --overwrite, or { overwrite: true } in code.",
+    });
+  }
+
+  async #install(
+    spec: MemorySpec,
+    image: RegionImage,
+    overwrite: boolean,
+    signal: AbortSignal,
+  ): Promise<Primary> {
+    for (let attempt = 1;; attempt++) {
+      signal.throwIfAborted();
+      try {
+        return await this.#replicas.create(spec, image, undefined, overwrite);
+      } catch (error) {
+        if (codeOf(error) !== "already_exists" || attempt === maxAttempts) throw error;
+      }
+      await this.#checkReplaceable(spec.name, overwrite, signal);
+      await backOff(this.#dependencies.host, retries, attempt, signal);
+    }
+  }
+
+  #audit(what: string, reason: string, token: string | undefined): void {
+    const { id: node, type } = this.#dependencies.self;
+    for (const log of this.#auditLogs) {
+      log.note({ node, type, act: "hold", what, reason, allowed: true, token });
+    }
+  }
+}
+
+async function* fileChunks(path: string): AsyncGenerator<Uint8Array> {
+  try {
+    yield* (await Deno.open(path)).readable;
+  } catch (cause) {
+    const remedy = "Check the path, and that the node may read the file.";
+    throw new MycnetError("not_found", `cannot read ${path}: ${textOf(cause)}`, { cause, remedy });
+  }
+}
