@@ -794,6 +794,12 @@ export class Node extends NodeMessages implements AsyncDisposable {
   /**
    * Hosts a replicated memory region until disposed. Of the nodes that call this, one opens the
    * region and runs the callback. After a crash, drain or deploy, it runs on the successor.
+   * @example
+   * ```ts
+   * import type { Node, RegionCallback } from "@mycnet/runtime";
+   * const app = (node: Node, serveScores: RegionCallback) =>
+   *   node.hostRegion("scores", { bytes: "256Mi" }, serveScores);
+   * ```
    * @param run the primary's work. It must stop when its signal aborts.
    * @throws `invalid_argument`, `duplicate_handler`, `permission_denied`, `plugin_missing`.
    */
@@ -803,6 +809,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Saves a region as of one commit to a file or stream, while commits continue.
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   * const save = (node: Node) => node.saveRegion("scores", "scores.region");
+   * ```
    * @throws `not_found`, `memory_lost`; `unavailable` if the primary changes meanwhile.
    */
   async saveRegion(
@@ -815,6 +826,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /**
    * Creates a region from a saved one. Nothing changes unless the whole file is intact.
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   * const load = (node: Node) => node.loadRegion("scores", "scores.region");
+   * ```
    * @throws `already_exists`, `corrupted`; `overloaded` if this node has no room for it.
    */
   async loadRegion(
