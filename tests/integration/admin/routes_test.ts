@@ -8,6 +8,7 @@ type Paths = Record<string, Record<string, { security: { token: string[] }[] }>>
 const exceptions: Readonly<Record<string, string>> = {
   "GET /api/v1/backup": "operate",
   "GET /api/v1/backup/restore": "operate",
+  "GET /api/v1/memory/save": "operate",
   "GET /api/v1/coordination/state": "operate",
   "GET /api/v1/files/{node}": "operate",
   "GET /api/v1/network/events": "operate",
@@ -22,6 +23,7 @@ const exceptions: Readonly<Record<string, string>> = {
   "GET /api/v1/sessions/{type}/indexes/{index}/sessions": "operate",
   "GET /api/v1/sessions/{type}/keys": "operate",
   "GET /api/v1/sessions/{type}/session": "operate",
+  "GET /api/v1/sessions/{type}/session/history": "operate",
   "GET /api/v1/sessions/{type}/losses": "operate",
   "GET /api/v1/stores/latent/record": "operate",
   "GET /api/v1/stores/latent/watch": "operate",
