@@ -115,7 +115,10 @@ export interface FollowOptions {
   readonly onListed?: ((context: FollowContext) => unknown) | undefined;
 }
 
-/** A named reader of a change feed. */
+/**
+ * A named reader of a change feed.
+ * @internal
+ */
 export interface Consumer extends FollowOptions {
   /** The name under which its positions are stored. */
   readonly name: string;

@@ -1,4 +1,6 @@
 /** Secondary indexes, which find the sessions of a type by the values in their state. */
+import type { SchemaOutput } from "../kernel/schema.ts";
+import type { AnySchema } from "./services.ts";
 
 /** The limits of indexes. */
 export const indexLimits = {
@@ -71,6 +73,26 @@ export type IndexField<T, Arrays = true, Depth extends unknown[] = []> = unknown
 export type IndexesOfState<State, Indexes extends SessionIndexes> = string extends
   Indexes[keyof Indexes]["on"][number] ? unknown
   : Readonly<Record<string, IndexDefinition<IndexField<State>, IndexField<State, false>>>>;
+
+/**
+ * Like {@linkcode IndexesOfState}, for a schema that may be generic. The compiler cannot list the
+ * fields of a generic state, but it can go by an object schema's shape, or by a constraint.
+ */
+export type IndexesOfSchema<S extends AnySchema, Indexes extends SessionIndexes> =
+  | IndexesOfState<SchemaOutput<S>, Indexes>
+  | (S extends { shape: infer Shape } ? IndexesOfState<
+      { [K in keyof Shape]: Shape[K] extends AnySchema ? SchemaOutput<Shape[K]> : never },
+      Indexes
+    >
+    : never)
+  | {
+    fits: unknown;
+    differs: never;
+  }[
+    S extends unknown
+      ? (Indexes extends IndexesOfState<SchemaOutput<S>, Indexes> ? "fits" : "differs")
+      : never
+  ];
 
 /** The type of the values that an index has for a field. */
 export type IndexFieldValue<T, Path> = unknown extends T ? IndexValue

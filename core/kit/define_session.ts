@@ -2,10 +2,10 @@
 import { logLimits } from "../contracts/replication_log.ts";
 import type { AnySchema, ErrorSchemas, JsonSchema, StreamMethod } from "../contracts/services.ts";
 import type { SessionDefinition, SessionMethods, SessionParts } from "../contracts/sessions.ts";
-import type { IndexesOfState, SessionIndexes } from "../contracts/session_indexes.ts";
+import type { IndexesOfSchema, SessionIndexes } from "../contracts/session_indexes.ts";
 import { parseDuration } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
-import type { SchemaOutput, SchemaResult } from "../kernel/schema.ts";
+import type { SchemaResult } from "../kernel/schema.ts";
 import { checkIndexes } from "./define_indexes.ts";
 import { checkSchema, defineWithRules, jsonSchema, methodRules } from "./define_service.ts";
 import { parseValue } from "./parsing.ts";
@@ -70,7 +70,7 @@ export function defineSession<
 >(
   name: string,
   parts: SessionParts<S, M, E, V, I> & {
-    readonly indexes?: NoInfer<IndexesOfState<SchemaOutput<S>, I>>;
+    readonly indexes?: NoInfer<IndexesOfSchema<S, I>>;
   },
 ): SessionDefinition<S, M, E, V, I> {
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);

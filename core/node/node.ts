@@ -23,6 +23,12 @@ import {
   type SavedRegion,
   type SaveRegionOptions,
 } from "../contracts/memory.ts";
+import type {
+  GivenHandlers,
+  MethodName,
+  MissingHandler,
+  SessionHandlerName,
+} from "../contracts/missing_handlers.ts";
 import { type DrainOptions, nodeControl, settings } from "../contracts/node.ts";
 import { memberState, memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
 import {
@@ -374,12 +380,18 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @param options includes `allow`, the permitted callers. Default: every node.
    * @throws `duplicate_handler` if this node already serves a service of that name.
    */
-  serve<M extends Methods, E extends ErrorSchemas>(
+  serve<M extends Methods, E extends ErrorSchemas, Given extends PropertyKey = PropertyKey>(
+    this: void | MissingHandler<Exclude<MethodName<M>, Given>>,
     definition: ServiceDefinition<M, E>,
-    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>>,
+    handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>> | GivenHandlers<Given>,
     options: NoInfer<WithAuthorize<NodeServeOptions, ServiceDefinition<M, E>>> = {},
   ): Serving {
-    return serveService(this.#context, definition, handlers, options as NodeServeOptions);
+    return serveService(
+      (this as Node).#context,
+      definition,
+      handlers as never,
+      options as NodeServeOptions,
+    );
   }
 
   /**
@@ -454,17 +466,21 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `duplicate_handler` if this node already serves that name; `invalid_argument` if a
    * handler is missing; `plugin_missing` without the sessions plugin.
    */
-  host<D extends SessionDefinition | WorkflowDefinition>(
+  host<D extends SessionDefinition | WorkflowDefinition, Given extends PropertyKey = PropertyKey>(
+    this: void | MissingHandler<Exclude<SessionHandlerName<D>, Given>>,
     definition: D,
     // With overloads, the literal types that handlers return would widen.
-    handlers: NoInfer<
-      SessionHandlers<D, SessionJobs & SessionRuns & HandlerLog> | WorkflowBody<D, HandlerLog>
-    >,
+    handlers:
+      | NoInfer<
+        SessionHandlers<D, SessionJobs & SessionRuns & HandlerLog> | WorkflowBody<D, HandlerLog>
+      >
+      | GivenHandlers<Given>,
     options: NoInfer<WithAuthorize<HostSessionOptions, D>> = {},
   ): Serving {
+    const context = (this as Node).#context;
     const untyped = options as HostSessionOptions;
-    if (isWorkflow(definition)) return hostWorkflow(this.#context, definition, handlers, untyped);
-    return hostSessionType(this.#context, definition, handlers, untyped);
+    if (isWorkflow(definition)) return hostWorkflow(context, definition, handlers, untyped);
+    return hostSessionType(context, definition, handlers, untyped);
   }
 
   /**

@@ -1,0 +1,35 @@
+/**
+ * Types that shorten the compiler's error for a missing handler.
+ *
+ * An error about the argument would print the type of every handler twice. So `serve` and `host`
+ * name the missing ones in the type of `this`, which the compiler checks first.
+ */
+
+/**
+ * Infers the names of the given handlers, and accepts no value itself.
+ * @internal
+ */
+export type GivenHandlers<Names extends PropertyKey> = Names extends PropertyKey ? never
+  : Record<Names, unknown>;
+
+/**
+ * Shares no property with a node, so a node is assignable only if `Name` is `never` or generic.
+ * @internal
+ */
+export type MissingHandler<Name> = {
+  [_ in Name extends string ? `handler ${Name}` : never]?: unknown;
+};
+
+/**
+ * The names of the handlers that a session type needs. A definition of the type `any` needs none.
+ * @internal
+ */
+export type SessionHandlerName<D> = D extends { session: unknown; methods: infer M }
+  ? (0 extends 1 & D ? never : "create" | MethodName<M>)
+  : never;
+
+/**
+ * The names of some methods, if they are known.
+ * @internal
+ */
+export type MethodName<M> = string extends keyof M ? never : keyof M;
