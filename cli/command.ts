@@ -5,7 +5,7 @@
 import { parseArgs } from "node:util";
 import { MycnetError } from "../core/kernel/errors.ts";
 import { didYouMean } from "../core/kernel/nearest.ts";
-import { exitCodes, type Output } from "./output.ts";
+import type { Output } from "./output.ts";
 import type { CliIo } from "./io.ts";
 import type { CliRuntime } from "./runtime.ts";
 
@@ -177,84 +177,4 @@ export function keyValue(text: string, option: string): readonly [string, string
 /** Parses the values of a repeated `--tag name=value`. @throws `usage`. */
 export function tagsIn(given: readonly string[]): Readonly<Record<string, string>> {
   return Object.fromEntries(given.map((it) => keyValue(it, "--tag")));
-}
-
-const exitMeanings: readonly (readonly [number, string])[] = [
-  [exitCodes.ok, "success"],
-  [exitCodes.failed, "the command failed"],
-  [exitCodes.usage, "invalid arguments"],
-  [exitCodes.unreachable, "the node is unreachable"],
-  [exitCodes.refused, "the token is invalid or lacks permission"],
-  [exitCodes.interrupted, "interrupted by a signal"],
-];
-
-/** Two columns, indented. */
-function columns(rows: readonly (readonly [string, string])[]): readonly string[] {
-  const width = Math.max(0, ...rows.map(([left]) => left.length));
-  return rows.map(([left, right]) => `  ${left.padEnd(width)}  ${right}`.trimEnd());
-}
-
-function section(out: Output, title: string, lines: readonly string[]): readonly string[] {
-  return ["", out.style("bold", `${title}:`), ...lines];
-}
-
-function exitSection(out: Output): readonly string[] {
-  return section(out, "Exit codes", columns(exitMeanings.map(([code, text]) => [`${code}`, text])));
-}
-
-/** Help for the whole program. */
-export async function programHelp(
-  commands: Commands,
-  version: string,
-  out: Output,
-): Promise<string> {
-  const rows = await Promise.all(
-    Object.entries(commands).map(async ([name, load]) => [name, (await load()).summary] as const),
-  );
-  return [
-    `mycnet ${version}: a cluster runtime for Deno and TypeScript`,
-    ...section(out, "Usage", ["  mycnet <command> [options]"]),
-    ...section(out, "Commands", columns(rows)),
-    ...section(
-      out,
-      "Options",
-      columns([
-        ["-h, --help", "Show general help, or help for a command."],
-        ["-V, --version", "Show the version."],
-      ]),
-    ),
-    ...section(
-      out,
-      "Environment",
-      columns([
-        [
-          "MYCNET_CONFIG",
-          "The configuration file. Default: the nearest deno.json with a mycnet key.",
-        ],
-        ["MYCNET_CONFIG_OVERLAY", "A second configuration file, applied over the first."],
-        ["MYCNET_ADMIN", "The URL of the admin endpoint, like --admin."],
-        ["MYCNET_TOKEN", "The admin token, like --token."],
-        ["MYCNET_JOIN_TOKEN", "The join token for `mycnet join`."],
-        ["MYCNET_STATE_KEY_PATH", "The file with the key that encrypts the state folder."],
-        ["NO_COLOR", "Set to any value to turn off colours."],
-      ]),
-    ),
-    ...exitSection(out),
-  ].join("\n");
-}
-
-/** Help for one command. */
-export function commandHelp(command: Command, out: Output): string {
-  const rows = Object.entries(allOptions(command)).map(([name, spec]): [string, string] => {
-    const short = spec.short === undefined ? "    " : `-${spec.short}, `;
-    const value = spec.type === "boolean" ? "" : ` <${spec.value ?? "value"}>`;
-    return [`${short}--${name}${value}`, spec.description];
-  });
-  return [
-    command.summary,
-    ...section(out, "Usage", command.usage.map((it) => `  mycnet ${it}`.trimEnd())),
-    ...(command.details === undefined ? [] : ["", command.details.trim()]),
-    ...section(out, "Options", columns(rows)),
-    ...exitSection(out),
-  ].join("\n");
 }

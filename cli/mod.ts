@@ -10,8 +10,9 @@
 import { textOf } from "@mycnet/protocols/text";
 import { codeOf, errorCodes, MycnetError, partsOf } from "../core/kernel/errors.ts";
 import { didYouMean } from "../core/kernel/nearest.ts";
-import { type Command, commandHelp, type Commands, parseLine, programHelp } from "./command.ts";
+import { type Command, type Commands, parseLine } from "./command.ts";
 import { builtInCommands } from "./commands/mod.ts";
+import { commandHelp, programHelp } from "./help.ts";
 import { exitCodes, Output } from "./output.ts";
 import type { CliIo } from "./io.ts";
 import type { CliRuntime } from "./runtime.ts";
@@ -89,7 +90,7 @@ async function help(
   out.line(
     topic === undefined
       ? await programHelp(commands, runtime.version, out)
-      : commandHelp(await find(commands, topic), out),
+      : commandHelp(topic, await find(commands, topic), out),
   );
   return exitCodes.ok;
 }

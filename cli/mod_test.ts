@@ -25,7 +25,16 @@ Deno.test("nothing at all is answered with help, as an error", async () => {
   const { code, out, err } = await cli([]);
   assert.equal(code, exitCodes.usage);
   assert.equal(out, "");
-  assert.match(err, /Commands:\n {2}new/);
+  assert.match(err, /Everyday commands:\n {2}new/);
+});
+
+Deno.test("help lists each command once, and tells similar ones apart", async () => {
+  const listed = (await cli(["--help"])).out.match(/(?<=^ {2})[a-z][a-z-]+(?= {2})/gm);
+  assert.deepEqual(
+    listed.filter((it) => it !== "demo").sort(),
+    Object.keys(builtInCommands).sort(),
+  );
+  assert.match((await cli(["help", "leave"])).out, /to use:\n +drain .*\n +remove /s);
 });
 
 Deno.test("a line that makes no sense is refused with what was meant", async () => {

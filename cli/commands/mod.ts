@@ -1,5 +1,5 @@
 /**
- * The built-in commands by name, in the order in which help lists them. A new command is one line
+ * The built-in commands by name. `../help_topics.ts` groups them for help. A new command is one line
  * here: a literal `import()`, so that `deno compile` carries it, and only the command that is run is
  * loaded.
  */
