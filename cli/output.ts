@@ -88,7 +88,7 @@ export class Output {
       const stderr = this.#io.stderr;
       stderr.write(`${this.#styled(stderr, "red", "error:")} ${lines(message)}\n`);
       if (data !== undefined) stderr.write(`  ${printable(`${name}: ${JSON.stringify(data)}`)}\n`);
-      if (remedy !== undefined) {
+      if (remedy) {
         stderr.write(`  ${this.#styled(stderr, "dim", printable(remedy))}\n`);
       }
     }

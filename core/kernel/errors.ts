@@ -8,7 +8,7 @@
 /** All error codes, each with its default remedy: a suggestion for fixing the error. */
 export const errorCodes = {
   // Configuration and kernel
-  config_invalid: "Correct the named field. `mycnet schema` prints the valid settings.",
+  config_invalid: "`mycnet schema` prints the valid settings.",
   config_unreadable:
     "Check that the file exists, is readable, and is valid JSON (comments are allowed).",
   plugin_unknown:
@@ -17,9 +17,9 @@ export const errorCodes = {
   plugin_missing: "Configure a plugin that provides the named capability.",
   plugin_ambiguous: "Disable all but one of the named plugins.",
   plugin_cycle: "Break the dependency cycle: wrap one of the dependencies in live().",
-  plugin_setup_failed: "See the cause. The previous configuration stays in effect.",
+  plugin_setup_failed: "The previous configuration stays in effect.",
   plugin_setup_timeout: "Check what the plugin's setup is waiting for, or raise setupTimeout.",
-  plugin_stop_failed: "See the causes. All other plugins were stopped.",
+  plugin_stop_failed: "All other plugins were stopped.",
   scope_ended: "The plugin has stopped; do not use its scope afterwards.",
   deno_too_old: "Upgrade Deno, or use the npm package, which includes Deno.",
   // Transports and links
@@ -29,7 +29,7 @@ export const errorCodes = {
   unreachable: "Check that the node is running, its address is correct, and no firewall blocks it.",
   no_connections_established: "Check that a seed is running, and that its address is correct.",
   timeout: "The peer did not respond in time. Check its load, or raise the timeout.",
-  refused: "The peer rejected the link. See the message for the reason.",
+  refused: "",
   unknown_peer: "Check the node id, or add a seed that knows the node.",
   link_lost: "The link was lost. Retry if the operation is safe to repeat.",
   // Identity
@@ -50,17 +50,17 @@ export const errorCodes = {
     "--id. In a script, call connect() instead of createNode() to use the running cluster.",
   already_exists: "Choose another name or folder. Existing data is not overwritten by default.",
   // Messages and services
-  aborted: "The operation was aborted by the caller's signal.",
-  cancelled: "The caller cancelled the call.",
+  aborted: "",
+  cancelled: "",
   deadline_exceeded: "Raise the timeout, or find out what is slow.",
   unavailable: "No healthy node is serving this right now. Retry later.",
   overloaded: "Reduce the load, or wait for capacity instead of failing immediately.",
   rate_limited: "Retry after details.retryAfterMs, or raise the service's rate limit.",
   undelivered:
     "The node may be down or overloaded. Retry later, or send with guaranteed reliability.",
-  not_found: "Check the name, and that what it names still exists.",
+  not_found: "",
   unhandled: "The other node has no handler for this; check its version.",
-  invalid_argument: "Correct the named field of the input.",
+  invalid_argument: "",
   answer_gone:
     "The request ran, but its result was not kept. Query the outcome, or raise maxResultBytes.",
   too_large: "Send a smaller payload, or stream it.",
@@ -68,9 +68,9 @@ export const errorCodes = {
   too_deep: "Break the cycle of services that call each other.",
   internal: "The server hit an internal error. See its log for details.",
   unauthenticated: "Send a valid token.",
-  permission_denied: "The caller is not authorized for this operation.",
+  permission_denied: "",
   application: "The service returned one of its declared errors. See the error's name and data.",
-  no_quorum: "Too few nodes responded. The message names the missing ones.",
+  no_quorum: "Start the missing nodes, or restore the network between them.",
   job_failed: "Fix the cause, and run the job again with `mycnet queues retry`.",
   run_failed: "Fix the cause, and resume the run with `mycnet workflows retry`.",
   run_stuck: "Check what the step has done, and then run `mycnet workflows retry` or `skip`.",
@@ -80,7 +80,7 @@ export const errorCodes = {
   not_finalized: "Upgrade the nodes that `mycnet upgrade` lists, then finalize the upgrade.",
   conflict: "Another write came first. Read the value again and retry.",
   duplicate_handler: "A name can have only one handler. Dispose of the existing one first.",
-  closed: "The node is stopping or has stopped.",
+  closed: "",
   unsupervised: "Run the node under systemd, Kubernetes or `mycnet node --supervise`. If another " +
     "supervisor restarts it, set node.supervised to true.",
   restart_running:
@@ -131,7 +131,7 @@ export interface MycnetErrorOptions extends ErrorOptions {
 export class MycnetError extends Error {
   /** The stable error code. */
   readonly code: ErrorCode;
-  /** The suggested fix. */
+  /** The suggested fix. It is empty if the message says all that is known. */
   readonly remedy: string;
   /** Code-specific details. `details.reason` tells apart some errors that share a code. */
   declare readonly details?: unknown;

@@ -175,7 +175,6 @@ function invalid(message: string): MycnetError {
 export function inputError(issues: readonly SchemaIssue[], what = "the input"): CallError {
   return new CallError("invalid_argument", `${what} is invalid: ${formatIssues(issues)}`, {
     details: problemsOf(issues),
-    remedy: "Correct the named fields to match the method's schema.",
   });
 }
 

@@ -176,7 +176,7 @@ function checkUnknown(
 export function invalidOption(
   method: string,
   problem: string,
-  remedy: string = "Correct the named argument or option of the call.",
+  remedy: string = "",
 ): MycnetError {
   return new MycnetError("invalid_argument", `${method}: ${problem}`, { remedy });
 }

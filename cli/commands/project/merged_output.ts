@@ -73,7 +73,8 @@ export class MergedOutput {
     } else if (fields.event === "stopped" && fields.id === id) {
       this.print(id, "Stopped.");
     } else if (typeof message === "string" && typeof remedy === "string") {
-      for (const it of [...`error: ${message}`.split("\n"), `  ${remedy}`]) this.print(id, it);
+      for (const it of `error: ${message}`.split("\n")) this.print(id, it);
+      if (remedy !== "") this.print(id, `  ${remedy}`);
     } else {
       this.print(id, line);
     }

@@ -10,6 +10,9 @@ export function checkHandlers(definition: SessionDefinition, handlers: unknown):
   for (const name of ["create", ...migrate, ...methods]) {
     if (typeof Object(handlers)[name] === "function") continue;
     const message = `${definition.name}: the handler "${name}" is missing`;
-    throw new MycnetError("invalid_argument", message);
+    const remedy = name === "migrate"
+      ? `Add migrate(state, version), which converts older states to stateVersion ${stateVersion}.`
+      : "";
+    throw new MycnetError("invalid_argument", message, { remedy });
   }
 }

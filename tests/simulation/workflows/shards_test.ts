@@ -106,7 +106,7 @@ test("shards must be in range, and the same in all versions on a node", async (i
     assert.throws(() => workflowOf({ shards }), {
       code: "invalid_argument",
       message: /"shards" must be an integer from 1 to 256/,
-      remedy: "Correct the named argument or option of the call.",
+      remedy: "",
     });
   }
   await it.node.host(workflowOf({ shards: 12 }), waitForGo).whenReady();

@@ -5,8 +5,8 @@ import { statedReason } from "../../../../core/kit/error_reason.ts";
 import { type Failure, ownRemedy } from "../../../../core/kit/failure.ts";
 import { isNotOwner } from "../../../../core/kit/session_call.ts";
 
-/** The default remedy for an error that a service or its middleware created. */
-const serviceErrorRemedy = "The service returned this error; see its message for the cause.";
+/** The runtime's advice for a code does not apply to an error that a service has created. */
+const serviceErrorRemedy = "";
 
 const propagatedCodes: ReadonlySet<string> = new Set([
   "deadline_exceeded",

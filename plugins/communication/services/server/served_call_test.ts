@@ -401,10 +401,10 @@ Deno.test("an error of the service's own carries no advice about the runtime, an
     await call.then(() => assert.fail("it succeeded"), (it) => it);
   const { code, remedy } = await failure(client.get("x"));
   assert.equal(code, "unauthenticated");
-  assert.equal(remedy, "The service returned this error; see its message for the cause.");
+  assert.equal(remedy, "");
   assert.equal((await failure(client.put("x"))).remedy, "Open one at the desk.");
   const refused = await failure(client.get(5 as never));
-  assert.match(refused.remedy, /^Correct the named fields/, "the runtime's own keeps its advice");
+  assert.equal(refused.remedy, "", "its message names the field");
 });
 
 Deno.test("a caller that asks too often is told when to come again, and no handler hears of it; others are served", async () => {

@@ -40,5 +40,5 @@ export function providedCredentials(
 function checked(field: string, value: unknown): string {
   if (typeof value === "string" && /^[ -~]+$/.test(value)) return value;
   const message = `the provider of S3 credentials must return ${field} as one line of ASCII`;
-  throw new MycnetError("config_invalid", message, { remedy: "Correct that function." });
+  throw new MycnetError("config_invalid", message, { remedy: "" });
 }
