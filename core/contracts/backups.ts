@@ -13,8 +13,12 @@ export interface BackupSummary {
   readonly takenAt: number;
   /** True if it is encrypted with a state key. */
   readonly encrypted: boolean;
-  /** The session types. */
-  readonly types: readonly { readonly name: string; readonly sessions: number }[];
+  /** The session types. For one with a `kind`, `sessions` is the number of those. */
+  readonly types: readonly {
+    readonly name: string;
+    readonly sessions: number;
+    readonly kind?: "jobs" | "runs" | "idempotency keys";
+  }[];
   /** The types that the file lacks, because no node hosted them any more. Absent if none. */
   readonly omittedTypes?: readonly string[];
   /** The stores that have a key. */

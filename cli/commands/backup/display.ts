@@ -36,7 +36,7 @@ export function showSummary(out: Output, verb: string, summary: BackupSummary): 
   const what = `the ${encrypted ? "encrypted " : ""}backup of "${cluster}"`;
   out.line(printable(`${verb} ${what} from ${timeJson(takenAt)} (id ${summary.id}).`));
   out.table(["KIND", "NAME", "COUNT"], [
-    ...types.map((it) => ["sessions", it.name, `${it.sessions}`]),
+    ...types.map((it) => [it.kind ?? "sessions", it.name, `${it.sessions}`]),
     ...stores.map((it) => ["store", it.name, `${it.keys}`]),
     ...cronJobs > 0 ? [["cron jobs", "", `${cronJobs}`]] : [],
     ...routingRules > 0 ? [["routing rules", "", `${routingRules}`]] : [],

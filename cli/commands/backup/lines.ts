@@ -1,9 +1,12 @@
 /** The JSON Lines of `mycnet backup export`. */
 import { decode } from "@mycnet/protocols/codec";
-import type { Block } from "../../../plugins/shared/backup/blocks.ts";
+import { type Job, jobLayout } from "../../../plugins/data/queues/state/jobs.ts";
+import type { Block, SessionImage } from "../../../plugins/shared/backup/blocks.ts";
 import { sessionJson, storedJson, timeJson } from "../../../plugins/shared/backup/json.ts";
 import { routingTable } from "../../../plugins/shared/backup/summary.ts";
 import { cronTable } from "../../../plugins/shared/coordination/cron_records.ts";
+import { queuesTypeName } from "../../../plugins/shared/shards/internal_types.ts";
+import type { JobBatch } from "../../../plugins/shared/shards/jobs.ts";
 
 /** Returns one object for each item of a block. */
 export function linesOf(block: Block): object[] {
@@ -12,11 +15,12 @@ export function linesOf(block: Block): object[] {
     const { type, sessions, results } = block;
     return [
       ...sessions.map((it) => ({ kind: "session", type, ...sessionJson(it) })),
+      ...type === queuesTypeName ? sessions.flatMap(jobLines) : [],
       ...results.filter(([key]) => key === "").map(([, place, , value]) => ({
         kind: "outbox",
         type,
         queue: place.split("/", 1)[0],
-        batch: storedJson((decode(value) as Uint8Array[])[1]),
+        ...batchFields((decode(value) as Uint8Array[])[1]),
       })),
       ...results.filter(([key]) => key !== "").map(([key, idempotencyKey, expiresAt, value]) => ({
         kind: "idempotency",
@@ -36,4 +40,19 @@ export function linesOf(block: Block): object[] {
     const store = table.slice("store/".length);
     return { kind: "store", store, tier, key, value, expiresAt: timeJson(expiresAt) };
   });
+}
+
+/** A job has one line, from the row that holds its input. */
+function jobLines([key, , bytes]: SessionImage): object[] {
+  const [, queue, row, id] = /^([^/]+)\/(job|input)\/(.*)$/s.exec(key) ?? [];
+  if (row === undefined) return [];
+  const value = decode(bytes);
+  const stored = Array.isArray(value) ? jobLayout.unpack(value) : value;
+  const input = row === "input" ? stored : (stored as Job).input;
+  return input instanceof Uint8Array ? [{ kind: "job", queue, id, input: storedJson(input) }] : [];
+}
+
+function batchFields(bytes: Uint8Array): object {
+  const { jobs } = decode(bytes) as Partial<JobBatch>;
+  return { batch: storedJson(bytes), inputs: jobs?.map((it) => storedJson(it.input)) };
 }

@@ -180,7 +180,8 @@ export class Restore {
 
   async #load(blocks: AsyncIterable<FileBlock>): Promise<void> {
     const { plan: { summary }, scope, options } = this.#parts;
-    const total = summary.types.reduce((sum, it) => sum + it.sessions, 0);
+    const counted = summary.types.filter((it) => it.kind === undefined);
+    const total = counted.reduce((sum, it) => sum + it.sessions, 0);
     const window = new CongestionWindow(this.#run.host);
     let done = 0;
     await forEachConcurrently(blocks, concurrentBlocks, async ({ block, id }) => {
@@ -190,7 +191,7 @@ export class Restore {
       }
       if (block.kind !== "sessions" || !this.#progress.types.includes(block.type)) return;
       await window.run(sizeOf([block.sessions, block.results]), () => this.#loadSessions(block));
-      done += block.sessions.length;
+      if (counted.some((it) => it.name === block.type)) done += block.sessions.length;
       options.onProgress?.(done, total);
     });
   }

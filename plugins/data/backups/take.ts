@@ -1,6 +1,7 @@
 /** Streams a backup: its header, the stores, and then the shards as of the cut. */
 import { onAbort } from "../../../core/kit/timeout.ts";
 import { blockBytes, packBlock, type PackedBlock } from "../../shared/backup/blocks.ts";
+import { kindOf } from "../../shared/backup/contents.ts";
 import type { BackupWriter } from "../../shared/backup/file.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { type ClusterCut, takeCut } from "./cut.ts";
@@ -39,8 +40,11 @@ export async function* takeBackup(
     options.onOmitted?.(omittedTypes);
   }
   const records = recordBlocks(cut.entries, run.spores);
-  let [done, total] = [0, 0];
-  for (const { shards } of options.onProgress && !cut.isInMemory ? cut.types : []) {
+  const engines = await enginesOf(cut);
+  const counted = cut.types.filter((it) => kindOf(it.shards.type, engines) === undefined);
+  let done = 0;
+  let total = 0;
+  for (const { shards } of options.onProgress && !cut.isInMemory ? counted : []) {
     // Keys are spread evenly, so one shard gives an estimate.
     total += shards.all.length * await shards.ask(0, "total", { of: "sessions" });
   }
@@ -52,6 +56,7 @@ export async function* takeBackup(
     release: currentRelease,
     takenAt: cut.takenAt,
     types,
+    ...engines.length > 0 && { engines },
     ...omittedTypes && { omittedTypes },
     emptyStores: run.openedStores.without(records),
     undonePeriods: await readUndonePeriods(run),
@@ -61,18 +66,25 @@ export async function* takeBackup(
   for (const block of records) yield writer.block(packBlock(block));
   for await (const block of sessionBlocks(cut, new CongestionWindow(run.host))) {
     yield writer.block(block);
-    options.onProgress?.(done += block.sessions, Math.max(done, total));
+    if (kindOf(block.type, engines) === undefined) done += block.sessions;
+    options.onProgress?.(done, Math.max(done, total));
   }
   yield writer.end();
   // The schedule records its backup once that is saved.
   if (!options.isScheduled) await noteManualBackup(run, cut.takenAt);
 }
 
+/** Returns the types that hold jobs or runs. */
+async function enginesOf({ types }: ClusterCut): Promise<string[]> {
+  const answers = await Promise.all(types.map((it) => it.shards.ask(0, "hasEngine", null)));
+  return types.filter((_, at) => answers[at]).map((it) => it.shards.type);
+}
+
 /** Reads the next block of a shard only when the consumer has room for it. */
 async function* sessionBlocks(
   { id, types }: ClusterCut,
   window: CongestionWindow,
-): AsyncGenerator<PackedBlock> {
+): AsyncGenerator<PackedBlock & { readonly type: string }> {
   const waiting = types.flatMap(({ shards, committed }) =>
     shards.all.map((shard) => ({ shards, shard, committed: committed[shard] }))
   );
@@ -93,6 +105,6 @@ async function* sessionBlocks(
       source.shards.ask(source.shard, "endCut", id).catch(() => {});
       if (waiting.length > 0) reading.push(read(waiting.shift()!, ""));
     }
-    yield block;
+    yield { ...block, type: source.shards.type };
   }
 }

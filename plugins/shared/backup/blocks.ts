@@ -34,6 +34,8 @@ export interface HeaderBlock {
   readonly takenAt: number;
   /** The durable session types in the file, also those without a session. */
   readonly types: readonly string[];
+  /** Those of the types that hold jobs or runs. Release 6 adds it. */
+  readonly engines?: readonly string[];
   /** The types that no node hosted, and that the file lacks. Release 6 adds it. */
   readonly omittedTypes?: readonly string[];
   /** The stores without a key that the node had opened. Release 4 neither writes nor reads it. */

@@ -2,6 +2,7 @@
 import type { BackupSummary } from "../../../core/contracts/backups.ts";
 import { cronTable } from "../coordination/cron_records.ts";
 import type { HeaderBlock } from "./blocks.ts";
+import { countItems, kindOf } from "./contents.ts";
 import type { FileBlock } from "./file.ts";
 
 /** The latent store that holds the cluster's routing rules. */
@@ -18,8 +19,9 @@ export async function summarize(
     counts.set(name, (counts.get(name) ?? 0) + count);
   for await (const { block, ...file } of blocks) {
     if (block.kind === "header") first = { ...file, ...block };
-    else if (block.kind === "sessions") add(sessions, block.type, block.sessions.length);
-    else add(records, block.table, block.records.length);
+    else if (block.kind === "sessions") {
+      add(sessions, block.type, countItems(kindOf(block.type, first.engines), block.sessions));
+    } else add(records, block.table, block.records.length);
     see?.(block);
   }
   const { id, encrypted, cluster, release, takenAt, types, omittedTypes } = first;
@@ -29,7 +31,10 @@ export async function summarize(
     release,
     takenAt,
     encrypted,
-    types: types.map((name) => ({ name, sessions: sessions.get(name) ?? 0 })),
+    types: types.map((name) => {
+      const kind = kindOf(name, first.engines);
+      return { name, sessions: sessions.get(name) ?? 0, ...kind && { kind } };
+    }),
     ...omittedTypes && { omittedTypes },
     stores: [...records].filter(([it]) => it !== cronTable && it !== routingTable)
       .map(([table, keys]) => ({ name: table.slice("store/".length), keys })),

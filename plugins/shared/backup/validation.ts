@@ -48,6 +48,7 @@ const fields: Readonly<Record<Block["kind"], Readonly<Record<string, Check>>>> =
     takenAt: number,
     types: list(typeName),
     omittedTypes: optional(list(typeName)),
+    engines: optional(list(typeName)),
     emptyStores: optional(list(tuple(tier, storeTable))),
     undonePeriods: optional(list(tuple(number, number))),
   },

@@ -238,7 +238,7 @@ export class HostedType implements AsyncDisposable {
       type: this.#type.name,
       durability: this.#type.definition.session.durability ?? "disk",
       primaries: sum((it) => it.primary === undefined ? 0 : 1),
-      sessionsInMemory: sum((it) => it.copy.countRecords()),
+      sessionsInMemory: this.#dependencies.engine ? 0 : sum((it) => it.copy.countRecords()),
       unwrittenBytes: sum((it) => it.copy.dirtyBytes),
       subscribers: sum((it) => it.primary?.subscriptions.size ?? 0),
       ...this.#dependencies.counters,
