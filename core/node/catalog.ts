@@ -55,7 +55,12 @@ export interface PluginCatalog {
   /** For a standalone node. Disposal warns if the node is about to lose unfinished work. */
   warnOfUnfinishedWork?(kernel: Pick<Kernel, "live">, host: Host): Disposable;
   /** Plans the client node of `connect`. @throws `identity_missing`. */
-  planClient(project: MycnetConfig, baseDir: string, host: Host): Promise<ClientPlan>;
+  planClient(
+    project: MycnetConfig,
+    baseDir: string,
+    host: Host,
+    isOperator?: boolean,
+  ): Promise<ClientPlan>;
   /** Completes plugins that were written against the contracts of an earlier release. */
   adapter(kernel: () => Pick<Kernel, "live">): ContractAdapter;
   /** Implements `node.serve`. */

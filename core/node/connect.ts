@@ -23,13 +23,18 @@ const discoveryMs = 5000;
 /** Implements `connect`. */
 export async function connectWith(catalog: PluginCatalog, options: ConnectOptions): Promise<Node> {
   validateStrictly("connect", options, rules.connect, "config_invalid");
-  const { cwd = Deno.cwd(), log, plugins } = options;
+  const { cwd = Deno.cwd(), log, operator, plugins } = options;
   const file = await findConfig(options.config, cwd);
   if (file === undefined) throw noProject(cwd);
   const project = checkShape(file.value, `${file.path}: mycnet`);
   const baseDir = dirname(file.path);
   const host = createHost();
-  const { config, seeds, hasDiscovery } = await catalog.planClient(project, baseDir, host);
+  const { config, seeds, hasDiscovery } = await catalog.planClient(
+    project,
+    baseDir,
+    host,
+    operator,
+  );
   const node = await createNodeWith(catalog, {
     ...mergeConfig(config, { plugins }),
     config: false,

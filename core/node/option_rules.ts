@@ -57,6 +57,7 @@ export const createNode: OptionRules<NodeOptions> = nullable<NodeOptions>({
 
 /** For `connect`. */
 export const connect: OptionRules<ConnectOptions> = {
+  operator: option.boolean,
   config: string,
   cwd: string,
   log: option.function,

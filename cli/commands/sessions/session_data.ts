@@ -147,8 +147,9 @@ function timers(context: Context): Promise<void> {
 async function count(context: Context, type: string): Promise<void> {
   const { out } = context;
   const size = await ask(context, "GET /api/v1/sessions/:type/size", { params: { type } });
+  const counted = size.isInternal ? "INTERNAL ROWS" : "SESSIONS";
   if (out.json) out.value(size);
-  else out.table(["TYPE", "SESSIONS", "SIZE"], [[type, `${size.count}`, formatBytes(size.bytes)]]);
+  else out.table(["TYPE", counted, "SIZE"], [[type, `${size.count}`, formatBytes(size.bytes)]]);
 }
 
 async function get(context: Context, type: string, key: string): Promise<void> {

@@ -146,6 +146,8 @@ export interface NodeOptions extends MycnetConfig {
 export interface ConnectOptions extends Pick<NodeOptions, "cwd" | "log"> {
   /** The path of the project's configuration file. Default: search for it. */
   readonly config?: string;
+  /** Asks for the right to list, query and change all sessions. Each use is audited. Default false. */
+  readonly operator?: boolean;
   /** More plugins for the client, such as the project's own transport or authenticator. */
   readonly plugins?: MycnetConfig["plugins"];
 }

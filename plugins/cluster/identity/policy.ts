@@ -183,8 +183,10 @@ export class NodePolicy implements Policy {
   demand(who: Principal, act: Exclude<Act, "call">, what: string): void {
     const reason = this.refusal(who, act, what);
     if (reason === undefined) return;
-    this.refused(who, act, what, reason);
-    throw new MycnetError("permission_denied", reason, { remedy: remedies[act] });
+    const isClientsRead = who.type === "hyphae" && act === "read" && what === "sessions";
+    const remedy = isClientsRead ? "In a script, call connect({ operator: true })." : remedies[act];
+    this.refused(who, act, what, reason, remedy);
+    throw new MycnetError("permission_denied", reason, { remedy });
   }
 
   callers(service: string): readonly AllowedCaller[] | undefined {

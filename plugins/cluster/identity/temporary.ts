@@ -35,6 +35,7 @@ export async function temporaryIdentity(
   stateDir: string,
   id: string,
   host: Host,
+  tags: Readonly<Record<string, string>>,
 ): Promise<Plugin<Identity>> {
   const cluster = await readClusterId(stateDir);
   const rootPath = clusterPaths(stateDir).authority;
@@ -54,6 +55,7 @@ export async function temporaryIdentity(
     authority,
     validityMs: parseDuration(usualNodeLife),
     names: [],
+    tags,
     host,
   });
   const credentials = { certificate: leaf + authority.certificate, privateKey, authorities: roots };

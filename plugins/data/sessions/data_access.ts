@@ -4,6 +4,7 @@ import { isAssembled } from "@mycnet/protocols/frame";
 import type { MessageHandler } from "../../../core/contracts/peers.ts";
 import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
 import type { OpenShards } from "../../shared/backup/shard_requests.ts";
+import { hasOperatorTag } from "../../shared/certificates/operator.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { totalOf } from "./data/listing.ts";
 import { answer, type ServerDependencies } from "./data/server.ts";
@@ -18,7 +19,9 @@ export function dataHandler(dependencies: ServerDependencies): MessageHandler {
     request(exchange, _fields, body) {
       const closed = new AbortController();
       const owned = isAssembled(body) ? body : new Uint8Array(body);
-      answer(dependencies, exchange.link.peer, owned, closed.signal)
+      const { peer: { cluster, type, id }, tags } = exchange.link;
+      const from = { cluster, type, id, isOperator: hasOperatorTag(tags) };
+      answer(dependencies, from, owned, closed.signal)
         .then(async (response) => {
           while (exchange.link.full) await exchange.link.writable(undefined, response.length);
           exchange.respond(response);
@@ -56,7 +59,10 @@ export function dataRoutes(open: OpenShards, newId: () => string) {
       async handler(input) {
         const shards = await shardsFor(input);
         const count = await totalOf(shards, "sessions");
-        return { type: shards.type, count, bytes: await totalOf(shards, "bytes") };
+        const bytes = await totalOf(shards, "bytes");
+        // The rows of an engine are no sessions.
+        const isInternal = await shards.ask(0, "hasEngine", null);
+        return { type: shards.type, count, bytes, ...isInternal && { isInternal } };
       },
     }),
     typedRoute("GET", `${path}/:type/keys`, {

@@ -2,7 +2,9 @@
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { fileURLToPath } from "node:url";
-import { connect, createNode } from "../../../mod.ts";
+import { z } from "zod";
+import { connect, createNode, defineSession } from "../../../mod.ts";
+import { nodePaths } from "../../../plugins/shared/storage/state_files.ts";
 import { type Declared, TestCluster } from "../../harness/cluster.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import { freePort } from "../../harness/ports.ts";
@@ -110,3 +112,43 @@ clusterTest("connect fails without a project, a running node or keys", async () 
   await assert.rejects(connect({ cwd }), { code: "identity_missing", remedy: /mycnet init/ });
   await assert.rejects(connect({ cwdd: cwd } as never), { message: /cwdd.*cwd/ });
 });
+
+clusterTest(
+  "only a script that asks for an operator's rights has them, and is audited",
+  async () => {
+    await using project = await createProject();
+    const options = { cwd: project.folder, log() {} };
+    const item = defineSession("item", {
+      version: 1,
+      shards: 2,
+      history: "1h",
+      state: z.object({ rank: z.int() }),
+      methods: { touch: { input: z.void(), output: z.void() } },
+      indexes: { byRank: { on: ["rank"] } },
+    });
+    await using node = await createNode(options);
+    await node.host(item, { create: () => ({ rank: 0 }), touch() {} }).whenReady();
+    await using plain = await connect(options);
+    const refusal = { code: "permission_denied", remedy: /operator: true/ };
+    const rows = [{ key: "a", state: { rank: 1 } }];
+    await assert.rejects(plain.sessions(item).count(), refusal);
+    await assert.rejects(plain.sessions(item).importMany(rows), refusal);
+
+    await using script = await connect({ ...options, operator: true });
+    const items = script.sessions(item);
+    await items.importMany(rows);
+    const { id } = await items.updateMany(
+      { index: "byRank", where: { rank: 1 } },
+      (it) => it.rank++,
+    );
+    assert.equal((await items.undo(id)).undone, 1);
+    const delivered = Promise.withResolvers();
+    await using _consumer = script.follow(item, "script", delivered.resolve);
+    assert.deepEqual((await delivered.promise)[0].state, { rank: 1 });
+    const line = new RegExp(`${script.id}.*changed sessions in bulk`);
+    await waitFor(
+      "the audit log",
+      () => line.test(Deno.readTextFileSync(nodePaths(project.stateDir, "a").audit)),
+    );
+  },
+);

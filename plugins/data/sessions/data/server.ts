@@ -79,6 +79,9 @@ export interface DataRequest {
   readonly client?: string | undefined;
 }
 
+/** The node that asks. */
+type Sender = Principal & { readonly isOperator?: boolean };
+
 /** The result of each shard, or the first error. */
 export type DataResponse =
   | { readonly results: readonly unknown[] }
@@ -127,7 +130,7 @@ const audited: Partial<
  */
 export async function answer(
   dependencies: ServerDependencies,
-  from: Principal,
+  from: Sender,
   body: Uint8Array,
   signal: AbortSignal,
 ): Promise<Uint8Array> {
@@ -146,7 +149,7 @@ export async function answer(
 
 async function resultsOf(
   dependencies: ServerDependencies,
-  from: Principal,
+  from: Sender,
   body: Uint8Array,
   signal: AbortSignal,
 ): Promise<unknown[]> {
@@ -190,7 +193,7 @@ async function resultsOf(
 /** A host, which may be a worker, can check the states of which it would be sent copies anyway. */
 function isHostsCheck(
   { hosting, log, policy }: ServerDependencies,
-  from: Principal,
+  from: Sender,
   { type, shards, request, input }: DataRequest,
 ): boolean {
   const isPage = request === "list" && shards.length === 1 && Object(input).isSchemaCheck === true;
@@ -202,9 +205,10 @@ function isHostsCheck(
 /** @throws `permission_denied`. */
 function authorize(
   policy: Policy,
-  from: Principal,
+  from: Sender,
   { type, shards, request, operation }: DataRequest,
 ): void {
+  if (from.isOperator) return;
   // The hosts of a type maintain its indexes together, and may be workers.
   const isOpen = (operation === "status" || operation === "convert") &&
     policy.refusal(from, "read", "sessions") === undefined;
@@ -217,7 +221,7 @@ function authorize(
   const isRead = request === "index" || (isShardRead && shards.length === 1);
   if (from.type === "sclerotia" || isRead) return;
   const reason = `"${from.id}" is a ${from.type}, which may only read sessions`;
-  const remedy = "Send the request from a full node (sclerotia).";
+  const remedy = "Use a full node (sclerotia), or a script with connect({ operator: true }).";
   policy.refused(from, "send", "sessions.data", reason, remedy);
   throw new MycnetError("permission_denied", reason, { remedy });
 }

@@ -8,7 +8,12 @@ const refreshMs = 5000;
 /** The most queues or workflows that get a row of one kind. */
 const maxRows = 5;
 const titles = { queues: "Jobs", workflows: "Runs", backups: "Backup", sessions: "Feeds" };
-const pages = { queues: "#/queues", workflows: "#/workflows", backups: "#/coordination", sessions: "#/sessions" };
+const pages = {
+  queues: "#/queues",
+  workflows: "#/workflows",
+  backups: "#/coordination",
+  sessions: "#/sessions",
+};
 
 /**
  * @param {keyof typeof titles} part
@@ -94,7 +99,8 @@ function unknownRows({ unavailable }) {
 export function application() {
   const status = read("GET /api/v1/cluster/application", {}, refreshMs);
   return loaded(status, (it) => {
-    const rows = [jobRows(it), runRows(it), feedRows(it), backupRow(it), unknownRows(it)].flat(2).filter(Boolean);
+    const rows = [jobRows(it), runRows(it), feedRows(it), backupRow(it), unknownRows(it)].flat(2)
+      .filter(Boolean);
     return rows.length > 0 && card("Application", h(".findings", rows));
   });
 }

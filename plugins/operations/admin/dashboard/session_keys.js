@@ -30,16 +30,27 @@ function historyTable(type, key) {
   const params = { type };
   const { value: status } = read("GET /api/v1/sessions/:type/history", { params }, refreshMs);
   if (!status?.retentionMs) return false;
-  const page = read("GET /api/v1/sessions/:type/session/history", { params, query: { key } }, refreshMs);
+  const page = read(
+    "GET /api/v1/sessions/:type/session/history",
+    { params, query: { key } },
+    refreshMs,
+  );
   /** @param {unknown} value */
   const shown = (value) => value === undefined ? "none" : brief(value);
   return loaded(page, ({ entries }) =>
     table(entries, {
       Changed: (it) => it.time,
       Cause: ({ cause: { kind, name, by, id } }) =>
-        h("span.wrap", [kind, name, by && `by ${by}`, id && `(id ${id})`].filter(Boolean).join(" ")),
-      Fields: (it) => it.erases ? "The earlier history was erased." : it.fields.map(({ path, before, after }) =>
-        h("div.wrap", [`${path || "state"}: `, shown(before), " → ", shown(after)])),
+        h(
+          "span.wrap",
+          [kind, name, by && `by ${by}`, id && `(id ${id})`].filter(Boolean).join(" "),
+        ),
+      Fields: (it) =>
+        it.erases
+          ? "The earlier history was erased."
+          : it.fields.map(({ path, before, after }) =>
+            h("div.wrap", [`${path || "state"}: `, shown(before), " → ", shown(after)])
+          ),
     }, "No change is recorded."));
 }
 
@@ -108,6 +119,7 @@ export function sessionKeys(type) {
     query: { prefix, timers: timers || undefined, after, limit: pageKeys, states: true },
   }, refreshMs);
   const { value: size } = read("GET /api/v1/sessions/:type/size", { params: { type } }, refreshMs);
+  const noun = size?.isInternal ? "internal row" : "session";
   const keys = loaded(page, ({ sessions }) =>
     table(sessions, {
       Key: ({ key }) =>
@@ -121,7 +133,7 @@ export function sessionKeys(type) {
   return h(selected ? ".split.record" : ".stack", [
     card(
       title,
-      [keys, size && empty(`${plural(size.count, "session")} in all, ${bytes(size.bytes)}.`)],
+      [keys, size && empty(`${plural(size.count, noun)} in all, ${bytes(size.bytes)}.`)],
       prefixSearch(),
       switches("timers", { "": "All", late: "Due or failing timers" }),
       pager(listing, page.value?.next),
