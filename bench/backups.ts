@@ -5,6 +5,9 @@
  *
  * There are a third of a million sessions of 200 bytes for each of `--seconds`. The commands run as
  * processes, and their times include their start. Memory is read from /proc, so it needs Linux.
+ *
+ * Floor of a restore: each host writes each byte four times, to reserve its journal, to fill it, to
+ * SQLite's log and to its database.
  */
 import assert from "node:assert/strict";
 import { rootPath, tempFolder } from "../tests/harness/processes.ts";

@@ -9,6 +9,8 @@
  * its reader has read all. Both readers use one buffer again and again, where the
  * socket lets them: node:tls does not. The floor is that copy with a checksum and one
  * copy in memory at each end (baseline/signed_baseline.ts).
+ *
+ * Floor: unlike a plain copy, a stream computes a CRC-32 and copies the data once at each end.
  */
 import { startBare } from "./baseline.ts";
 import type { BenchCluster } from "./lib/cluster.ts";

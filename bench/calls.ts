@@ -15,6 +15,9 @@
  * Where the two processes run makes a factor of two (lib/cores.ts), so they are
  * placed; the processor time of a call, both processes together, hardly depends on
  * that, nor on what else the machine does.
+ *
+ * A schema is compiled only if it uses the runtime's own copy of zod and has no refinement,
+ * transform or recursion, and zod is not set to `jitless`.
  */
 import { startBare } from "./baseline.ts";
 import type { BenchCluster } from "./lib/cluster.ts";

@@ -6,6 +6,9 @@
  * Each release runs from its sources, and bundled as in the npm package. Module caches are warm.
  * Memory is the resident size at the answer, less that of an empty program. The floor is what Deno
  * and the libraries cost, beside the previous release's whole start from sources.
+ *
+ * "Lazy imports" runs both with `--unstable-lazy-dynamic-imports`. Without it, Deno reads and keeps
+ * every source that the program could import.
  */
 import { pathToFileURL } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";

@@ -9,6 +9,9 @@
  * killed; etcd's at most 20 times, since each takes seconds. One write starts 0 to 2 s after each
  * kill, and is timed from its start. Last, ours take a third of a million
  * writes for each of `--seconds`, to see whether memory and disk grow.
+ *
+ * Floor: a write takes four messages and two calls of fdatasync, each 0.28 ms through Deno's thread
+ * pool. A lock with its release takes two writes.
  */
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -6,6 +6,9 @@
  * A call is an order through the public gateway, with a bearer token, served by the same node; the
  * bare route parses input and output with the same schema. Processor time is the server's. Requests
  * a second may be bounded by the one process that asks. This file is the measured program too.
+ *
+ * Floor: unlike the baseline, the gateway checks the host, token and limits, tracks a deadline, and
+ * routes the call.
  */
 import { Hono } from "hono";
 import { createNode } from "../mod.ts";

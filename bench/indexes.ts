@@ -5,6 +5,9 @@
  *     deno run -A bench/indexes.ts [--seconds 3] [--rounds 10] [--json]
  *
  * There are a third of a million sessions for each of `--seconds`.
+ *
+ * A query matches about 50 sessions. Rates of updates scatter by a fifth. Floor: finding that no
+ * indexed field has changed takes about 7% of a host's time.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import { mebibyte } from "../core/kit/byte_size.ts";

@@ -7,6 +7,8 @@
  * The clock runs from the start of the launcher, under Node, to the node's `started` event, with
  * warm caches and an empty store. Memory is read once V8 has collected the garbage of the start,
  * which it does by itself after 30 s. Linux only.
+ *
+ * Floor: Deno, the launcher, the `node:` modules and zod take six times an empty program's start.
  */
 import { cp } from "node:fs/promises";
 import { dirname, join } from "node:path";

@@ -7,6 +7,10 @@
  * A phase has settled when every node has the right member list and service directory. Its cost is
  * counted until its broadcasts have ended too. CPU time is that of the process divided by the nodes,
  * so it includes the simulator, but no TLS or signatures.
+ *
+ * Time and memory grow with the square of the nodes: 1,000 take 35 minutes and 14 GiB, with
+ * `--v8-flags=--max-old-space-size=16000,--max-semi-space-size=128`. Most of an idle voter's
+ * traffic is path probes, since a simulated machine's name and IP address count as two networks.
  */
 import process from "node:process";
 import { simulate, type Simulation } from "../simulation.ts";

@@ -10,6 +10,9 @@
  * analytic expectation for members that probe unsynchronised; lib/detection.ts
  * derives it. Everything else is of runs of 60 virtual seconds, the first ten of
  * them quiet: a process for each size, so that its time and memory are the size's own.
+ *
+ * Joins are not measured, and traffic is payload without tags or encryption. The members share
+ * their records, so memory is measured apart, on one machine that holds all of them.
  */
 import { crashesOf, expectedProbeMs, periodMs, type RunFindings } from "./lib/detection.ts";
 import type { BenchOptions } from "./lib/options.ts";

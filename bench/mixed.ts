@@ -9,6 +9,7 @@
  * PostgreSQL has one synchronous standby and no TLS. "Tuned" is with read leases and partitions.
  *
  * The floor of a read is a plain call with the same answer, which the last rows measure.
+ * mixed_counts.ts counts what each operation adds to that. Latencies are medians.
  */
 import { pathToFileURL } from "node:url";
 import { freePorts } from "../tests/harness/ports.ts";
@@ -26,7 +27,7 @@ import { startPeer } from "./sessions.ts";
 const programPath = "bench/programs/mixed.ts";
 const callersOf = {
   A: [1, 16, 256],
-  B: [1, 16, 256],
+  B: [1, 4, 16, 64, 256],
   C: [1, 16, 256],
   page: [1, 16],
   plain: [1, 16, 256],
@@ -59,14 +60,15 @@ async function startClients(
   };
 }
 
-function ratesOf(
+function roundsOf(
   clients: Clients,
   what: string,
   rounds: number,
   load: typeof warmUp,
-): Promise<Record<keyof Clients, number[]>> {
-  const side = (client: Program | undefined, what: string) => async (): Promise<number> =>
-    (await client?.ask<Round>("load", { what, ...load }))?.perSecond ?? NaN;
+): Promise<Record<keyof Clients, (Round | undefined)[]>> {
+  const side =
+    (client: Program | undefined, what: string) => async (): Promise<Round | undefined> =>
+      await client?.ask<Round>("load", { what, ...load });
   return alternate(rounds, {
     tuned: side(clients.tuned, what),
     default: side(clients.default, what),
@@ -87,20 +89,28 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
   const rows: Row[] = [];
   for (const [workload, counts] of Object.entries(callersOf)) {
     // The first also outlasts the flushes and merges of the fill.
-    await ratesOf(clients, workload, rows.length === 0 ? 8 : 3, warmUp);
+    await roundsOf(clients, workload, rows.length === 0 ? 8 : 3, warmUp);
     for (const callers of counts) {
-      const rates = await ratesOf(clients, workload, rounds, {
+      const found = await roundsOf(clients, workload, rounds, {
         inFlight: callers,
         ms: 1000 * seconds / rounds,
       });
+      const rates = (side: keyof Clients): number[] =>
+        found[side].map((it) => it?.perSecond ?? NaN);
+      const latencyMs = (side: keyof Clients): number =>
+        median(found[side].map((it) => it?.p50Us ?? NaN)) / 1000;
       rows.push({
         workload,
         callers,
-        "tuned": median(rates.tuned),
-        "PostgreSQL": median(rates.postgres),
-        "tuned to it": medianRatio(rates.tuned, rates.postgres),
-        "default to it": medianRatio(rates.default, rates.postgres),
-        "default to previous": medianRatio(rates.default, rates.previous),
+        "tuned": median(rates("tuned")),
+        "default": median(rates("default")),
+        "PostgreSQL": median(rates("postgres")),
+        "tuned to it": medianRatio(rates("tuned"), rates("postgres")),
+        "default to it": medianRatio(rates("default"), rates("postgres")),
+        "default to previous": medianRatio(rates("default"), rates("previous")),
+        "tuned ms": latencyMs("tuned"),
+        "default ms": latencyMs("default"),
+        "PostgreSQL ms": latencyMs("postgres"),
       });
     }
   }

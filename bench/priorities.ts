@@ -7,6 +7,8 @@
  *
  * The stream alone, the calls alone and both at once take turns. Calls are one at
  * a time: 3 ms after the last one was answered, or at once.
+ *
+ * Floor: over TLS, a window of 1.5 MiB takes 2.5 ms at each end.
  */
 import type { BenchCluster } from "./lib/cluster.ts";
 import { placed } from "./lib/cores.ts";

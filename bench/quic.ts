@@ -7,6 +7,10 @@
  *
  * Each node runs in a network namespace, with a router between them, so it needs root and nftables.
  * With one call in flight, each loss rate is measured for four times `--seconds`, all at once.
+ *
+ * Loss applies to each direction. A batch is the packets that the kernel sends together. The rows
+ * with 64 in flight are noisy: TLS's p99 depends on whether a loss ends in a retransmission
+ * timeout.
  */
 import { fileURLToPath } from "node:url";
 import { lossMissing, Namespaces } from "../tests/harness/namespaces.ts";

@@ -6,6 +6,10 @@
  * Memories are random bytes, so that nothing is gained by compression unless a row says so, and are
  * compared by checksum after each synchronisation. They have 1 GiB on loopback and 256 MiB over shaped
  * ways, less with fewer seconds. Shaping takes root, and peers iperf3 and QEMU; rows are left out without.
+ *
+ * Floor: the sender copies each page twice, into a chunk that can be resent and into a frame.
+ * Failovers are timed by `MYCNET_FAILOVERS=40 deno test -A
+ * tests/integration/memory/failover_test.ts`.
  */
 import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";

@@ -7,6 +7,10 @@
  * There are a third of a million sessions for each of `--seconds`. Calls create up to a million, and
  * a restore creates more. It needs Linux, a C compiler, and a TMPDIR on a real disk that nothing else
  * writes.
+ *
+ * Rates are means of turns of 1.5 s, and costs are from 30 s of each side alone. Floor: a host
+ * caches only the shards that it leads, so two of five updates read a block. Each adds a row to the
+ * SSTables of three hosts.
  */
 import { fileURLToPath } from "node:url";
 import { mebibyte } from "../core/kit/byte_size.ts";

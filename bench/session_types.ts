@@ -10,6 +10,9 @@
  * Idle CPU time is the median of 7 periods of `--seconds`, after a rest of at least 15, since V8
  * collects the garbage of the start at some time in that rest or soon after. Half of `--runs` is
  * the number of starts, and of hosts killed. A run takes about 9 minutes.
+ *
+ * Floor: with 1,600 shards nearly each update needs its own log entry, with two appends and two
+ * acknowledgements. In a failover each busy shard needs a placement, at 0.9 ms of CPU time.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";

@@ -6,6 +6,10 @@
  * 256 callers add to the balance of a random one of 10,000 keys. Ours use mutual TLS and the peers
  * plain TCP, each as it comes. Restate is installed from npm, and Redis is `redis-server` on the
  * PATH. `--runs` is the number of hosts killed, and of hosts stopped with SIGSTOP.
+ *
+ * Floor: the four processes saturate two cores, and no JavaScript function has over 3% of a host's
+ * time. A transfer takes five calls and three log entries. A handler with outside effects waits for
+ * the commit before it.
  */
 import { freePorts } from "../tests/harness/ports.ts";
 import { postgresMissing } from "../tests/harness/postgres.ts";

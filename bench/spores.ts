@@ -7,6 +7,9 @@
  * has about eight links, a message takes 10 ms, and membership vouches for everybody. Tables hold some twenty
  * spores. Beside it stands what memberlist's push/pull sends for as many members without metadata,
  * computed from its format and its `lan` interval, before compression.
+ *
+ * Restarts in a large cluster cost more than shown, because real tables hold two spores for each
+ * node.
  */
 import { Random } from "../simulator/random.ts";
 import { beatMs, type End, SimulatedCluster } from "../protocols/spore/fakes.ts";

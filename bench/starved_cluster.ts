@@ -7,6 +7,9 @@
  * each core. They end when all nodes see all, or three minutes after the last start. The CPU time of
  * each node is measured for half of `--seconds`, starting `--seconds` after that. That time has
  * six parts, so that those in which V8 ran a full garbage collection can be told from the others.
+ *
+ * Floor: with 100 processes on two cores a wake-up takes 0.6 to 0.8 ms, and the full collection
+ * with which V8 shrinks a calm heap about 220 ms.
  */
 import { setTimeout as delay } from "node:timers/promises";
 import type { Child } from "../tests/harness/processes.ts";

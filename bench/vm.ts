@@ -8,6 +8,9 @@
  * from outside; an undisturbed guest has silences of one checkpoint. Beside it stands the downtime
  * that QEMU reports of its own live migration of the same guest, idle, with its defaults; that ends
  * when the last byte is sent, before the guest runs again.
+ *
+ * `MYCNET_VM_FAILOVERS=100 deno test -A tests/integration/memory --filter bridge` checks that
+ * connections and disks survive failovers.
  */
 import { Monitor } from "../plugins/memory/machines/vm/monitor.ts";
 import { Pipe } from "../plugins/memory/machines/vm/pipe.ts";

@@ -4,6 +4,10 @@
  * to stderr.
  *
  *     deno run -A bench/work_rates.ts [--seconds 3] [--rounds 10] [--json]
+ *
+ * Each side warms up before each round, since V8 discards optimized code after 8 to 20 idle
+ * seconds. Floor: the event loop of a queue's primary limits its rate, and a run of three steps
+ * takes four commits in sequence.
  */
 import { startOurs } from "./coordination.ts";
 import { delay } from "./lib/delay.ts";

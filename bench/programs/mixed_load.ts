@@ -77,5 +77,19 @@ export function mixedCommands(
       return filled === records;
     },
     load: (options) => load(starts, options as LoadOptions),
+    /** Runs workload B, and counts the answers of each step of time. */
+    async timeline(argument) {
+      const options = argument as LoadOptions & { stepMs: number };
+      const counts = new Array<number>(options.ms / options.stepMs).fill(0);
+      const startMs = performance.now();
+      const counted: Start = (done) =>
+        starts.B(() => {
+          const step = Math.floor((performance.now() - startMs) / options.stepMs);
+          if (step < counts.length) counts[step]++;
+          done();
+        });
+      await load({ counted }, { ...options, what: "counted" });
+      return counts;
+    },
   };
 }
