@@ -4,7 +4,7 @@
  *     deno run -A --v8-flags=--expose-gc bench/presence.ts [--json]
  *
  * Every node watches every room. Simulated nodes have no keys, so bytes exclude signatures and
- * certificates.
+ * certificates. Memory includes the simulator's trace, which grows for its first 200,000 lines.
  */
 import { z } from "zod";
 import type { Node } from "../mod.ts";
