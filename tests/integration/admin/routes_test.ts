@@ -21,6 +21,7 @@ const exceptions: Readonly<Record<string, string>> = {
   "GET /api/v1/sessions/{type}/indexes/{index}/check": "operate",
   "GET /api/v1/sessions/{type}/indexes/{index}/count": "operate",
   "GET /api/v1/sessions/{type}/indexes/{index}/sessions": "operate",
+  "GET /api/v1/sessions/{type}/export": "operate",
   "GET /api/v1/sessions/{type}/keys": "operate",
   "GET /api/v1/sessions/{type}/session": "operate",
   "GET /api/v1/sessions/{type}/session/history": "operate",
