@@ -1,8 +1,10 @@
 /**
- * Type-checks source, examples and type tests. `deno check` has no option to leave files out.
+ * Type-checks source, examples, type tests and the code blocks of the guides. `deno check` has no
+ * option to leave files out.
  *
  * The dashboard is checked separately, so that the browser's globals are visible only to it.
  */
+import { writeGuideBlocks } from "../docs/guide_blocks.ts";
 import { readTree, root } from "../lint/tree.ts";
 import { typeCheckedFiles } from "./suites.ts";
 
@@ -24,11 +26,14 @@ for (const { path } of unchecked) {
   console.error(`${path}: put "// @ts-check" after the first comment, and use no @ts-nocheck`);
 }
 const paths = typeCheckedFiles(files);
+const folder = Deno.makeTempDirSync({ prefix: "mycnet-guides-" });
+const blocks = writeGuideBlocks(files, folder);
 const codes = [
   await check([
     ...paths.filter((it) => it.startsWith(dashboard)),
     "tests/integration/admin/dashboard_types.ts",
   ]),
-  await check(paths.filter((it) => !it.startsWith(dashboard))),
+  await check([...paths.filter((it) => !it.startsWith(dashboard)), ...blocks]),
 ];
+Deno.removeSync(folder, { recursive: true });
 Deno.exit(unchecked.length > 0 ? 1 : Math.max(...codes));

@@ -1,0 +1,20 @@
+/** The surroundings of the excerpts in docs/guides/live-updates.md. */
+import { defineService, defineSession } from "@mycnet/runtime";
+import { z } from "zod";
+import { client, sessions } from "@mycnet/client";
+
+export { useLive } from "@mycnet/client/react";
+export const chat = defineSession("chat", {
+  version: 1,
+  state: z.object({}),
+  events: z.string(),
+  methods: {},
+});
+export const room = sessions<typeof chat>("");
+const list = z.array(z.object({ id: z.string(), subject: z.string() }));
+const service = defineService("desk", {
+  version: 1,
+  methods: { mine: { input: z.string(), stream: list } },
+});
+export const desk = client<typeof service>("");
+export declare const banner: { hidden: boolean };
