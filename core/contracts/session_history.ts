@@ -97,7 +97,7 @@ export interface FollowContext {
   readonly isFromStart: boolean;
   /** A fencing token, higher than that of every node that has run this consumer before. */
   readonly epoch: number;
-  /** Aborts when this node stops running the consumer. */
+  /** Aborts when this node stops running the consumer. The current batch is then repeated. */
   readonly signal: AbortSignal;
   /** Starts again with a new listing, for a consumer that has lost its copy. */
   restart(): void;
@@ -113,6 +113,8 @@ export type ChangeHandler<State> = (
 export interface FollowOptions {
   /** Called when a listing has delivered every session. Remove what came from earlier listings. */
   readonly onListed?: ((context: FollowContext) => unknown) | undefined;
+  /** How long a batch or `onListed` may take before it is retried with a new epoch. Default: `"30m"`. */
+  readonly timeout?: SessionQueryOptions["timeout"];
 }
 
 /**

@@ -102,7 +102,10 @@ export function followSessions<State>(
   const isName = typeof name === "string" && /^[\w.-]{1,80}$/.test(name);
   checkArgument(isName, "follow", 'the name must be 1 to 80 letters, digits, "_", "." or "-"');
   checkArgument(typeof handler === "function", "follow", "the handler must be a function");
-  validateStrictly<FollowOptions>("node.follow", options, { onListed: option.function });
+  validateStrictly<FollowOptions>("node.follow", options, {
+    onListed: option.function,
+    timeout: option.duration,
+  });
   requirePlugin(context, "node.follow", sessions, "sessions");
   context.program.relyOn(sessions, "change feeds");
   const consumer = { ...options, name, handler: handler as ChangeHandler<unknown> };

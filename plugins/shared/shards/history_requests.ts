@@ -64,7 +64,7 @@ export interface ConsumerStatus {
   readonly node: string;
   /** An `outdated` one has missed changes, and will start again with a listing. */
   readonly state: "listing" | "following" | "outdated";
-  /** The age of the oldest change that it has not handled, in ms. */
+  /** The age of the oldest change that it has not handled, or of its listing's last page, in ms. */
   readonly lagMs: number;
   readonly failure?: string | undefined;
 }
@@ -88,6 +88,10 @@ export interface HistoryRequests {
   history(
     input: { key: string; below: number; limit: number },
   ): { changes: HistoryRow[]; next?: number | undefined };
+  /** Returns the next keys of deleted sessions whose states the history still has. */
+  deletedKeys(
+    input: { prefix: string; after: string },
+  ): { keys: string[]; next?: string | undefined };
   /** Undoes the changes with the id `target` among the next ones. */
   undo(
     input: { id: string; target: string; after: number; dryRun: boolean },

@@ -33,7 +33,7 @@ Deno.test("a state key that is turned on later leaves no plaintext in a database
   assert.deepEqual(await readable(), []);
 });
 
-Deno.test("with a state key, no file has a value of an index's `on` field", async () => {
+Deno.test("with a state key, no file has a value of an index or a history", async () => {
   const [oldKey, newKey] = [1, 2].map((it) => new Uint8Array(32).fill(it).toBase64());
   const run = async (stateDir: string, name: string, key: string) => {
     const program = `${rootPath}tests/integration/encryption/indexes_program.ts`;

@@ -9,6 +9,7 @@ import { createNode, defineSession } from "../../../mod.ts";
 const [stateDir, run] = Deno.args;
 const user = defineSession("user", {
   version: 1,
+  history: "1h",
   state: z.object({ email: z.string(), team: z.string(), tags: z.array(z.string()), at: z.int() }),
   methods: { set: { input: z.int(), output: z.void() } },
   indexes: {
@@ -41,5 +42,7 @@ if (run === "ordered") {
   const found = await users.index("byEmail", { email: "hidden-first-7" }).first(patient);
   const tagged = await users.index("byTag", { tags: "hidden-tag" }).count(patient);
   const team = await users.index("byTeam", { team: "hidden-team" }).count(patient);
+  const [created] = await Array.fromAsync(users.history("first-7", patient));
+  assert.equal(created.after?.email, "hidden-first-7");
   console.log(`found ${found?.key} ${tagged} ${team}`);
 }

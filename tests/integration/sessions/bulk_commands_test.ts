@@ -56,7 +56,19 @@ clusterTest("an export imports into another type, and bad lines are named", asyn
     more,
   );
 
+  const slower = exported.replace('"everyMs":3600000', '"everyMs":7200000');
+  const timer = { name: "t", method: "remind", dueAt: "2100-01-01T00:00:00Z" };
+  const twins = JSON.stringify({ key: "c", state: { rank: 0 }, timers: [timer, timer] });
+  await Deno.writeTextFile(file, `${slower}\n${twins}`);
+  assert.match(
+    await sessions(1, "import", "issue", file, "--overwrite"),
+    /line 3: .*repeats a name.*1 imported, 1 unchanged/s,
+  );
+
   await sessions(2, "delete-many", "issue", "--prefix", "a/");
   assert.match(await sessions(0, "delete-many", "issue", "byRank", "rank=1", "--yes"), /1 deleted/);
-  assert.match(await sessions(0, "delete-many", "ticket", "--prefix", "a/", "--yes"), /2 deleted/);
+  assert.match(
+    await sessions(0, "delete-many", "ticket", "--prefix", "a/", "--erase-history", "--yes"),
+    /2 deleted/,
+  );
 });

@@ -71,7 +71,9 @@ scenario(
     assert.equal((await users.deleteMany({ ...red, prefix: "acme/2" })).changed, 1);
     await assert.rejects(users.deleteMany({ prefix: undefined }), { code: "invalid_argument" });
     await assert.rejects(users.deleteMany({ prefix: "", wehre: {} }), { code: "invalid_argument" });
-    assert.equal((await users.deleteMany({ prefix: "acme/" }, { eraseHistory: true })).changed, 2);
+    const unbounded = { ...red, where: { team: "red", n: { lt: undefined } } };
+    await assert.rejects(users.deleteMany(unbounded), { code: "invalid_argument" });
+    assert.equal((await users.deleteMany({ prefix: "acme/" }, { eraseHistory: true })).changed, 3);
     assert.equal((await Array.fromAsync(users.history("acme/0"))).length, 1);
   },
 );

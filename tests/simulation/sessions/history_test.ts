@@ -1,83 +1,29 @@
 // The history of a type, undo, and the change feed.
 import assert from "node:assert/strict";
-import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
-import { defineSession } from "../../../mod.ts";
 import {
   encodeFormat,
   formatRecord,
   upgrade,
 } from "../../../plugins/shared/node/cluster_format.ts";
+import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
-
-const takes = (input) => ({ input, output: z.void() });
-const typeWith = (parts) =>
-  defineSession("note", {
-    version: 1,
-    shards: 3,
-    state: z.object({ n: z.int(), text: z.string().optional() }),
-    methods: {
-      set: takes(z.int()),
-      write: takes(z.string()),
-      later: takes(z.int()),
-      remove: takes(z.boolean()),
-    },
-    ...parts,
-  });
-const note = typeWith({ history: "10m" });
-const hosting = (type) => (node) =>
-  node.host(type, {
-    create: () => ({ n: 0 }),
-    migrate: ({ n }) => ({ n: 100 * n }),
-    set: (n, { state }) => void (state.n = n),
-    write: (text, { state }) => void (state.text = text),
-    later: (input, context) => context.setTimer("t", { method: "set", input, after: "1s" }),
-    remove: (eraseHistory, context) => context.delete({ eraseHistory }),
-  });
-const alone = async (sim, type = note) =>
-  (await ProgramCluster.start(sim, "a", hosting(type))).node("a");
-const request = (id) => ({ metadata: { "request.id": id } });
-const entriesOf = (node, key, type = note) => Array.fromAsync(node.sessions(type).history(key));
-const trailOf = async (...args) =>
-  (await entriesOf(...args)).reverse().map((it) =>
-    `${it.cause.kind} ${it.before?.n ?? ""}>${it.after?.n ?? ""}`
-  );
-const valuesOf = async (node) =>
-  Object.fromEntries(
-    await Array.fromAsync(node.sessions(note).list(), (it) => [it.key, it.state.n]),
-  );
-const healthOf = async (node) => JSON.stringify(await node.health());
-
-/** A consumer's copy of the sessions. */
-class Copy {
-  rows = new Map();
-  seen = [];
-  listings = 0;
-  error;
-
-  get values() {
-    return Object.fromEntries(Array.from(this.rows, ([key, { n }]) => [key, n]));
-  }
-
-  follow(node, type = note) {
-    const onListed = ({ listing }) => {
-      this.listings++;
-      for (const [key, row] of this.rows) if (row.listing !== listing) this.rows.delete(key);
-    };
-    return node.follow(type, "copy", (changes, { listing }) => {
-      if (this.error) throw this.error;
-      for (const { key, state } of changes) {
-        this.seen.push(`${key}=${state?.n}`);
-        if (state === undefined) this.rows.delete(key);
-        else this.rows.set(key, { ...state, listing });
-      }
-    }, { onListed });
-  }
-}
+import {
+  alone,
+  Copy,
+  entriesOf,
+  healthOf,
+  hosting,
+  note,
+  request,
+  trailOf,
+  typeWith,
+  valuesOf,
+} from "./history_fixture.ts";
 
 scenario(
   "a history has each committed change with its cause, until it expires",
@@ -222,7 +168,8 @@ scenario(
     copy.error = new Error("the index is down");
     await node.session(note, "new").set(2);
     await sim.run(2000);
-    assert.match(await healthOf(node), /fails: the index is down/);
+    assert.match(await healthOf(node), /consumer .*copy.* fails/);
+    assert.doesNotMatch(await healthOf(node), /the index is down/);
     copy.error = undefined;
     await sim.run(5000);
     assert.deepEqual(copy.values, { old: 1, new: 2 });
@@ -270,4 +217,61 @@ scenario("a history begins when the upgrade is finalized", once, async (sim) => 
   await sim.run(1000);
   await node.session(note, "k").set(2);
   assert.deepEqual(await trailOf(node, "k"), ["call 1>2"]);
+});
+
+scenario("changes expire after a clock that was a year ahead is corrected", once, async (sim) => {
+  const node = await alone(sim, typeWith({ history: "1m" }));
+  const yearMs = 365 * 86_400_000;
+  sim.clock("a").step(yearMs);
+  await node.session(note, "k").set(1);
+  sim.clock("a").step(-yearMs);
+  await node.session(note, "k").set(2);
+  await sim.run(50_000);
+  assert.equal((await trailOf(node, "k")).length, 2);
+  await sim.run(90_000);
+  assert.deepEqual(await trailOf(node, "k"), []);
+});
+
+scenario(
+  "an erasure by prefix includes the sessions that were deleted before",
+  once,
+  async (sim) => {
+    const node = await alone(sim, typeWith({ history: "10m", shards: 1 }));
+    const notes = node.sessions(note);
+    const erased = [
+      "a/",
+      "a/ ",
+      'a/"',
+      "a/😀",
+      ...Array.from({ length: 300 }, (_, at) => `a/${at}`),
+    ];
+    await notes.importMany([...erased, "a", "b"].map((key) => ({ key, state: { n: 1 } })));
+    await notes.deleteMany({ prefix: "" });
+    await node.session(note, "a/1").set(2);
+    const erase = async (dryRun) =>
+      (await notes.deleteMany({ prefix: "a/" }, { eraseHistory: true, dryRun })).changed;
+    assert.deepEqual([await erase(true), await erase(false), await erase(false)], [304, 304, 0]);
+    for (const key of erased.slice(0, 6)) {
+      assert.deepEqual(await trailOf(node, key), [
+        "operator >",
+      ]);
+    }
+    for (const key of "ab") assert.equal((await trailOf(node, key)).length, 2);
+  },
+);
+
+scenario("a dropped history frees its space, and does not come back", once, async (sim) => {
+  const cluster = await ProgramCluster.start(sim, "a", hosting(note));
+  for (const text of ["x".repeat(5000), ""]) await cluster.node("a").session(note, "k").write(text);
+  await cluster.deploy("a", hosting(typeWith({})));
+  const opener = Promise.withResolvers();
+  cluster.node("a").with(sessionShards, opener.resolve);
+  const open = await opener.promise;
+  await (await open("note")).askAll("dropHistory", null);
+  await cluster.node("a").session(note, "k").set(1);
+  await sim.run(1000);
+  assert.ok(await cluster.node("a").sessions(note).bytes() < 1000);
+  await cluster.deploy("a", hosting(note));
+  await cluster.node("a").session(note, "k").set(2);
+  assert.deepEqual(await trailOf(cluster.node("a"), "k"), ["call 1>2"]);
 });

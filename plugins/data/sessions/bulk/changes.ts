@@ -8,6 +8,7 @@ import { isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 
 const maxAttempts = 50;
+const tooBusy = `calls have changed it during each of ${maxAttempts} attempts`;
 
 /** The parts of an update or deletion. */
 export interface BulkChange {
@@ -35,9 +36,7 @@ export async function changePage(
       const { key } = writes[at];
       if (outcome !== "conflict") tally.add(key, outcome);
       else if (attempt < maxAttempts) conflicts.push(key);
-      else {tally.add(key, {
-          reason: `calls have changed it during each of ${maxAttempts} attempts`,
-        });}
+      else tally.add(key, { reason: tooBusy });
     }
     sessions = await readAgain(shards, conflicts);
   }

@@ -26,7 +26,7 @@ import { declaredSpec } from "../indexes/client.ts";
 import { entriesFor } from "../indexes/conditions.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 import { type BulkChange, changePage } from "./changes.ts";
-import { selectedPages, type Selection } from "./selection.ts";
+import { pagesToDelete, selectedPages, type Selection } from "./selection.ts";
 import { BulkWriter, type PlannedWrite } from "./writer.ts";
 
 /** An import holds at most about so much in memory. */
@@ -83,7 +83,8 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       validateStrictly("deleteMany", options, { ...rules, eraseHistory: option.boolean });
       const selection = selectionOf("deleteMany", definition, given);
       return runOperation(dependencies, definition, "delete", options, async (run) => {
-        for await (const { sessions } of selectedPages(run.shards, selection, "none")) {
+        const pages = pagesToDelete(run.shards, selection, options.eraseHistory ?? false);
+        for await (const { sessions } of pages) {
           await changePage({ ...run, selection, plan: (key) => ({ key }) }, sessions);
           run.showProgress();
         }
@@ -122,6 +123,13 @@ function selectionOf(
   const { prefix, index, where } = given ?? {};
   if (index !== undefined) {
     const spec = declaredSpec(definition, index);
+    // A query ignores such a condition. Here, an unset variable would select too much.
+    const unset = Object.entries(where ?? {}).find(([, it]) =>
+      it === undefined || Object.values(Object(it)).includes(undefined)
+    );
+    if (unset !== undefined) {
+      throw invalidOption(method, `the condition "${unset[0]}" has an undefined value`);
+    }
     return {
       prefix: prefix ?? "",
       index: { spec, entries: entriesFor(definition.name, spec, where ?? {}) },

@@ -29,7 +29,9 @@ const lineSchema = z.lazy(() =>
     key: z.string(),
     stateVersion: z.int().min(1).optional(),
     state: z.unknown().refine((it) => it !== undefined, "is missing"),
-    timers: z.array(timerSchema).max(sessionLimits.timers).optional(),
+    timers: z.array(timerSchema).max(sessionLimits.timers)
+      .refine((all) => new Set(all.map((it) => it.name)).size === all.length, "repeats a name")
+      .optional(),
   })
 );
 

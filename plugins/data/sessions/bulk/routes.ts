@@ -18,7 +18,7 @@ import { asStored } from "../indexes/spec.ts";
 import { type BulkChange, changePage } from "./changes.ts";
 import type { BulkDependencies } from "./client.ts";
 import { lineOf, writeOfLine } from "./lines.ts";
-import { selectedPages, type Selection } from "./selection.ts";
+import { pagesToDelete, selectedPages, type Selection } from "./selection.ts";
 import { BulkWriter } from "./writer.ts";
 
 /** How long a request waits for a shard, in ms. */
@@ -150,7 +150,7 @@ async function deleteSome(
   };
   const untilMs = host.now() + stepMs;
   for await (
-    const { sessions, next } of selectedPages(shards, change.selection, "none", query.after)
+    const { sessions, next } of pagesToDelete(shards, change.selection, eraseHistory, query.after)
   ) {
     await changePage(change, sessions);
     if (host.now() >= untilMs) return { ...change.tally.report(id), next };

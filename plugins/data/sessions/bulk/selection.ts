@@ -1,5 +1,6 @@
 /** Finds the sessions that a bulk operation applies to. */
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Page, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";
@@ -44,6 +45,44 @@ export async function* selectedPages(
       next: next && cursorOf(entries.signature, next),
     };
   });
+}
+
+/**
+ * Like `selectedPages`, for a deletion. An erasure by prefix goes on with the sessions that were
+ * deleted before, one shard after the other.
+ */
+export async function* pagesToDelete(
+  shards: TypeShards & IndexHosts,
+  selection: Selection,
+  eraseHistory: boolean,
+  start = "",
+): AsyncGenerator<Page> {
+  const { prefix, index } = selection;
+  if (!eraseHistory || index !== undefined) {
+    return yield* selectedPages(shards, selection, "none", start);
+  }
+  const cursor = /^(live|\d+)\/(.*)$/s.exec(start || "live/");
+  if (cursor === null) {
+    throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
+  }
+  const [, phase, lastKey] = cursor;
+  if (phase === "live") {
+    for await (const { sessions, next } of selectedPages(shards, selection, "none", lastKey)) {
+      yield { sessions, next: `live/${next}` };
+    }
+  }
+  for (const shard of shards.all.slice(phase === "live" ? 0 : Number(phase))) {
+    const first = phase === String(shard) ? lastKey : "";
+    const pages = eachPage((it) =>
+      shards.ask(shard, "deletedKeys", { prefix, after: it || first })
+    );
+    for await (const { keys, next } of pages) {
+      yield {
+        sessions: keys.map((key) => [key, 0, 0, [], 0]),
+        next: next === undefined ? `${shard + 1}/` : `${shard}/${next}`,
+      };
+    }
+  }
 }
 
 /** True if a session that was selected still is, with this state. */

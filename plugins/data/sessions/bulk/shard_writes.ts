@@ -49,7 +49,8 @@ async function apply(
   try {
     const accepted = state && await acceptState(primary, key, { stateVersion, state });
     const after = accepted && { stateVersion: type.stateVersion, state: accepted };
-    if (isSameState(record, after)) return "unchanged";
+    const replacesTimers = timers !== undefined && expected !== null;
+    if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) return "unchanged";
     if (expected === null && record !== undefined) return "conflict";
     if (timers !== undefined) await checkTimers(primary, timers);
     if (batch.dryRun) return "changed";

@@ -110,6 +110,7 @@ const audited: Partial<
   migrate: ["write", "migrated sessions"],
   clear: ["write", "restored a backup"],
   history: ["read", "read a session's history"],
+  deletedKeys: ["read", "listed deleted sessions"],
   claimConsumer: ["read", "followed changes"],
   writeSessions: ["write", "changed sessions in bulk"],
   undo: ["write", "undid changes"],

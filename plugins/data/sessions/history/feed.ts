@@ -7,7 +7,10 @@ import type {
   SessionChange,
 } from "../../../../core/contracts/session_history.ts";
 import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { parseDuration } from "../../../../core/kernel/config.ts";
+import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import { statedReason } from "../../../../core/kit/error_reason.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { Condition } from "../../../../core/kit/timeout.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
@@ -23,9 +26,12 @@ import { decodeStates } from "./states.ts";
 
 /** The pauses of a consumer that fails. */
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
+/** After so many retries, which take about a minute, a node lets another run the consumer. */
+export const maxRetries = 12;
+const defaultTimeout = "30m";
 /** The size of the pages of all shards together, in bytes. */
 const roundBytes = 4 * 1024 * 1024;
-/** A batch ends with the page that takes it to this many changes. */
+/** A batch ends with the page that takes it to this many changes, or to `roundBytes`. */
 const batchChanges = 1000;
 const maxFailureLength = 500;
 
@@ -41,6 +47,8 @@ export interface FeedDependencies {
   readonly isFromStart: boolean;
   /** Aborts the signal, and has a new listing start. */
   restart(): void;
+  /** Aborts the signal, and lets the next candidate run the consumer. */
+  resign(): void;
   onFailure(error: unknown): void;
 }
 
@@ -49,6 +57,12 @@ interface PendingPage {
   readonly shard: number;
   readonly cursor: FeedCursor;
   readonly changes: readonly SessionChange<unknown>[];
+  readonly bytes: number;
+}
+
+/** True if a request has failed for this node's rights or code, so that another node may succeed. */
+export function isFaultOfNode(error: unknown): boolean {
+  return codeOf(error) === "permission_denied" || statedReason(error) === "newer_state";
 }
 
 /** One listing of a consumer on one node. A shard that is down delays no other. */
@@ -56,11 +70,15 @@ export class Feed {
   readonly #dependencies: FeedDependencies;
   readonly #context: FollowContext;
   readonly #cursors: FeedCursor[];
-  readonly #pending: PendingPage[] = [];
+  readonly #pending = new Set<PendingPage>();
   readonly #arrivals = new Condition();
-  readonly #advances = new Condition();
-  /** The last error of each step that is being retried. */
-  readonly #failures = new Map<object, string>();
+  readonly #releases = new Condition();
+  /** The shards whose last page was full. They share a round's bytes without the quiet ones. */
+  readonly #backlogged = new Set<number>();
+  /** The last error of each shard that cannot be read, and of the callbacks. */
+  readonly #failures = new Map<number | "callback", string>();
+  /** The shards whose last page the handler has been given, but has not completed. */
+  readonly #unhandled = new Set<number>();
   #isListed: boolean;
 
   /** @param progress of each shard, all in the same listing. */
@@ -77,10 +95,12 @@ export class Feed {
     return this.#failures.values().next().value;
   }
 
-  /** Runs until the signal has aborted and the handler has returned. It never rejects. */
+  /** Runs until the signal has aborted and the handler has returned or timed out. It never rejects. */
   async run(): Promise<void> {
-    const readers = this.#dependencies.shards.all.map((it) => this.#read(it));
-    await Promise.allSettled([this.#deliver(), ...readers]);
+    const readers = this.#dependencies.shards.all.map((it) =>
+      this.#repeat(it, () => this.#read(it))
+    );
+    await Promise.allSettled([this.#repeat("callback", () => this.#deliver()), ...readers]);
   }
 
   /** Returns what a shard should store. The first also holds the failure, for operators. */
@@ -94,27 +114,26 @@ export class Feed {
     };
   }
 
+  /** Reads a page, and waits until it is handled or has to be read again. */
   async #read(shard: number): Promise<void> {
     const { shards, signal, restart } = this.#dependencies;
-    const maxBytes = Math.ceil(roundBytes / Math.max(8, shards.all.length));
-    for (;;) {
-      const page = await this.#retry(async () => {
-        const page = await shards.ask(shard, "readChanges", {
-          ...this.progressOf(shard),
-          maxBytes,
-        });
-        return page && await this.#decode(shard, page);
-      });
-      if (page === null) return restart();
-      const isIdle = page.changes.length === 0 && this.#cursors[shard].listedKey === undefined;
-      if (isIdle) {
-        this.#cursors[shard] = page.cursor;
-        continue;
-      }
-      this.#pending.push(page);
-      this.#arrivals.changed();
-      await this.#advances.until(() => this.#cursors[shard] === page.cursor, signal);
+    const shareOf = (readers: number): number => Math.ceil(roundBytes / Math.max(8, readers));
+    const evenShare = shareOf(shards.all.length);
+    const maxBytes = this.#backlogged.has(shard) ? shareOf(this.#backlogged.size) : evenShare;
+    const stored = await shards.ask(shard, "readChanges", { ...this.progressOf(shard), maxBytes });
+    if (stored === null) return restart();
+    const page = await this.#decode(shard, stored);
+    this.#clearFailure(shard);
+    if (page.bytes >= evenShare) this.#backlogged.add(shard);
+    else this.#backlogged.delete(shard);
+    const isIdle = page.changes.length === 0 && this.#cursors[shard].listedKey === undefined;
+    if (isIdle) {
+      this.#cursors[shard] = page.cursor;
+      return;
     }
+    this.#pending.add(page);
+    this.#arrivals.changed();
+    await this.#releases.until(() => !this.#pending.has(page), signal);
   }
 
   async #decode(shard: number, page: FeedPage): Promise<PendingPage> {
@@ -136,52 +155,91 @@ export class Feed {
       shard,
       position,
     }));
-    return { shard, cursor, changes };
+    const bytes = [...page.changes, ...page.records].reduce((sum, [, row]) => sum + row.length, 0);
+    return { shard, cursor, changes, bytes };
   }
 
+  /** Hands the next batch over. */
   async #deliver(): Promise<void> {
     const { consumer: { handler, onListed }, signal } = this.#dependencies;
-    for (;;) {
-      if (!this.#isListed && this.#cursors.every((it) => it.listedKey === undefined)) {
-        await this.#retry(() => onListed?.(this.#context));
-        this.#isListed = true;
-        this.#report();
-      }
-      await this.#arrivals.until(() => this.#pending.length > 0, signal);
-      const pages = this.#takeBatch();
-      if (pages.some((it) => it.changes.length > 0)) {
-        await this.#retry(() => handler(pages.flatMap((it) => it.changes), this.#context));
-      }
-      for (const { shard, cursor } of pages) this.#cursors[shard] = cursor;
-      this.#advances.changed();
+    if (!this.#isListed && this.#cursors.every((it) => it.listedKey === undefined)) {
+      await this.#runCallback(() => onListed?.(this.#context));
+      this.#isListed = true;
+      if (this.#unhandled.size === 0) this.#failures.delete("callback");
+      this.#report();
     }
+    await this.#arrivals.until(() => this.#pending.size > 0, signal);
+    const pages = this.#nextBatch();
+    const changes = pages.flatMap((it) => it.changes);
+    for (const { shard } of pages) this.#unhandled.add(shard);
+    if (changes.length > 0) await this.#runCallback(() => handler(changes, this.#context));
+    for (const page of pages) {
+      this.#cursors[page.shard] = page.cursor;
+      this.#unhandled.delete(page.shard);
+      this.#pending.delete(page);
+    }
+    if (this.#unhandled.size === 0) this.#clearFailure("callback");
+    this.#releases.changed();
   }
 
-  #takeBatch(): PendingPage[] {
-    let pages = 0;
-    for (let changes = 0; pages < this.#pending.length && changes < batchChanges; pages++) {
-      changes += this.#pending[pages].changes.length;
+  #nextBatch(): PendingPage[] {
+    const pages: PendingPage[] = [];
+    let changes = 0;
+    let bytes = 0;
+    for (const page of this.#pending) {
+      pages.push(page);
+      changes += page.changes.length;
+      bytes += page.bytes;
+      if (changes >= batchChanges || bytes >= roundBytes) break;
     }
-    return this.#pending.splice(0, pages);
+    return pages;
   }
 
-  /** Repeats a step until it succeeds. Rejects only when the feed has ended. */
-  async #retry<T>(step: () => T | Promise<T>): Promise<T> {
-    const { host, signal, onFailure } = this.#dependencies;
-    for (let failures = 0;; failures++) {
-      signal.throwIfAborted();
+  async #runCallback(callback: () => unknown): Promise<void> {
+    const { host, consumer: { timeout = defaultTimeout }, signal, resign } = this.#dependencies;
+    const timeoutMs = parseDuration(timeout);
+    await raceTimeout(host, timeoutMs, Promise.resolve(callback()), () => {
+      const message = `the consumer has not returned within its timeout of ${timeoutMs} ms`;
+      const remedy = "Give its own requests a timeout, or raise `timeout` of node.follow.";
+      this.#noteFailure("callback", new MycnetError("timeout", message, { remedy }));
+      // It may still write, so its retry needs a higher epoch.
+      resign();
+    });
+    // A callback that has seen the signal may have returned before its work was done.
+    signal.throwIfAborted();
+  }
+
+  /** Repeats a step until the feed has ended, with a pause after each failure. */
+  async #repeat(subject: number | "callback", step: () => Promise<void>): Promise<void> {
+    const { host, signal, resign } = this.#dependencies;
+    for (let retried = 0; !signal.aborted;) {
       try {
-        const result = await step();
-        if (this.#failures.delete(step)) this.#report();
-        return result;
+        await step();
       } catch (error) {
-        signal.throwIfAborted();
-        this.#failures.set(step, textOf(error).slice(0, maxFailureLength).toWellFormed());
-        onFailure(error);
-        this.#report();
-        await backOff(host, retries, failures, signal);
+        if (signal.aborted) return;
+        retried = this.#failures.has(subject) ? retried + 1 : 0;
+        this.#noteFailure(subject, error);
+        if (retried >= maxRetries && (subject === "callback" || isFaultOfNode(error))) resign();
+        await backOff(host, retries, retried, signal);
+        if (subject === "callback") this.#readAgain();
       }
     }
+  }
+
+  /** Drops the waiting pages: the handler may have changed their states, or an operator erased them. */
+  #readAgain(): void {
+    this.#pending.clear();
+    this.#releases.changed();
+  }
+
+  #noteFailure(subject: number | "callback", error: unknown): void {
+    this.#failures.set(subject, textOf(error).slice(0, maxFailureLength).toWellFormed());
+    this.#dependencies.onFailure(error);
+    this.#report();
+  }
+
+  #clearFailure(subject: number | "callback"): void {
+    if (this.#failures.delete(subject)) this.#report();
   }
 
   /** Tells the first shard the state at once. If that fails, its next read does. */

@@ -17,18 +17,22 @@ import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
 import type { OpenClient } from "../data/client.ts";
 import type { SessionsScope } from "../plugin.ts";
-import { Feed, retries } from "./feed.ts";
+import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";
 
 /** How long a consumer that stops tries to store its positions, in ms. */
 const handoverMs = 2000;
 /** A consumer may start before its type is hosted, so its first attempts fail quietly. */
 const quietAttempts = 6;
+/** How long a node that has resigned still reports its failure, in ms. It may be elected again. */
+const resignedMs = 10_000;
 
 /** A consumer that this node runs. */
 interface Running {
   readonly definition: SessionDefinition;
   readonly consumer: Consumer;
   readonly claim: ConsumerClaim;
+  /** Ends this node's term. */
+  readonly resign: () => void;
   failures: number;
   /** True if its stored positions are not to be used. */
   mustRestart: boolean;
@@ -41,7 +45,7 @@ export class Follower {
   readonly #scope: SessionsScope;
   readonly #open: OpenClient;
   readonly #log: RateLimitedLogger;
-  readonly #running = new Set<Running>();
+  readonly #running = new Map<Consumer, Running>();
 
   constructor(scope: SessionsScope, open: OpenClient) {
     this.#scope = scope;
@@ -53,7 +57,8 @@ export class Follower {
       help:
         "Failed attempts of a consumer to read or handle changes, since this node began to run it.",
       type: "counter",
-      read: () => Array.from(this.#running, (it) => ({ labels: labelsOf(it), value: it.failures })),
+      read: () =>
+        Array.from(this.#running.values(), (it) => ({ labels: labelsOf(it), value: it.failures })),
     });
   }
 
@@ -64,17 +69,20 @@ export class Follower {
     leadership: Leadership,
   ): Promise<void> {
     const { host, needs } = this.#scope;
-    const signal = anySignal(leadership.signal, this.#scope.signal);
+    const resigned = new AbortController();
+    const signal = anySignal(leadership.signal, this.#scope.signal, resigned.signal);
+    const previous = this.#running.get(consumer);
     const claim = { name: consumer.name, node: needs.identity.self.id, epoch: leadership.epoch };
     const running: Running = {
       definition,
       consumer,
       claim,
-      failures: 0,
-      mustRestart: false,
-      state: {},
+      resign: () => abortSafely(resigned, undefined, (it) => this.#noteFailure(running, it)),
+      failures: previous?.failures ?? 0,
+      mustRestart: previous?.mustRestart ?? false,
+      state: { failure: previous?.state.failure },
     };
-    this.#running.add(running);
+    this.#running.set(consumer, running);
     for (let attempts = 0; !signal.aborted; attempts++) {
       try {
         await this.#runFeed(running, signal);
@@ -84,10 +92,15 @@ export class Follower {
           running.state = { failure: textOf(error) };
           this.#noteFailure(running, error);
         }
+        if (attempts >= maxRetries && isFaultOfNode(error)) running.resign();
       }
       await backOff(host, retries, attempts, signal);
     }
-    this.#running.delete(running);
+    const forget = (): void => {
+      if (this.#running.get(consumer) === running) this.#running.delete(consumer);
+    };
+    if (resigned.signal.aborted) host.after(resignedMs, forget);
+    else forget();
   }
 
   /** Returns when the consumer stops or has to start again. */
@@ -139,7 +152,8 @@ export class Follower {
     const failing = this.#running.values().find((it) => it.state.failure !== undefined);
     if (failing === undefined) return { status: "healthy" };
     const { type, consumer } = labelsOf(failing);
-    const reason = `the consumer "${consumer}" of "${type}" fails: ${failing.state.failure}`;
+    // An error may quote a state, and applications publish their health.
+    const reason = `the consumer "${consumer}" of "${type}" fails; this node's log has the error`;
     return { status: "degraded", reason, allowsDeploy: true };
   }
 }

@@ -6,6 +6,7 @@ import { copyOf } from "../../../../core/kit/slab.ts";
 import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
 import { joinParts, type Part, partsOf } from "../../shard_store/replication/differences.ts";
 import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
+import { rowPrefix } from "../host/row_keys.ts";
 
 export const settingsRow = "h";
 export const consumerRows: RowRange = ["h.", "h/"];
@@ -75,6 +76,17 @@ function keyRow(key: string, position: number): string {
 /** Returns the rows that point to a session's changes between two positions. */
 export function keyRows(key: string, after: number, below: number): RowRange {
   return [keyRow(key, after), keyRow(key, below)];
+}
+
+/** Returns the next key with a prefix that has changes, in the order of the rows. */
+export function nextChangedKey(
+  scan: (range: RowRange) => Iterable<Row>,
+  prefix: string,
+  after: string,
+): string | undefined {
+  const start = `h${rowPrefix(prefix)}`;
+  const [row] = scan([after === "" ? start : keyRow(after, endPosition), "h#"]);
+  return row?.key.startsWith(start) ? JSON.parse(row.key.slice(1, -2 * halfLength)) : undefined;
 }
 
 /** Returns the write that deletes a row. */

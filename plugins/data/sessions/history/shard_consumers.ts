@@ -16,6 +16,8 @@ const storeEveryMs = 1000;
 interface StoredConsumer extends ConsumerClaim, ConsumerProgress {
   /** See `ShardHistory.origin`. */
   readonly origin: string;
+  /** When its listing has last advanced. */
+  readonly listedAt: number;
 }
 
 interface KnownConsumer {
@@ -61,7 +63,8 @@ export class ShardConsumers {
       });
     }
     const cursor = { position: committed, listedKey: "" };
-    return this.#store({ ...claim, origin, listing, cursor, isListed: false });
+    const listedAt = type.host.wallTime();
+    return this.#store({ ...claim, origin, listedAt, listing, cursor, isListed: false });
   }
 
   /** True if the history has every change that follows a consumer's progress. */
@@ -74,8 +77,11 @@ export class ShardConsumers {
   advance(progress: ConsumerClaim & ConsumerProgress): boolean {
     if (!this.canContinue(progress)) return false;
     const known = this.#known.get(progress.name)!;
-    const { origin, isListed } = known.latest;
-    known.latest = { ...progress, origin, isListed: isListed || progress.isListed };
+    const { origin, isListed, cursor } = known.latest;
+    const listedAt = cursor.listedKey === progress.cursor.listedKey
+      ? known.latest.listedAt
+      : this.#history.type.host.wallTime();
+    known.latest = { ...progress, origin, listedAt, isListed: isListed || progress.isListed };
     return true;
   }
 
@@ -95,14 +101,16 @@ export class ShardConsumers {
   status(): ConsumerStatus[] {
     const history = this.#history;
     return Array.from(this.#known.values(), ({ latest }) => {
-      const { name, node, cursor, failure } = latest;
+      const { name, node, cursor, failure, listedAt } = latest;
       const [next] = history.changesAfter(
         Math.max(cursor.position, history.settings.expired),
         1,
         0,
       );
-      const lagMs = next === undefined ? 0 : history.type.host.wallTime() - viewChange(next).time;
       const activity = cursor.listedKey === undefined ? "following" : "listing";
+      const changedAt = next === undefined ? Infinity : viewChange(next).time;
+      const waitsSince = activity === "listing" ? Math.min(changedAt, listedAt) : changedAt;
+      const lagMs = history.type.host.wallTime() - waitsSince;
       const state = this.#isOutdated(latest) ? "outdated" : activity;
       return { name, node, state, lagMs: Math.max(0, Math.round(lagMs)), failure };
     });

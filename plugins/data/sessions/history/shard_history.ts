@@ -37,6 +37,8 @@ export interface HistorySettings {
   readonly id: string;
   /** The position up to which changes have expired. */
   readonly expired: number;
+  /** The changes up to this position existed at this time, whatever a fast clock has dated them. */
+  readonly seen?: { readonly position: number; readonly time: number } | undefined;
 }
 
 /** Returns how long a type's code asks to keep changes, in ms, or 0. */

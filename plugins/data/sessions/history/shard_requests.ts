@@ -1,4 +1,5 @@
 /** Answers the requests about a history on a shard's primary. */
+import { recordRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { InputOf, ResultOf } from "../../../shared/backup/shard_requests.ts";
@@ -6,7 +7,7 @@ import { historyFormat, type HistoryRow } from "../../../shared/shards/history_r
 import type { ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import { keyRows, positionOf, viewChange } from "./rows.ts";
+import { endPosition, keyRows, nextChangedKey, positionOf, viewChange } from "./rows.ts";
 import { shardFeed } from "./shard_feed.ts";
 import { shardUndo } from "./shard_undo.ts";
 
@@ -14,7 +15,9 @@ const pageChanges = 256;
 const pageBytes = 1024 * 1024;
 
 /** The requests that need only the right to read sessions. */
-export const historyReads: ShardHandlers<keyof typeof shardFeed | "history" | "historyStatus"> = {
+export const historyReads: ShardHandlers<
+  keyof typeof shardFeed | "history" | "deletedKeys" | "historyStatus"
+> = {
   ...shardFeed,
 
   history: (primary, input, runQuery) =>
@@ -22,6 +25,12 @@ export const historyReads: ShardHandlers<keyof typeof shardFeed | "history" | "h
       await untilCurrent(primary);
       primary.history.checkKept();
       return await step(() => pageOfKey(primary, input));
+    }),
+
+  deletedKeys: (primary, input, runQuery) =>
+    runQuery(`searches of the history of ${primary.type.name}`, async (step) => {
+      await untilCurrent(primary);
+      return await step(() => deletedKeys(primary, input));
     }),
 
   historyStatus: ({ history, consumers }) => ({
@@ -55,6 +64,25 @@ export const historyWrites: ShardHandlers<
     return term.answer(undefined);
   },
 };
+
+function deletedKeys(
+  { term, history }: Primary,
+  { prefix, after }: InputOf<"deletedKeys">,
+): ResultOf<"deletedKeys"> {
+  const keys: string[] = [];
+  let next = after;
+  for (let count = 0, bytes = 0; count < pageChanges && bytes < pageBytes; count++) {
+    const key = nextChangedKey((range) => term.copy.scan(range, 1), prefix, next);
+    if (key === undefined) return { keys };
+    next = key;
+    const [last] = term.copy.scanBackward(keyRows(key, 0, endPosition));
+    const row = history.changeAt(positionOf(last));
+    bytes += row?.[1].length ?? 0;
+    const isErased = row !== undefined && viewChange(row).erases;
+    if (!isErased && term.peek(recordRow(key)) === undefined) keys.push(key);
+  }
+  return { keys, next };
+}
 
 function pageOfKey(
   { term, history }: Primary,

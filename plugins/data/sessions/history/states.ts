@@ -1,5 +1,6 @@
 /** Decodes the states of a history as a program's definition describes them. */
 import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import { entryOf } from "../data/listing.ts";
@@ -21,6 +22,15 @@ export async function decodeStates(
   const listed = states.map(({ key, stored }): ListedSession =>
     stored === undefined ? [key, 0, 0, [], 0] : [key, 0, 0, [], stored.stateVersion, stored.state]
   );
-  const converted = await inVersion(hosts, definition.session.stateVersion ?? 1, listed);
+  const converted = await inVersion(
+    hosts,
+    definition.session.stateVersion ?? 1,
+    listed,
+    (_, error) => {
+      // The usual remedy, to delete the session, leaves the state in its history.
+      const remedy = "Fix the migrate handler, or delete the session with --erase-history.";
+      throw new MycnetError("internal", error.message, { remedy });
+    },
+  );
   return converted.map((it) => entryOf(definition, it).state);
 }

@@ -10,7 +10,6 @@ import {
   erasureRows,
   keyRows,
   positionOf,
-  positionsPerMs,
   viewChange,
 } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
@@ -81,13 +80,17 @@ export class Trimmer {
   /** Returns false if no change has expired. */
   #expireSome(): boolean {
     const history = this.#history;
-    const { retentionMs, expired } = history.settings;
-    const keptFrom = history.isKept
-      ? (history.type.host.wallTime() - retentionMs) * positionsPerMs
-      : Infinity;
-    const old = history.changesAfter(expired, stepChanges, stepBytes).filter(([position]) =>
-      position < keptFrom
-    ).map(viewChange);
+    const { retentionMs, expired, seen } = history.settings;
+    const now = history.type.host.wallTime();
+    const keptFrom = history.isKept ? now - retentionMs : Infinity;
+    const changes = history.changesAfter(expired, stepChanges, stepBytes).map(viewChange);
+    const timeOf = ({ time, position }: (typeof changes)[number]): number =>
+      time > now && seen !== undefined && position <= seen.position ? seen.time : time;
+    const kept = changes.find((it) => timeOf(it) >= keptFrom);
+    if (kept !== undefined && timeOf(kept) > now + retentionMs) {
+      history.update({ seen: { position: history.committed, time: now } });
+    }
+    const old = changes.filter((it) => kept === undefined || it.position < kept.position);
     if (old.length === 0) return false;
     history.update(
       { expired: old.at(-1)!.position },
