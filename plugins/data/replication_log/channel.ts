@@ -35,6 +35,11 @@ export class Channel extends HostLinks {
     return this.#peers.links().filter((it) => it.peer.type !== "hyphae").map((it) => it.peer.id);
   }
 
+  /** Returns the machine of a linked node. */
+  machineOf(node: string): string | undefined {
+    return this.#peers.link(node)?.peer.machine;
+  }
+
   /** True if a link to the node has room. */
   canSend(node: string): boolean {
     return this.#peers.link(node)?.full === false;

@@ -259,6 +259,7 @@ export class LogHost implements HostedLog, LogContext {
       if (message.kind === "confirm") questions.push(message);
       else if (message.kind === "report") {
         this.placers[message.shard].recovery.handleReport(node, message);
+        this.placers[message.shard].outdatedCopy.handleReport(node, message);
       } else if (message.kind === "inquiry") {
         this.replicator.send(node, shard.report(this.records.recovery));
       } else if (message.kind === "reject" && answersShardProbe(message)) {

@@ -24,6 +24,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { raceTimeout } from "../../../core/kernel/host.ts";
 import { DropWait } from "./drop_wait.ts";
 import { MoveWait } from "./move_wait.ts";
+import { OutdatedCopy } from "./outdated_copy.ts";
 import type { PlacementContext } from "./placement_context.ts";
 import { keepsPreference, newerHost, withPreference } from "./preference.ts";
 import { ShardRecovery } from "./recovery.ts";
@@ -43,8 +44,6 @@ const gatherMs = 2000;
 const quiesceMs = 2000;
 /** How long a shard may lack copies before appends fail instead of waiting, in ms. */
 const refuseAfterMs = 3000;
-/** How long a node keeps a copy that the shard no longer needs, in ms. */
-const discardAfterMs = 30_000;
 /** How long a request for a newer host stands, in ms. The work that waits repeats it. */
 const requestMs = 1000;
 /** A shard that only waits for an event gets a step once in so many ticks, to keep its health current. */
@@ -57,6 +56,7 @@ export class ShardPlacer {
   readonly shard: Shard;
   readonly recovery: ShardRecovery;
   readonly verifier: ShardVerifier;
+  readonly outdatedCopy: OutdatedCopy;
   readonly health: ShardHealth;
   readonly moveWait: MoveWait;
   /** True while the shard has a primary and enough copies to answer, as far as this node knows. */
@@ -93,6 +93,7 @@ export class ShardPlacer {
     this.shard = shard;
     this.recovery = new ShardRecovery(context, shard);
     this.verifier = new ShardVerifier(context, shard);
+    this.outdatedCopy = new OutdatedCopy(context, shard);
     this.health = new ShardHealth(
       shard,
       context.host.now(),
@@ -264,7 +265,10 @@ export class ShardPlacer {
     const { shard } = this;
     const { copy } = shard;
     const own = record.members.find((it) => it.node === view.self);
-    if (own === undefined) return this.#planAsOutsider(view, record, waited);
+    if (own === undefined) {
+      this.isShort = wantedHosts(view).includes(view.self);
+      return this.outdatedCopy.plan(view, record, waited);
+    }
     if (own.copy !== copy.id || own.lost) return this.#markCopy(view);
     const wanted = wantedHosts(view);
     const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
@@ -295,24 +299,6 @@ export class ShardPlacer {
       this.#tend(view, shard.leader!, waited);
     }
     return this.#planAsPrimary(view, record, shard.leader!, waited);
-  }
-
-  /** Deletes a copy that is not in sync, if it is surplus or this node has no room for it. */
-  #planAsOutsider(view: PlacementView, record: ShardRecord, waited: (what: string) => number) {
-    const { shard } = this;
-    const { replicator, isOutOfRoom } = this.#context;
-    this.isShort = wantedHosts(view).includes(view.self);
-    const isSurplus = shard.copy.id !== 0 && !this.isShort &&
-      record.members.length >= view.copies &&
-      view.stateOf(view.self) === "up";
-    const isEvicted = isOutOfRoom && !shard.isEmpty &&
-      !needsCopy({ ...view, minCopies: Math.max(2, view.minCopies) }, record);
-    if (!isSurplus && !isEvicted) return undefined;
-    if (waited("discard") < discardAfterMs) return undefined;
-    return () => {
-      replicator.snapshots.forget(shard);
-      return shard.discard().then(() => true);
-    };
   }
 
   /** Tells the others whether this node still has the copy that the record names. */

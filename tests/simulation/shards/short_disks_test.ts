@@ -66,13 +66,19 @@ scenario("a slow host returns if the shards cannot grow without it", once, async
   assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
 });
 
-scenario("a nearly full host deletes its copies, and takes them again later", once, async (sim) => {
-  const world = await LogWorld.start(sim, "xyz");
+/** The shards drop "z", whose disk is nearly full. */
+async function startWithFullHost(sim, options: WorldOptions): Promise<LogWorld> {
+  const world = await LogWorld.start(sim, "xyz", options);
   await world.appendToAll();
   world.nodes.z.disk.freeBytes = 1e8;
   await world.appendToAll();
   await sim.run(2000);
   assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
+  return world;
+}
+
+scenario("a nearly full host deletes its copies, and takes them again later", once, async (sim) => {
+  const world = await startWithFullHost(sim, {});
   await sim.run(70_000);
   await world.appendToAll();
   assert.deepEqual(world.values.get("z").flat(), []);
@@ -80,4 +86,24 @@ scenario("a nearly full host deletes its copies, and takes them again later", on
   await sim.run(5000);
   assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
   await world.assertIntact();
+});
+
+scenario("a nearly full host keeps the only copies outside a machine", once, async (sim) => {
+  const world = await startWithFullHost(sim, {
+    placeOf: (it) => ({ machine: it === "z" ? "small" : "big" }),
+  });
+  await sim.run(70_000);
+  assert.ok(world.values.get("z").every((it) => it.length > 0));
+});
+
+scenario("a nearly full host with old records keeps the last copies", once, async (sim) => {
+  const world = await startWithFullHost(sim, { voters: "v" });
+  using _cut = sim.partition(["z"], ["v"]);
+  for (const name of "xy") world.nodes[name].crash();
+  for (const name of "xy") {
+    await world.wipe(name);
+    await world.nodes[name].start();
+  }
+  await sim.run(50_000);
+  assert.ok(world.values.get("z").every((it) => it.length > 0));
 });

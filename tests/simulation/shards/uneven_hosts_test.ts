@@ -1,7 +1,7 @@
 // Hosts that are slower than the others, share a machine or lack a label.
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
-import { replicationLog } from "../../../core/contracts/replication_log.ts";
+import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
@@ -103,8 +103,17 @@ scenario("a reboot moves no copy, and a node that moves renames no other", once,
     );
     assert.deepEqual(added, []);
   }
-  world.nodes.e.crash();
-  await boot("e", 6);
+  const revisionOf = async (name: string) => {
+    const engine = world.nodes.a.value.get(coordination);
+    return (await engine.read(shardsTable, { key: `numbers/@${name}` })).entries[0].revision;
+  };
+  const revision = await revisionOf("d");
+  // It moves away from a running neighbour, back, and away from a stopped one to a known machine.
+  for (const [stopped, id] of [["e", 6], ["e", 5], ["de", 1]] as const) {
+    for (const name of stopped) world.nodes[name].crash();
+    await boot("e", id);
+    assert.equal(await revisionOf("d"), revision);
+  }
   const { hosts } = world.nodes.a.value.get(replicationLog).routes("numbers");
   for (const { node, machine } of hosts) assert.equal(machine, bootIdOf(node));
 });

@@ -51,6 +51,9 @@ export class Registration {
     this.#wasListed ||= isListed;
     if (isListed || this.#isChanging) return;
     const others = this.#wasListed ? [] : this.#rebootedNeighbours();
+    // Asking starts a host's timeout, so all are asked at once.
+    const awaited = others.filter((it) => this.#mayStillAnswer(it.node));
+    if (awaited.length > 0) return;
     const { node, ...place } = this.#log.dependencies.self;
     this.#pauseDuring(this.#log.records.setHost(node, place, this.#log.signal, others));
   }
@@ -78,14 +81,25 @@ export class Registration {
   /**
    * Returns the hosts that shared this node's previous boot id, with the present one. If each renamed
    * only itself, the machine would count as two until the last is back, and copies would move.
-   * If this node has in fact moved to another machine, the others correct their own entries.
+   * This node has moved instead if one of them runs elsewhere, or a host is listed on the
+   * present machine. After a wrong guess, the others correct their own entries.
    */
   #rebootedNeighbours(): ShardHost[] {
     const { records: { hosts }, dependencies: { self: { node, machine = "" } } } = this.#log;
     const previous = hosts.find((it) => it.node === node)?.machine ?? "";
     if (previous === machine || !bootId.test(previous) || !bootId.test(machine)) return [];
     const neighbours = hosts.filter((it) => it.node !== node && it.machine === previous);
+    const { channel } = this.#log.dependencies;
+    const hasMoved = hosts.some((it) => it.machine === machine) ||
+      neighbours.some((it) => (channel.machineOf(it.node) ?? machine) !== machine);
+    if (hasMoved) return [];
     return neighbours.slice(0, coordinationLimits.items - 1).map((it) => ({ ...it, machine }));
+  }
+
+  /** True until a host is linked or found to be down. */
+  #mayStillAnswer(node: string): boolean {
+    const { host, dependencies: { channel } } = this.#log;
+    return !channel.isLinked(node) && this.#hosts.stateOf(node, host.now()) === "unknown";
   }
 
   #pauseDuring(change: Promise<void>): void {
