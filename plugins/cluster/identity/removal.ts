@@ -48,6 +48,7 @@ import { type Messenger, messenger } from "../../../core/contracts/messenger.ts"
 import { type Holder, holders } from "../../../core/contracts/holders.ts";
 import { linkDown, linkUp, type Peers, peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
+import { spores } from "../../../core/contracts/spores.ts";
 import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
@@ -115,6 +116,7 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
     peers,
     messenger,
     services: live(services),
+    spores: live(spores),
     keys: live(gossipKeys),
     holders: live(holders),
   },
@@ -134,6 +136,8 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
         kept: path === undefined ? { removed: [], keyEpoch: 0 } : await readRemoved(path, host),
         keys: () => [...needs.keys][0],
         chains: () => new Map([...needs.services].flatMap((it) => [...it.chains()])),
+        lastChain: (id) =>
+          [...needs.spores][0]?.table.tier("latent").get(`node/${id}`)?.spore.signed[2],
       }),
     );
     contribute(healthSources, () => removal.health());
@@ -158,6 +162,8 @@ interface RemovalDependencies {
   readonly keys: () => GossipKeys | undefined;
   /** The DER certificate chains of known nodes, by node id. */
   readonly chains: () => ReadonlyMap<string, readonly Uint8Array[]>;
+  /** The chain of a node's entry among the spores, which outlasts its service record. */
+  readonly lastChain: (id: string) => readonly Uint8Array[] | undefined;
 }
 
 /** Permanently removes nodes and replicates the grow-only removal list. */
@@ -323,7 +329,10 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** The names in the certificate chain of a node's service record. */
   #pathOf(id: string): readonly CertifiedName[] | undefined {
-    return namesOf(this.#dependencies.chains().get(id));
+    const { chains, lastChain, identity: { removals } } = this.#dependencies;
+    // A node that reuses a removed one's id must not count as removed when it is only out of reach.
+    const isReused = removals.count(id) > 0;
+    return namesOf(chains().get(id) ?? (isReused ? lastChain(id) : undefined));
   }
 
   /** A node's current and former keys, as far as this node knows them. */

@@ -7,6 +7,7 @@ import { identity, issuer, nodeRemoval } from "../../../core/contracts/identity.
 import { messenger } from "../../../core/contracts/messenger.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
+import { spores } from "../../../core/contracts/spores.ts";
 import { definePlugin } from "../../../core/kernel/plugin.ts";
 import { clusterPaths, nodePaths } from "../../../plugins/shared/storage/state_files.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
@@ -201,6 +202,10 @@ clusterTest("a new machine may have the name of a removed one, which stays out",
   // It is removed like any other, once it is known by its own word.
   const isNew = () => !nodeA.get(nodeRemoval).plan("b").isRemoved;
   await waitFor("the new machine to be known", isNew);
+  const { table } = nodeA.get(spores);
+  await waitFor("its entry", () => table.tier("latent").has("node/b"));
+  table.drop("latent", "services/b"); // As after five minutes out of reach.
+  assert.ok(isNew());
   await remove(nodeA, "b");
   await waitFor("its link to close", () => node.get(peers).link("a") === undefined);
   await assert.rejects(node.cluster.join([address]), /"b" was removed from the cluster/);
