@@ -4,7 +4,7 @@
  *     deno run -A --v8-flags=--expose-gc bench/presence.ts [--json]
  *
  * Every node watches every room. Simulated nodes have no keys, so bytes exclude signatures and
- * certificates. Memory includes the simulator's trace, which grows for its first 200,000 lines.
+ * certificates. The simulator's trace is filled first, so that it does not count as their memory.
  */
 import { z } from "zod";
 import type { Node } from "../mod.ts";
@@ -18,7 +18,9 @@ const nodeCount = 10;
 const roomCount = 50;
 const changesPerSecond = 200;
 const roundSeconds = 10;
-const rounds = 4;
+const rounds = 6;
+/** With this many lines, the buffers of simulator/trace.ts have their final size. */
+const traceLines = 2 ** 23 + 1;
 const status = z.string();
 
 /** Measures presence with few and with many entries. */
@@ -88,6 +90,8 @@ class Visitors {
 }
 
 async function measure(sim: Simulation, entries: number): Promise<Record<string, Cell>> {
+  for (let line = 0; line < traceLines; line++) sim.note("");
+  const heldBefore = memory().held;
   const start = simulatedNode({
     plugins: { static: { seeds: ["n0:7000", "n1:7000", "n2:7000"] } },
   });
@@ -114,7 +118,7 @@ async function measure(sim: Simulation, entries: number): Promise<Record<string,
       await sim.run(1000 / changesPerSecond);
     }
     sizes.push(nodes[0].get(spores).table.tier("latent").size);
-    held.push(Math.round(memory().held / 1e6));
+    held.push(((memory().held - heldBefore) / 1e6).toFixed(1));
   }
   await settle();
   const changes = rounds * roundSeconds * changesPerSecond;

@@ -9,6 +9,7 @@ import {
   type SharedStores,
   sharedStores,
 } from "../../../core/contracts/shared_stores.ts";
+import { spores } from "../../../core/contracts/spores.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
 import { checkName } from "../../shared/coordination/names.ts";
@@ -24,6 +25,7 @@ const needs = {
   served: live(servedStoreEngines),
   settings: live(settings),
   states: live(memberStates),
+  spores: live(spores),
 };
 
 /** The scope of this plugin, for its parts. */

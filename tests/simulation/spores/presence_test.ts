@@ -4,6 +4,7 @@ import { z } from "zod";
 import type { Node, NodeType } from "../../../mod.ts";
 import { spores } from "../../../plugin.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
+import { restartPlugins } from "../../harness/reload.ts";
 import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, maxVirtualMs: 900_000 };
@@ -125,4 +126,20 @@ scenario("presence refuses what it cannot publish, and blocks no store", once, a
   const store = (name: string) => a.value.store(name, z.string(), { tier: "latent" });
   await store("flags").set("x", "on");
   await assert.rejects(store("mycnet.presence").delete("b/0"), { code: "permission_denied" });
+});
+
+scenario("presence goes on after a reload that replaces the table", once, async (sim) => {
+  const nodes = await trio(sim);
+  const [, b] = nodes;
+  const gone = await room(b).track("gone", "");
+  await sim.run(20_000);
+  const table = heldBy(b);
+  await restartPlugins(b.value);
+  assert.ok(heldBy(b) !== table);
+  gone[Symbol.dispose]();
+  await room(b).track("new", "");
+  for (const ms of [2000, 40_000]) {
+    await sim.run(ms);
+    await assertShown(nodes, "a,b,c,new");
+  }
 });

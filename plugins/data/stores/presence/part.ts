@@ -20,10 +20,17 @@ export function startPresence(scope: StoresScope): NonNullable<SharedStores["pre
   };
 }
 
-function startNodePresence(scope: StoresScope, spores: Spores, self: string): NodePresence {
+function startNodePresence(scope: StoresScope, first: Spores, self: string): NodePresence {
   const { host, own, needs, closing } = scope;
+  let current = first;
+  const spores = (): Spores => current;
   const roster = new Roster();
   const tracker = own(new Tracker(host, spores, self, roster));
+  // A forced reload replaces the table.
+  own(needs.spores.each((next) => {
+    current = next;
+    tracker.republish();
+  }));
   // The links are still open then.
   own(onAbort(closing, () => tracker[Symbol.dispose]()));
   scope.contribute(
@@ -41,7 +48,7 @@ function startNodePresence(scope: StoresScope, spores: Spores, self: string): No
     roster,
     closed: closing,
     async followOthers() {
-      await spores.catchingUp?.();
+      await current.catchingUp?.();
       if (!closing.aborted) {
         others ??= own(new RemotePages({ host, spores, self, roster, stateOf }));
       }

@@ -25,7 +25,7 @@ interface Origin {
 
 interface RemotePagesDependencies {
   readonly host: Host;
-  readonly spores: Spores;
+  readonly spores: () => Spores;
   readonly self: string;
   readonly roster: Roster;
   /** Returns undefined if either node takes no part in membership. */
@@ -37,10 +37,11 @@ export class RemotePages implements Disposable {
   readonly #dependencies: RemotePagesDependencies;
   readonly #origins = new Map<string, Origin>();
   readonly #stop = new DisposableStack();
+  #checked: Spores | undefined;
 
   constructor(dependencies: RemotePagesDependencies) {
     const { host, spores } = this.#dependencies = dependencies;
-    for (const { spore } of spores.table.tier("latent").values()) this.#changed(spore, false);
+    for (const { spore } of spores().table.tier("latent").values()) this.#changed(spore, false);
     this.#stop.use(host.on(sporeChanged, ({ held, gone }) => this.#changed(held.spore, gone)));
     this.#stop.use(host.every(checkMs, () => this.#checkOrigins()));
   }
@@ -63,6 +64,9 @@ export class RemotePages implements Disposable {
   }
 
   #checkOrigins(): void {
+    const spores = this.#dependencies.spores();
+    if (spores.closed.aborted || spores.catchingUp?.() !== undefined) return;
+    if (spores !== this.#checked) this.#forgetMissingPages(spores);
     for (const [node, origin] of this.#origins) {
       const generation = this.#runningGeneration(node);
       if (generation === origin.generation) continue;
@@ -71,8 +75,17 @@ export class RemotePages implements Disposable {
     }
   }
 
+  /** A table that replaces another never reports the end of the pages that it lacks. */
+  #forgetMissingPages(spores: Spores): void {
+    this.#checked = spores;
+    for (const { spore } of this.#origins.values().flatMap((it) => it.pages.values())) {
+      if (!spores.table.tier("latent").has(spore.key)) this.#changed(spore, true);
+    }
+  }
+
   #runningGeneration(node: string): number {
-    const { spores: { table, now }, stateOf } = this.#dependencies;
+    const { spores, stateOf } = this.#dependencies;
+    const { table, now } = spores();
     const state = stateOf(node);
     const isGone = state === undefined
       ? table.ageMs(node, now) > silenceMs

@@ -28,7 +28,7 @@ export class Tracker implements Disposable {
   /** Why some changes are unpublished. They are retried with each heartbeat. */
   failure: unknown;
   readonly #host: Host;
-  readonly #spores: Spores;
+  readonly #spores: () => Spores;
   readonly #self: string;
   readonly #roster: Roster;
   readonly #stop = new DisposableStack();
@@ -39,7 +39,7 @@ export class Tracker implements Disposable {
   #serial: number;
   #flushedMs = -Infinity;
 
-  constructor(host: Host, spores: Spores, self: string, roster: Roster) {
+  constructor(host: Host, spores: () => Spores, self: string, roster: Roster) {
     this.#host = host;
     this.#spores = spores;
     this.#self = self;
@@ -47,9 +47,12 @@ export class Tracker implements Disposable {
     this.#serial = Math.floor(host.random() * 2 ** 48); // Apart from those of earlier runs.
     this.#timer = this.#stop.use(new LazyTimer(host, () => this.#flush()));
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {
-      // A change of policy has dropped the page, or a tombstone of release 5 has replaced it.
-      const page = gone || !spore.bound ? this.#pages.get(spore.subject) : undefined;
-      if (page !== undefined) this.#setRows(page, page.rows);
+      const page = this.#pages.get(spore.subject);
+      if (page === undefined) return;
+      // A change of policy drops a page. A tombstone of release 5 replaces it, and so does a version
+      // that peers have kept while this node's table was without it.
+      const isCurrent = !gone && Buffer.compare(spore.body, encodePage(page.rows)) === 0;
+      if (!isCurrent) this.#setRows(page, page.rows);
     }));
   }
 
@@ -70,6 +73,12 @@ export class Tracker implements Disposable {
       update: (value) => replaceBy(checkedRow({ ...row, value })),
       remove: () => replaceBy(),
     };
+  }
+
+  /** Publishes all pages again. */
+  republish(): void {
+    if (this.#stop.disposed) return;
+    for (const page of this.#pages.values()) this.#setRows(page, page.rows);
   }
 
   /** Ends all entries. */
@@ -117,7 +126,7 @@ export class Tracker implements Disposable {
   }
 
   #publish({ subject, rows }: Page): void {
-    this.#spores.publish({ kind: "store", subject, body: encodePage(rows), bound: true });
+    this.#spores().publish({ kind: "store", subject, body: encodePage(rows), bound: true });
   }
 }
 
