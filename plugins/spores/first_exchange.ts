@@ -14,16 +14,19 @@ export const exchangeEnded: Topic<{ readonly link: PeerLink; readonly isComplete
 /** Follows the first comparisons with full nodes and workers. */
 export class FirstExchange implements Disposable {
   readonly #host: Host;
-  readonly #startMs: number;
   readonly #stop = new DisposableStack();
   readonly #done = Promise.withResolvers<void>();
   /** All of them count, because the fastest peer may be new too. */
   readonly #running = new Set<PeerLink>();
+  #expectsLink = true;
   #waiting: Promise<void> | undefined;
 
   constructor(host: Host) {
     this.#host = host;
-    this.#startMs = host.now();
+    // Two timers, because a program that blocks as it starts leaves the node no time to dial.
+    this.#stop.use(host.after(exchangeMs - linkMs, () => {
+      this.#stop.use(host.after(linkMs, () => this.#expectsLink = false));
+    }));
     this.#stop.use(host.on(linkUp, (link) => {
       if (link.peer.type !== "hyphae") this.#running.add(link);
     }));
@@ -49,7 +52,7 @@ export class FirstExchange implements Disposable {
 
   async #wait(): Promise<void> {
     const atMost = (ms: number) => raceTimeout(this.#host, ms, this.#done.promise, () => {});
-    if (this.#host.now() - this.#startMs < exchangeMs) await atMost(linkMs);
+    if (this.#expectsLink) await atMost(linkMs);
     if (this.#running.size > 0) await atMost(exchangeMs);
     this[Symbol.dispose]();
   }

@@ -2,20 +2,23 @@
  * Persists the unbound latent spores (values and node entries), so that one surviving node has them
  * all.
  *
- * The files are a cache, written shortly after a change and verified when read. A stop folds the log
- * into the snapshot, which is all that release 5 reads.
+ * The files are a cache, written shortly after a change and verified when read. Release 5 reads only
+ * the snapshot, so the log is used only in a cluster that is known to be finalized.
  */
 import type { Spore } from "@mycnet/protocols/spore";
 import { textOf } from "@mycnet/protocols/text";
 import { sporeChanged } from "../../core/contracts/spores.ts";
 import type { Store } from "../../core/contracts/store.ts";
 import type { Host, Timer } from "../../core/kernel/host.ts";
+import type { Upgrade } from "../shared/node/cluster_format.ts";
 import { isFormatTooNew } from "../shared/storage/formats.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
 import { type Change, type Entry, snapshotFile, SporeFiles } from "./spore_files.ts";
 import { type NodeSpores, sporesPerTurn } from "./spores.ts";
 
-/** The delay from a change to its write. */
+/** The first release that reads the log. */
+const logFormat = 6;
+/** The delay from a change to its write. Without the log, one ms per spore is added. */
 const delayMs = 1000;
 const retryMs = 30_000;
 
@@ -28,7 +31,8 @@ export class SporePersistence implements AsyncDisposable {
   readonly #host: Host;
   readonly #spores: NodeSpores;
   readonly #files: SporeFiles;
-  /** The keys of the spores that belong on disk. */
+  readonly #upgrades: Iterable<Upgrade>;
+  /** The keys of the spores that belong on disk, until the stop. */
   readonly #kept = new Set<string>();
   /** The keys that have changed since the last write. */
   readonly #changed = new Set<string>();
@@ -42,10 +46,13 @@ export class SporePersistence implements AsyncDisposable {
   #futureEntries: Entry[] = [];
   #retry: Timer | undefined;
   #isStopped = false;
+  #mayAppend = false;
+  #isCheckingFormat = false;
   /** A newer release wrote the file, or its key is not set, so it is never overwritten. */
   #isReadOnly = false;
 
-  constructor(host: Host, spores: NodeSpores, store: Store) {
+  constructor(host: Host, spores: NodeSpores, store: Store, upgrades: Iterable<Upgrade>) {
+    this.#upgrades = upgrades;
     this.#host = host;
     this.#spores = spores;
     this.#files = new SporeFiles(store, RecordCipher.of(host));
@@ -86,7 +93,17 @@ export class SporePersistence implements AsyncDisposable {
     if (bound || gone) this.#kept.delete(key);
     else this.#kept.add(key);
     this.#changed.add(changed);
-    this.#plan(delayMs);
+    this.#plan(this.#mayAppend ? delayMs : delayMs + this.#kept.size);
+  }
+
+  /** No write waits for this, because it needs a quorum. After a failure, the next write asks again. */
+  #checkFormat(): void {
+    const [upgrade] = this.#upgrades;
+    if (upgrade === undefined || this.#mayAppend || this.#isCheckingFormat) return;
+    this.#isCheckingFormat = true;
+    upgrade.status()
+      .then(({ format }) => this.#mayAppend = format >= logFormat, () => {})
+      .then(() => this.#isCheckingFormat = false);
   }
 
   async #read(): Promise<void> {
@@ -130,9 +147,10 @@ export class SporePersistence implements AsyncDisposable {
       this.#changed.clear();
       if (this.#isReadOnly) return;
       await this.#write(async () => {
-        const isAppended = !this.#isStopped && await this.#files.append(changes);
+        const isAppended = this.#mayAppend && !this.#isStopped && await this.#files.append(changes);
         if (!isAppended) await this.#files.replace(this.#allEntries());
       });
+      if (this.#files.hasLogRoom && !this.#isStopped) this.#checkFormat();
     });
   }
 
@@ -145,9 +163,8 @@ export class SporePersistence implements AsyncDisposable {
 
   /** Values come first, because release 5 has one quota for them and for tombstones. */
   #allEntries(): Entry[] {
-    const entries = [...this.#kept].map((key) => this.#entryOf(key)).filter((it) =>
-      it !== undefined
-    );
+    const keys = this.#spores.table.tier("latent").keys();
+    const entries = keys.map((key) => this.#entryOf(key)).filter((it) => it !== undefined);
     const { values = [], tombstones = [] } = Object.groupBy(
       entries,
       ([spore]) => spore.body.length > 0 ? "values" : "tombstones",

@@ -15,6 +15,7 @@ import {
 import { store } from "../../core/contracts/store.ts";
 import { healthSources, metricsSources } from "../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { duration } from "../../core/kernel/config.ts";
@@ -59,7 +60,13 @@ const plugin: Plugin<Spores> = definePlugin({
     "Stores spores: signed, replicated records of services, nodes and eventually consistent " +
     "values.",
   provides: spores,
-  needs: { identity, policy, stores: live(store), exchanges: live(sporeExchange) },
+  needs: {
+    identity,
+    policy,
+    stores: live(store),
+    exchanges: live(sporeExchange),
+    upgrades: live(upgrade),
+  },
   config: z.strictObject({
     maxRecords: z.int().min(1).max(500_000).default(usual.maxRecords)
       .describe(
@@ -92,7 +99,7 @@ const plugin: Plugin<Spores> = definePlugin({
     let persistence: SporePersistence | undefined;
     own(stores.each((store) => {
       if (disk === undefined) return;
-      persistence = new disk.SporePersistence(host, node, store);
+      persistence = new disk.SporePersistence(host, node, store, scope.needs.upgrades);
       node.loaded = persistence.loaded;
       return persistence;
     }));

@@ -43,6 +43,11 @@ export class SporeFiles {
     this.#cipher = cipher;
   }
 
+  /** True if the snapshot is large enough to have a log, and that is not full. */
+  get hasLogRoom(): boolean {
+    return this.#logRoom > 0;
+  }
+
   /** Returns the entries, whose iterator throws at damaged framing, and whether to rewrite them. */
   async read(): Promise<{ entries: Iterable<Entry>; isCurrent: boolean }> {
     const stored = await this.#store.read(snapshotFile);
@@ -72,7 +77,7 @@ export class SporeFiles {
 
   /** Adds changes to the log. Returns false if a new snapshot is due instead. */
   async append(changes: readonly Change[]): Promise<boolean> {
-    if (this.#logRoom === 0) return false;
+    if (!this.hasLogRoom) return false;
     const record = joinFrames([encode(this.#snapshotHash), ...changes.map(encodeChange)]);
     const frame = joinFrames([this.#cipher.encode(logFile, record)]);
     const room = this.#logRoom - frame.length;

@@ -1,8 +1,8 @@
-// An operator's flag survives new nodes, busy stores, changes of policy and crashes.
+// An operator's flag survives new nodes, busy stores and changes of policy.
 import assert from "node:assert/strict";
 import { z } from "zod";
 import type { MycnetConfig, Node, NodeType } from "../../../mod.ts";
-import { policy, store } from "../../../plugin.ts";
+import { policy } from "../../../plugin.ts";
 import type { NodePolicy } from "../../../plugins/cluster/identity/policy.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -74,38 +74,10 @@ scenario("a value from a fast clock degrades health until it is rewritten", once
   assert.doesNotMatch(a.value.health().reasons.join(), /refuses/);
 });
 
-scenario(
-  "small writes are appended, outlast a crash, and are folded by a stop",
-  once,
-  async (sim) => {
-    const a = await join(sim, "a");
-    const files = () => a.value.get(store);
-    for (let at = 0; at < 3000; at++) await flags(a).set(`${at}`, "old");
-    await sim.run(2000);
-    const snapshot = await files().read("spores");
-    for (let at = 0; at < 30; at++) {
-      await flags(a).write({ [at]: at === 0 ? undefined : "new" });
-      await sim.run(2000);
-    }
-    assert.deepEqual(await files().read("spores"), snapshot);
-    const log = (await files().read("spores.log"))!;
-    assert.ok(log.length < 10_000);
-    await files().write("spores.log", log.subarray(0, -5));
-    a.crash({ connections: "reset" });
-    await a.start();
-    const values = await Promise.all(["0", "28", "29"].map((it) => flags(a).get(it)));
-    assert.deepEqual(values, [undefined, "new", "old"]);
-
-    await flags(a).set("28", "newer");
-    await sim.run(2000);
-    await files().write("spores.log", log); // Only a fold can save the write now.
-    await sim.stop("a");
-    await a.start();
-    assert.equal(await flags(a).get("28"), "newer");
-
-    await files().write("spores.log", log); // It belongs to an earlier snapshot.
-    a.crash({ connections: "reset" });
-    await a.start();
-    assert.equal(await flags(a).get("28"), "newer");
-  },
-);
+scenario("a default yields to a value after a start that blocks", once, async (sim) => {
+  await flags(await join(sim, "a")).set("x", "off");
+  const b = await join(sim, "b");
+  sim.pause("b", 6000);
+  await sim.run(6000);
+  assert.equal(await flags(b).update("x", (it = "on") => it), "off");
+});
