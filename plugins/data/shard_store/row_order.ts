@@ -12,6 +12,9 @@ export interface LiveRow extends Row {
 /** The _records_: rows that are mostly read and replaced by key. Their keys are JSON strings. */
 export const recordRows: RowRange = ['"', "#"];
 
+/** Rows that start with this letter are seldom read by key, so a flush does not cache them. */
+export const archivedRowsMark = "h";
+
 /**
  * If rows start with this letter, their first characters are their _group_. Memtables
  * and Bloom filters know the groups, so a scan within one skips most of them.

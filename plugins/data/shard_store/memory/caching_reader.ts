@@ -2,6 +2,7 @@
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import type { Row } from "@mycnet/protocols/sessions";
 import type { DecryptedRows } from "../database/decrypted_rows.ts";
+import { archivedRowsMark } from "../row_order.ts";
 import type { RowCache } from "./row_cache.ts";
 
 /** Reads a shard's stored rows through the cache. */
@@ -65,7 +66,8 @@ export class CachingReader {
     if (!keeps && this.#owner === undefined && this.#reads.size === 0) return;
     for (const row of rows) {
       if (this.#reads.size > 0) this.#reads.delete(row.key);
-      if (keeps && row.value !== undefined) this.#add(row);
+      const isWanted = keeps && row.key[0] !== archivedRowsMark;
+      if (isWanted && row.value !== undefined) this.#add(row);
       else if (this.#owner !== undefined) this.#cache.delete(this.#owner, row.key);
     }
   }
