@@ -50,6 +50,15 @@ export const extendedTests: readonly string[] = [
   "tests/integration/sessions/tickets_test.ts",
   // the life simulation
   "tests/integration/restarts/replacement_test.ts",
+  // surface_test.ts, and the other upgrade tests
+  "tests/upgrade/examples_test.ts",
+  // the other simulations of their folders, and the life simulation
+  "tests/simulation/poison/stored_work_test.ts",
+  "tests/simulation/queues/faults_test.ts",
+  "tests/simulation/services/learned_test.ts",
+  "tests/simulation/services/three_datacenters_test.ts",
+  // docker_systemd_test.ts
+  "tests/deployment/compose/cluster_test.ts",
   // tests/simulation/gateway/
   "tests/upgrade/authorize_test.ts",
   // s3_store_test.ts
