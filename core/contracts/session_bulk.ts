@@ -44,7 +44,7 @@ export interface SessionBulkOptions extends SessionQueryOptions {
 export interface SessionBulk<State = unknown, Indexes extends SessionIndexes = SessionIndexes> {
   /**
    * Changes each selected session once. If a call has changed one meanwhile, `update` runs again.
-   * @param update modifies `state` in place, or assigns `session.state`. Its result is ignored.
+   * @param update modifies `state` in place, or assigns `session.state`.
    */
   updateMany(
     selection: SessionSelection<State, Indexes>,

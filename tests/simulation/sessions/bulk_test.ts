@@ -4,7 +4,7 @@ import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
-import { ProgramCluster } from "./program.ts";
+import { ProgramCluster, sleep } from "./program.ts";
 
 const parts = {
   version: 1,
@@ -111,4 +111,16 @@ scenario("the schema, unique fields and migrate refuse single sessions", once, a
   );
   await migrated.deleteMany({ prefix: "d" });
   assert.deepEqual(await valuesOf(migrated), [-5]);
+});
+
+scenario("a misspelled field, a returned copy and a busy key are reported", once, async (sim) => {
+  const handlers = { create: assert.fail, move: () => sleep(100_000), add() {} };
+  const node = (await ProgramCluster.start(sim, "a", (it) => it.host(user, handlers))).node("a");
+  const users = node.sessions(user);
+  await users.importMany([...many(49), { key: "old", state: { team: "red", n: 0, retired: 1 } }]);
+  await assert.rejects(users.updateMany(red, (it) => it.taem = "blue"), /50 failed.*"taem"/);
+  await assert.rejects(users.updateMany(red, (it) => ({ ...it, n: 1 })), /50 failed.*in place/);
+  node.session(user, "acme/0").move("", { timeout: "200s" }).catch(() => {});
+  await sim.run(100);
+  await assert.rejects(users.updateMany(red, (it) => it.n++), /changed 49 .*held by a handler/);
 });

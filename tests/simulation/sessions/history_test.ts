@@ -275,3 +275,12 @@ scenario("a dropped history frees its space, and does not come back", once, asyn
   await cluster.node("a").session(note, "k").set(2);
   assert.deepEqual(await trailOf(cluster.node("a"), "k"), ["call 1>2"]);
 });
+
+scenario("undo leaves a hot key alone that it reports as skipped", once, async (sim) => {
+  const node = await alone(sim);
+  for (let n = 1; n <= 20; n++) {
+    await node.session(note, "k").set(n, request(n % 19 === 1 ? "bad" : "ok"));
+  }
+  assert.deepEqual((await node.sessions(note).undo("bad")).skippedKeys, ["k"]);
+  assert.deepEqual(await valuesOf(node), { k: 20 });
+});

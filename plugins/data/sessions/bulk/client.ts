@@ -1,6 +1,4 @@
 /** A program's bulk operations: `updateMany`, `deleteMany` and `importMany`. */
-import { sameBytes } from "@mycnet/protocols/bytes";
-import { encodeShared } from "@mycnet/protocols/codec";
 import { textOf } from "@mycnet/protocols/text";
 import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
 import type {
@@ -14,7 +12,6 @@ import { parseDuration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { type BulkOperation, BulkTally } from "../../../shared/shards/bulk_requests.ts";
 import { keyPart } from "../collection.ts";
@@ -27,6 +24,7 @@ import { entriesFor } from "../indexes/conditions.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 import { type BulkChange, changePage } from "./changes.ts";
 import { pagesToDelete, selectedPages, type Selection } from "./selection.ts";
+import { encodeState, planUpdate } from "./update.ts";
 import { BulkWriter, type PlannedWrite } from "./writer.ts";
 
 /** An import holds at most about so much in memory. */
@@ -64,13 +62,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
         throw invalidOption("updateMany", "the second argument must be a function");
       }
       const selection = selectionOf("updateMany", definition, given);
-      const plan: BulkChange["plan"] = async (key, state) => {
-        const before = encodeState(state);
-        const session = { key, state };
-        await update(state, session);
-        const after = encodeState(session.state);
-        return sameBytes(before, after) ? undefined : { key, stateVersion, state: after };
-      };
+      const plan: BulkChange["plan"] = (key, state) => planUpdate(definition, update, key, state);
       return runOperation(
         dependencies,
         definition,
@@ -104,10 +96,6 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       });
     },
   };
-}
-
-function encodeState(state: unknown): Uint8Array {
-  return copyOf(encodeShared(state, "state"));
 }
 
 function selectionOf(

@@ -7,7 +7,7 @@ import type {
   WriteOutcome,
 } from "../../../shared/shards/bulk_requests.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
-import { acceptState, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
+import { acceptState, busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
 import { isSameState } from "../history/shard_history.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
@@ -40,10 +40,11 @@ async function apply(
   const { id, name, client, sequence: acknowledged } = batch;
   const { key, state, stateVersion = type.stateVersion, timers, expected } = batch.writes[at];
   const sequence = acknowledged + at;
-  using _lock = await lockKey(primary, key);
+  using lock = await lockKey(primary, key).catch(() => undefined);
   await term.prefetch(key);
   checkServing(primary);
   if (term.resultOf(client, sequence) !== undefined) return "changed";
+  if (lock === undefined) return { reason: busy("the session").message };
   const record = term.recordOf(key);
   if (expected && !isSameState(expected, record)) return "conflict";
   try {

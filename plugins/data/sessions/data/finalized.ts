@@ -14,7 +14,12 @@ export function finalizedOpener(
     const shards = await open(type, options);
     const routes = log.routes(type);
     // The routes of a type that is new to this node know the format once a shard has answered.
-    if (routes.shards === undefined) await shards.ask(0, "hasEngine", null);
+    if (routes.shards === undefined) {
+      await shards.ask(0, "hasEngine", null).catch((error) => {
+        // Release 5 knows no operator's rights, but the missing upgrade is the better reason.
+        if (routes.shards === undefined) throw error;
+      });
+    }
     if ((routes.format ?? historyFormat) >= historyFormat) return shards;
     throw notFinalized(historyFormat, `${feature} of "${type}"`);
   };

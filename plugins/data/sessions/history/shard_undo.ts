@@ -21,7 +21,9 @@ import { isSameState } from "./shard_history.ts";
 const page = { changes: 2048, bytes: 1024 * 1024, sessions: 128 };
 const concurrentSessions = 32;
 /** How many changes of a session are searched for an earlier change of the same request. */
-const earlierChanges = 16;
+const earlierChanges = 4096;
+/** The same for a bulk operation, which changes a key twice only if an import repeats it. */
+const earlierBulkChanges = 16;
 /** A session with more later changes counts as changed, even if they were all undone. */
 const laterChanges = 256;
 
@@ -99,7 +101,9 @@ function findChanges(
     const change = viewChange(row);
     last = change.position;
     if (!isTarget(change)) continue;
-    if (!changesBelow(primary, change.key, last).take(earlierChanges).some(isTarget)) {
+    const isBulk = change.cause.kind === "operator" || change.cause.kind === "undo";
+    const searched = isBulk ? earlierBulkChanges : earlierChanges;
+    if (!changesBelow(primary, change.key, last).take(searched).some(isTarget)) {
       found.push(row);
     }
     if (found.length >= page.sessions) break;

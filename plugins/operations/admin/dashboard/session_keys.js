@@ -39,18 +39,16 @@ function historyTable(type, key) {
   const shown = (value) => value === undefined ? "none" : brief(value);
   return loaded(page, ({ entries }) =>
     table(entries, {
-      Changed: (it) => it.time,
-      Cause: ({ cause: { kind, name, by, id } }) =>
-        h(
-          "span.wrap",
-          [kind, name, by && `by ${by}`, id && `(id ${id})`].filter(Boolean).join(" "),
-        ),
-      Fields: (it) =>
-        it.erases
-          ? "The earlier history was erased."
-          : it.fields.map(({ path, before, after }) =>
+      // One column, since the card is narrow.
+      History: ({ time, position, cause: { kind, name, by, id }, erases, fields }) =>
+        h("div", [
+          h("div.wrap", h("b", [time, kind, name, by && `by ${by}`].filter(Boolean).join(" "))),
+          h("div.wrap", [`position ${position}`, id && `id ${id}`].filter(Boolean).join(", ")),
+          ...fields.map(({ path, before, after }) =>
             h("div.wrap", [`${path || "state"}: `, shown(before), " → ", shown(after)])
           ),
+          erases && "The earlier history was erased.",
+        ]),
     }, "No change is recorded."));
 }
 

@@ -1,0 +1,53 @@
+/** Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check. */
+import { sameBytes } from "@mycnet/protocols/bytes";
+import { decode, encodeShared } from "@mycnet/protocols/codec";
+import type { AnySchema } from "../../../../core/contracts/services.ts";
+import type { SessionBulk } from "../../../../core/contracts/session_bulk.ts";
+import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
+import { isPlain } from "../../../../core/kernel/config.ts";
+import { parseValue } from "../../../../core/kit/parsing.ts";
+import { copyOf } from "../../../../core/kit/slab.ts";
+import { hasStrippedFields, strippedFields } from "../host/state/unknown_fields.ts";
+import type { PlannedWrite } from "./writer.ts";
+
+/** Returns the bytes of a state. */
+export function encodeState(state: unknown): Uint8Array {
+  return copyOf(encodeShared(state, "state"));
+}
+
+/** Returns the write for a session, or undefined if `update` leaves it as it is. */
+export async function planUpdate(
+  definition: SessionDefinition,
+  update: Parameters<SessionBulk["updateMany"]>[1],
+  key: string,
+  state: unknown,
+): Promise<PlannedWrite | undefined> {
+  const { state: schema, stateVersion = 1 } = definition.session;
+  const before = encodeState(state);
+  const session = { key, state };
+  const result = await update(state, session);
+  const after = encodeState(session.state);
+  if (sameBytes(before, after)) {
+    if (!isCopyOf(session.state, result)) return undefined;
+    return { key, reason: "update returned a copy; change the state in place instead" };
+  }
+  const unknown = await unknownFields(schema, session.state);
+  // Fields of another version stay. Of an invalid state, nobody can tell which those are.
+  const stored = unknown?.length ? await unknownFields(schema, decode(before)) : undefined;
+  const added = stored && unknown?.find((it) => !stored.includes(it));
+  if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
+  return { key, stateVersion, state: after };
+}
+
+function isCopyOf(state: unknown, result: unknown): boolean {
+  if (result === state || !isPlain(state) || !isPlain(result)) return false;
+  return Object.keys(state).every((it) => it in result);
+}
+
+/** Returns the names that a schema strips, or undefined if the state does not match it. */
+async function unknownFields(schema: AnySchema, state: unknown): Promise<string[] | undefined> {
+  const parsed = await parseValue(schema, state);
+  if (parsed.issues !== undefined) return undefined;
+  if (!hasStrippedFields(state, parsed.value)) return [];
+  return strippedFields(state, parsed.value).map((it) => it.name);
+}
