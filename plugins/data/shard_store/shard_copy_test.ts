@@ -437,24 +437,24 @@ Deno.test("a row that is in use stays in memory through a flush and a full cache
     put(copy, key, new Uint8Array(200));
     await copy.flushed;
   }
-  put(copy, "hot", encode(1));
-  await copy.prefetch("hot");
+  put(copy, "used", encode(1));
+  await copy.prefetch("used");
   await copy.checkpoint(0);
-  assert.equal(copy.prefetch("hot"), undefined);
+  assert.equal(copy.prefetch("used"), undefined);
   for (const key of keys) {
     await copy.prefetch(key);
-    assert.equal(copy.prefetch("hot"), undefined);
+    assert.equal(copy.prefetch("used"), undefined);
   }
   assert.ok(copy.prefetch(keys[0]), "the cache was never full");
 
   // A write during the flush is newer than the flushed row.
-  put(copy, "hot", encode(2));
+  put(copy, "used", encode(2));
   const flushing = copy.checkpoint(0);
   await Promise.resolve();
-  put(copy, "hot", encode(3));
+  put(copy, "used", encode(3));
   await flushing;
   await copy.checkpoint(0);
-  assert.deepEqual(copy.get("hot"), encode(3));
+  assert.deepEqual(copy.get("used"), encode(3));
 });
 
 Deno.test("a background read outlasts a flush of other rows", async () => {

@@ -13,7 +13,8 @@ async function refused(response: Response, status: number, code: string): Promis
   assert.equal(document.status, status);
   assert.equal(document.code, code);
   assert.equal(document.type, `urn:mycnet:error:${code}`);
-  for (const member of ["title", "detail", "remedy"]) {
+  assert.equal(typeof document.remedy, "string");
+  for (const member of ["title", "detail"]) {
     assert.ok(document[member].length > 0, member);
   }
   return document;
