@@ -257,6 +257,7 @@ clusterTest(
       table.range(1).filter(({ spore }) => spore.kind === "store" && spore.origin === id).length;
     for (let at = 0; at < 100; at++) await flagsOf(b).set(`${at}`, "junk");
     await waitFor("b's spores at a", () => by("b"), (count) => count === 100);
+    await a.get(spores).catchingUp(); // A watch starts only after that.
     const counts = (async () => {
       for await (const _ of flagsOf(a).watchAll()) if (by("a") > 0) return by("a");
     })();
