@@ -79,7 +79,7 @@ export interface PageChannel extends Disposable {
 /** The receiving end of a memory's replication. */
 export interface PageTarget {
   /**
-   * The target memory. Each checkpoint is written whole, within one event loop turn. Read it anew
+   * The target memory. Each checkpoint is written whole, within one event loop turn. Read it again
    * for each one: a region that grows detaches its buffer.
    */
   readonly bytes: Uint8Array;

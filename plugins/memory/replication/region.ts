@@ -55,6 +55,7 @@ export class OpenRegion implements Region {
     const length = primary.record.bytes;
     const size = Math.ceil(length / wasmPageBytes);
     const { buffer } = new WebAssembly.Memory({ initial: size, maximum: size, shared: true });
+    // TypeScript gives every memory's buffer the type ArrayBuffer, also a shared one.
     const bytes = new Uint8Array(buffer as unknown as SharedArrayBuffer, 0, length);
     await copyInTurns(host, image.bytes.subarray(0, length), bytes, primary.signal);
     primary.signal.throwIfAborted();

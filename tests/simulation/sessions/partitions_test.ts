@@ -163,7 +163,7 @@ scenario("a partitioned type waits for the upgrade to be finalized", once, async
 });
 
 for (const partitioned of [true, false]) {
-  scenario(`a restore places all data anew for partitioned: ${partitioned}`, once, async (sim) => {
+  scenario(`a restore places all data again for partitioned: ${partitioned}`, once, async (sim) => {
     const typeOf = (partitioned) => item({ byOwner, byEmail }, { partitioned });
     const keys = ["a", "a/1", "a/2", "a/3", "b/1", "b/2/x"];
     const items = await Items.start(sim, "a", typeOf(!partitioned));

@@ -189,7 +189,8 @@ export class NodeMaintenance implements Maintenance {
   async answer(exchange: IncomingExchange, body: Uint8Array): Promise<void> {
     try {
       this.#allow(exchange.link.peer);
-      const [asked, by] = [readRequest(body), exchange.link.peer.id];
+      const asked = readRequest(body);
+      const by = exchange.link.peer.id;
       const report = asked.do === "leave"
         ? await this.#leave(asked.force, by)
         : this.#execute(asked, by);
