@@ -160,7 +160,7 @@ export class LogHost implements HostedLog, LogContext {
   get hostsWithoutLog(): string[] {
     const { monitor } = this.dependencies;
     const nodes = this.records.hosts.map((it) => it.node);
-    return nodes.filter((it) => monitor.answersWithout(it, this.definition.name));
+    return nodes.filter((it) => monitor.answersWithout(it, this.definition.name)).sort();
   }
 
   /** True until this node has the copies that it should have, and its shards have theirs. */
