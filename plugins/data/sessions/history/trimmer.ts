@@ -2,16 +2,9 @@
 import { textOf } from "@mycnet/protocols/text";
 import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
-import {
-  changeRow,
-  deletionOf,
-  deletionsOf,
-  erasedKeyOf,
-  erasureRows,
-  keyRows,
-  positionOf,
-  viewChange,
-} from "./rows.ts";
+import { ChangeAges } from "./ages.ts";
+import { Eraser } from "./eraser.ts";
+import { changeRow, deletionsOf, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 const stepChanges = 512;
@@ -22,11 +15,15 @@ const pauseMs = 30_000;
 /** The trimmer of one term. Each step waits for its commit, so it never floods the log. */
 export class Trimmer {
   readonly #history: ShardHistory;
+  readonly #ages: ChangeAges;
+  readonly #eraser: Eraser;
   readonly #timer: LazyTimer;
   #isRunning = false;
 
   constructor(history: ShardHistory) {
     this.#history = history;
+    this.#ages = new ChangeAges(history);
+    this.#eraser = new Eraser(history);
     this.#timer = new LazyTimer(history.type.host, () => void inCleanContext(() => this.#run()));
     history.term.primary.signal.addEventListener("abort", () => this.#timer[Symbol.dispose]());
   }
@@ -47,7 +44,7 @@ export class Trimmer {
     if (this.#isRunning) return;
     this.#isRunning = true;
     try {
-      while (term.isOpen && !term.needsRepair && (this.#eraseSome() || this.#expireSome())) {
+      while (term.isOpen && !term.needsRepair && this.#trimSome()) {
         await term.answer(null);
         await term.copy.untilRoom();
         await term.copy.prefetchRange(changeRow(history.settings.expired), stepChanges);
@@ -63,33 +60,20 @@ export class Trimmer {
     if (history.isKept || history.committed > history.settings.expired) this.#runIn(pauseMs);
   }
 
-  /** Returns false if no erasure is left. */
-  #eraseSome(): boolean {
-    const { type, term } = this.#history;
-    const rows = term.copy.scan(erasureRows).flatMap(function* (erasure) {
-      const key = erasedKeyOf(erasure);
-      for (const row of term.copy.scan(keyRows(key, 0, positionOf(erasure)))) {
-        yield deletionsOf(key, positionOf(row));
-      }
-      yield [deletionOf(erasure.key)];
-    }).take(stepChanges).toArray().flat();
-    if (rows.length > 0) term.append({ time: type.host.wallTime(), rows });
-    return rows.length > 0;
+  /** Returns false if nothing is left to delete. */
+  #trimSome(): boolean {
+    this.#ages.markNewChanges();
+    const hasTrimmed = this.#eraser.eraseSome() || this.#expireSome();
+    this.#ages.storeIfDue();
+    return hasTrimmed;
   }
 
   /** Returns false if no change has expired. */
   #expireSome(): boolean {
     const history = this.#history;
-    const { retentionMs, expired, seen } = history.settings;
-    const now = history.type.host.wallTime();
-    const keptFrom = history.isKept ? now - retentionMs : Infinity;
+    const { expired } = history.settings;
     const changes = history.changesAfter(expired, stepChanges, stepBytes).map(viewChange);
-    const timeOf = ({ time, position }: (typeof changes)[number]): number =>
-      time > now && seen !== undefined && position <= seen.position ? seen.time : time;
-    const kept = changes.find((it) => timeOf(it) >= keptFrom);
-    if (kept !== undefined && timeOf(kept) > now + retentionMs) {
-      history.update({ seen: { position: history.committed, time: now } });
-    }
+    const kept = changes.find((it) => !this.#ages.hasExpired(it));
     const old = changes.filter((it) => kept === undefined || it.position < kept.position);
     if (old.length === 0) return false;
     history.update(

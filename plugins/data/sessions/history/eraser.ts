@@ -1,0 +1,91 @@
+/** Removes what is left of sessions whose history was erased. */
+import { decodeViews, encode } from "@mycnet/protocols/codec";
+import { recordRow, type Row } from "@mycnet/protocols/sessions";
+import { CallError } from "../../../../core/kit/failure.ts";
+import { idempotencyMs, type KeyedResult } from "../host/calls/calls.ts";
+import { encodeError } from "../host/calls/stored_outcomes.ts";
+import {
+  deletionOf,
+  deletionsOf,
+  erasedKeyOf,
+  erasureRows,
+  keyRows,
+  positionOf,
+  viewChange,
+} from "./rows.ts";
+import type { ShardHistory } from "./shard_history.ts";
+
+const stepRows = 512;
+const stepBytes = 1024 * 1024;
+
+/** The last idempotency key that an erasure has handled, as the keys of both rows. */
+interface Cursor {
+  readonly erasure: string;
+  readonly result: string;
+}
+
+/** The work for one row. */
+interface Removal {
+  readonly writes: readonly Row[];
+  readonly readBytes?: number;
+  readonly cursor?: Cursor;
+}
+
+/** The eraser of one term. Each step must be committed before the next. */
+export class Eraser {
+  readonly #history: ShardHistory;
+  #cursor: Cursor | undefined;
+
+  constructor(history: ShardHistory) {
+    this.#history = history;
+  }
+
+  /** Returns false if no erasure is left. @throws as `Term.append`. */
+  eraseSome(): boolean {
+    const { type, term } = this.#history;
+    const removals: Removal[] = [];
+    let bytes = 0;
+    for (const removal of this.#removals()) {
+      removals.push(removal);
+      bytes += removal.readBytes ?? 0;
+      if (removals.length >= stepRows || bytes >= stepBytes) break;
+    }
+    const rows = removals.flatMap((it) => it.writes);
+    if (rows.length > 0) term.append({ time: type.host.wallTime(), rows });
+    this.#cursor = removals.at(-1)?.cursor;
+    return removals.length > 0;
+  }
+
+  *#removals(): Generator<Removal> {
+    const { copy } = this.#history.term;
+    for (const erasure of copy.scan(erasureRows)) {
+      const key = erasedKeyOf(erasure);
+      for (const row of copy.scan(keyRows(key, 0, positionOf(erasure)))) {
+        yield { writes: deletionsOf(key, positionOf(row)) };
+      }
+      yield* this.#resultRemovals(key, erasure);
+      yield { writes: [deletionOf(erasure.key)] };
+    }
+  }
+
+  /** The idempotency keys stay, or a repeated call would bring the erased data back. */
+  *#resultRemovals(key: string, erasure: Row): Generator<Removal> {
+    const { type, term } = this.#history;
+    const change = this.#history.changeAt(positionOf(erasure));
+    const erasedAt = change === undefined ? Infinity : viewChange(change).time;
+    const prefix = `i${recordRow(key)}`;
+    const after = this.#cursor?.erasure === erasure.key ? this.#cursor.result : prefix;
+    for (const row of term.copy.scan([after, `${prefix}#`])) {
+      const latest = term.peek(row.key);
+      if (latest === undefined) continue;
+      const [fingerprint, , due, ...rest] = decodeViews(latest) as KeyedResult;
+      const writes: Row[] = [];
+      if (due < erasedAt + idempotencyMs) {
+        const gone = new CallError("answer_gone", "this call has run, and its result was erased");
+        const result: KeyedResult = [fingerprint, encodeError(type.name, gone)!, due, ...rest];
+        writes.push({ key: row.key, value: encode(result), due });
+      }
+      yield { writes, readBytes: latest.length, cursor: { erasure: erasure.key, result: row.key } };
+    }
+  }
+}
