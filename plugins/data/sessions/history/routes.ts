@@ -87,7 +87,7 @@ export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClie
     }),
     typedRoute("GET", `${path}/:type/history`, {
       summary: "Shows how long a type keeps its changes, and how far its consumers have come.",
-      handler: async (input) => statusOf(await shardsFor(input)),
+      handler: async (input) => statusOf(await shardsFor(input), input.visitor.administers),
     }),
     typedRoute("DELETE", `${path}/:type/history`, {
       summary: "Deletes a history that no running host declares, with its consumers.",

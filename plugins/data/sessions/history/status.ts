@@ -21,12 +21,17 @@ export function mergeConsumers(all: readonly ConsumerStatus[]): ConsumerStatus[]
   }));
 }
 
-/** Asks all shards of a type. */
-export async function statusOf(shards: TypeShards): Promise<HistoryStatus> {
+/** Asks all shards of a type. @param showsErrors is for those who may read states, which errors quote. */
+export async function statusOf(shards: TypeShards, showsErrors = false): Promise<HistoryStatus> {
   const all = await shards.askAll("historyStatus", null);
+  const consumers = mergeConsumers(all.flatMap((it) => it.consumers));
+  const hint =
+    `is failing; \`mycnet sessions consumers ${shards.type}\` shows why, with the operate scope`;
   return {
     retentionMs: Math.max(...all.map((it) => it.retentionMs)),
-    consumers: mergeConsumers(all.flatMap((it) => it.consumers)),
+    consumers: consumers.map((it) =>
+      showsErrors || it.failure === undefined ? it : { ...it, failure: hint }
+    ),
   };
 }
 
