@@ -33,6 +33,8 @@ export interface UndoReport {
   readonly id: string;
   /** The number of sessions that have their earlier state again. */
   readonly undone: number;
+  /** The number of sessions that needed no change, for example after an earlier undo. */
+  readonly unchanged: number;
   /** The number of sessions that have changed since, and were left alone. */
   readonly skipped: number;
   /** The keys of those sessions. */
@@ -41,6 +43,8 @@ export interface UndoReport {
   readonly failed: number;
   /** The keys of those sessions, with the reasons. */
   readonly failures: readonly { readonly key: string; readonly reason: string }[];
+  /** True if the operation is so old that some of its changes may have expired. Those stay. */
+  readonly mayBeIncomplete: boolean;
 }
 
 /** Options of {@linkcode SessionHistory.undo}. */
@@ -101,6 +105,12 @@ export interface FollowContext {
   readonly signal: AbortSignal;
   /** Starts again with a new listing, for a consumer that has lost its copy. */
   restart(): void;
+  /**
+   * Returns what a copy must hold of this listing: the number of handled changes of each shard that
+   * has answered, and whether `onListed` has returned.
+   * @internal
+   */
+  handled(): { readonly counts: readonly number[]; readonly isListed: boolean };
 }
 
 /** Handles a batch of changes. If it throws, it gets them again. */
@@ -113,6 +123,11 @@ export type ChangeHandler<State> = (
 export interface FollowOptions {
   /** Called when a listing has delivered every session. Remove what came from earlier listings. */
   readonly onListed?: ((context: FollowContext) => unknown) | undefined;
+  /**
+   * Called instead of `onListed` on a node that takes over after the listing.
+   * @internal
+   */
+  readonly onResumed?: ((context: FollowContext) => unknown) | undefined;
   /** How long a batch or `onListed` may take before it is retried with a new epoch. Default: `"30m"`. */
   readonly timeout?: SessionQueryOptions["timeout"];
 }

@@ -24,7 +24,9 @@ export async function* readLines(
   function* finish(): Generator<TextLine> {
     const line = Buffer.concat(pieces);
     const text = line.toString().trim(); // That removes a byte order mark too.
-    if (bytes > maxBytes) yield { number, problem: `it is longer than ${maxBytes} bytes` };
+    if (text.includes("\r")) {
+      yield { number, problem: "it has a CR without an LF; save the file with LF or CRLF endings" };
+    } else if (bytes > maxBytes) yield { number, problem: `it is longer than ${maxBytes} bytes` };
     else if (!isUtf8(line)) {
       yield { number, problem: "it is not valid text; save the file as UTF-8" };
     } else if (text !== "") yield { number, text };

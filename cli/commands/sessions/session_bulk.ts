@@ -4,7 +4,8 @@ import { textOf } from "@mycnet/protocols/text";
 import type { SessionBulkReport } from "../../../core/contracts/session_bulk.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { readLines, type TextLine } from "../../../core/kit/text_lines.ts";
-import { BulkTally } from "../../../plugins/shared/shards/bulk_requests.ts";
+import { BulkTally, type WriteOutcome } from "../../../plugins/shared/shards/bulk_requests.ts";
+import { DryImport } from "../../../plugins/shared/shards/dry_import.ts";
 import { eachPage } from "../../../plugins/shared/shards/paging.ts";
 import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
@@ -22,11 +23,15 @@ export const bulkOptions = {
 } as const;
 
 type Context = CommandContext<typeof bulkOptions>;
+type Outcome = Exclude<WriteOutcome, "conflict">;
 
 const maxLineBytes = 12 * 1024 * 1024;
 /** A request has at most so many lines, and ends with the one that passes this length. */
 const batchLines = 4096;
 const batchLength = 1024 * 1024;
+/** An ISO date in JSON that is neither marked as one nor a timer's. */
+const plainDate = /(?<!"(?:\$date|dueAt)": ?)"\d{4}-\d\d-\d\d/;
+const dateHint = 'write a date as {"$date": "2026-01-31T09:30:00Z"}';
 
 /** The subcommands, by name. */
 export const bulkCommands = {
@@ -69,17 +74,31 @@ async function importSessions(context: Context, type: string, file: string): Pro
   const query = { id: startOperation(context), dryRun, overwrite };
   const steps = new Steps(context);
   const tally = new BulkTally();
+  const dryImport = dryRun ? new DryImport(overwrite) : undefined;
   for await (const batch of batchesOf(readLines(chunksOf(context, file), maxLineBytes))) {
     const body = { lines: batch.map((it) => "text" in it ? it.text : "") };
     const { outcomes } = await steps.run(() =>
       ask(context, "POST /api/v1/sessions/:type/import", { params: { type }, query, body })
     );
     for (const [at, line] of batch.entries()) {
-      tally.add(`line ${line.number}`, "problem" in line ? { reason: line.problem } : outcomes[at]);
+      tally.add(`line ${line.number}`, outcomeOfLine(line, outcomes[at], dryImport));
     }
     steps.showProgress(countOf(batch.at(-1)!.number, "lines"));
   }
   finish(context, dryRun ? "to import" : "imported", tally.report(query.id));
+}
+
+/** Adds what only the file shows to a shard's outcome. */
+export function outcomeOfLine(line: TextLine, outcome: Outcome, dryImport?: DryImport): Outcome {
+  if ("problem" in line) return { reason: line.problem };
+  if (typeof outcome !== "string") {
+    // Schemas of different libraries have only their messages in common.
+    const needsHint = /\bdate\b/i.test(outcome.reason) && plainDate.test(line.text);
+    return needsHint ? { reason: `${outcome.reason}; ${dateHint}` } : outcome;
+  }
+  if (dryImport === undefined) return outcome;
+  const { key, state } = JSON.parse(line.text);
+  return dryImport.add(key, JSON.stringify(state), outcome);
 }
 
 async function* chunksOf({ io }: Context, file: string): AsyncGenerator<Uint8Array> {

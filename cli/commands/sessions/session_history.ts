@@ -94,8 +94,9 @@ function brief(value: unknown): string {
 async function undo(context: Context, type: string, id: string): Promise<void> {
   const { out, options } = context;
   const dryRun = options["dry-run"] || !options.yes;
-  const summaryOf = ({ undone, skipped, failed }: UndoReport): string =>
-    `${undone} ${dryRun ? "to undo" : "undone"}, ${skipped} changed since, ${failed} failed`;
+  const summaryOf = ({ undone, unchanged, skipped, failed }: UndoReport): string =>
+    `${undone} ${dryRun ? "to undo" : "undone"}, ${unchanged} unchanged, ` +
+    `${skipped} changed since, ${failed} failed`;
   const steps = new Steps(context);
   const step = (after: string): Promise<UndoStep> =>
     steps.run(() =>
@@ -115,6 +116,9 @@ async function undo(context: Context, type: string, id: string): Promise<void> {
     out.line(
       dryRun ? `Dry run: ${summaryOf(report)}.` : `Done: ${summaryOf(report)} (id ${report.id}).`,
     );
+    if (report.mayBeIncomplete) {
+      out.line("Earlier changes with this id may have expired. Those cannot be undone.");
+    }
   }
   if (!options.yes && !options["dry-run"]) {
     throw new MycnetError("usage", "confirmation required; nothing was changed", {

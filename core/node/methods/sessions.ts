@@ -104,6 +104,7 @@ export function followSessions<State>(
   checkArgument(typeof handler === "function", "follow", "the handler must be a function");
   validateStrictly<FollowOptions>("node.follow", options, {
     onListed: option.function,
+    onResumed: option.function,
     timeout: option.duration,
   });
   requirePlugin(context, "node.follow", sessions, "sessions");

@@ -44,6 +44,8 @@ export interface ConsumerClaim {
 export interface ConsumerProgress {
   readonly listing: string;
   readonly cursor: FeedCursor;
+  /** The number of this shard's sessions and changes that it has handled in this listing. */
+  readonly handled: number;
   /** True once it has been told that the listing is complete. */
   readonly isListed: boolean;
   /** Why it fails at the moment. */
@@ -77,7 +79,12 @@ export interface HistoryStatus {
 }
 
 /** The outcome of a part of an undo. */
-export type UndoCounts = Omit<UndoReport, "id">;
+export type UndoCounts = Omit<UndoReport, "id" | "mayBeIncomplete"> & {
+  /** The lowest position of the changes that it has found. */
+  readonly firstPosition: number;
+  /** An operation with a change below this position may have had others that have expired. */
+  readonly completeFrom: number;
+};
 
 /** The requests, by name. For those of a consumer, null means that it must start again. */
 export interface HistoryRequests {
@@ -88,10 +95,10 @@ export interface HistoryRequests {
   history(
     input: { key: string; below: number; limit: number },
   ): { changes: HistoryRow[]; next?: number | undefined };
-  /** Returns the next keys of deleted sessions whose states the history still has. */
+  /** Returns the next deleted sessions that the history still has, each with its last state. */
   deletedKeys(
     input: { prefix: string; after: string },
-  ): { keys: string[]; next?: string | undefined };
+  ): { sessions: (VersionedState & { key: string })[]; next?: string | undefined };
   /** Undoes the changes with the id `target` among the next ones. */
   undo(
     input: { id: string; target: string; after: number; dryRun: boolean },

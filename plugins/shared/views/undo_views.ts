@@ -9,14 +9,18 @@ const maxNamed = 1000;
 /** The counts of an undo that has not begun. */
 export const noUndoCounts: UndoCounts = {
   undone: 0,
+  unchanged: 0,
   skipped: 0,
   skippedKeys: [],
   failed: 0,
   failures: [],
+  firstPosition: Number.MAX_SAFE_INTEGER,
+  completeFrom: 0,
 };
 
 /** What a few seconds of an undo have done. */
-export interface UndoStep extends UndoReport {
+export interface UndoStep extends UndoCounts {
+  readonly id: string;
   /** Where the next step starts. Undefined at the end. */
   readonly next: string | undefined;
 }
@@ -25,11 +29,18 @@ export interface UndoStep extends UndoReport {
 export function addUndoCounts(a: UndoCounts, b: UndoCounts): UndoCounts {
   return {
     undone: a.undone + b.undone,
+    unchanged: a.unchanged + b.unchanged,
     skipped: a.skipped + b.skipped,
     skippedKeys: [...a.skippedKeys, ...b.skippedKeys].slice(0, maxNamed),
     failed: a.failed + b.failed,
     failures: [...a.failures, ...b.failures].slice(0, maxNamed),
+    firstPosition: Math.min(a.firstPosition, b.firstPosition),
+    completeFrom: Math.max(a.completeFrom, b.completeFrom),
   };
+}
+
+function reportOf(id: string, { firstPosition, completeFrom, ...counts }: UndoCounts): UndoReport {
+  return { id, ...counts, mayBeIncomplete: firstPosition < completeFrom };
 }
 
 /** Runs all steps. @throws `not_found` if they have found no change with the id `target`. */
@@ -38,12 +49,14 @@ export async function runUndo(
   step: (after: string) => Promise<UndoStep>,
   onProgress?: (report: UndoReport) => void,
 ): Promise<UndoReport> {
-  let report: UndoReport = { id: "", ...noUndoCounts };
+  let counts = noUndoCounts;
+  let report = reportOf("", counts);
   for await (const page of eachPage(step)) {
-    report = { id: page.id, ...addUndoCounts(report, page) };
+    counts = addUndoCounts(counts, page);
+    report = reportOf(page.id, counts);
     onProgress?.(report);
   }
-  if (report.undone + report.skipped + report.failed > 0) return report;
+  if (report.undone + report.unchanged + report.skipped + report.failed > 0) return report;
   throw new MycnetError(
     "not_found",
     `the history has no change with the id ${JSON.stringify(target)}`,

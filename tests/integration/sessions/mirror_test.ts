@@ -61,11 +61,16 @@ postgresTest(
       }
     };
     await change(0);
-    for (const [name, client] of Object.entries(clients)) {
-      for (const it of nodes) {
-        stack.use(mirrorToPostgres(it, item, client, { name }));
-      }
-    }
+    const startMirrors = () =>
+      Object.entries(clients).flatMap(([name, client]) =>
+        nodes.map((it) => stack.use(mirrorToPostgres(it, item, client, { name })))
+      );
+    let mirrors = startMirrors();
+    const whileStopped = async (damage) => {
+      await Promise.all(mirrors.map((it) => it[Symbol.asyncDispose]()));
+      await damage();
+      mirrors = startMirrors();
+    };
     await untilEqual("the start");
     await Promise.all([change(1), server.restart()]);
     await untilEqual("a restart");
@@ -79,6 +84,23 @@ postgresTest(
     await server.failOver();
     await change(4);
     await untilEqual("a failover");
+    await waitFor("the end of the listing", async () => {
+      const [{ progress }] = await admin("SELECT progress FROM mycnet_mirrors", "one");
+      return JSON.parse(progress).isListed;
+    });
+    const listings = () => admin("SELECT DISTINCT listing FROM item", "one");
+    const before = await listings();
+    await whileStopped(() => server.createStandby());
+    await change(5);
+    await untilEqual("a backup");
+    assert.deepEqual(await listings(), before, "an intact table is not filled again");
+    await whileStopped(() => server.failOver());
+    await untilEqual("a restore while it was stopped");
+    await whileStopped(async () => {
+      await admin("DELETE FROM item", "one");
+      await admin("TRUNCATE item", "two");
+    });
+    await untilEqual("the loss of its rows while it was stopped");
   },
 );
 
@@ -88,7 +110,13 @@ postgresTest(
     for (const [database, client] of Object.entries(clientsOf(fixture))) {
       let handle;
       mirrorToPostgres({ follow: (_type, _name, handler) => handle = handler }, item, client);
-      const context = { listing: "l", isFromStart: true, signal: new AbortController().signal };
+      const handled = () => ({ counts: [0], isListed: false });
+      const context = {
+        listing: "l",
+        isFromStart: true,
+        handled,
+        signal: new AbortController().signal,
+      };
       const write = (key, state, position, epoch = 2) =>
         handle([{ key, state, position, shard: 0, time: new Date() }], { ...context, epoch });
       const text = `'); DROP TABLE item; -- \\u0000 "$1" 😀`;

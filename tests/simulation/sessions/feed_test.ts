@@ -150,3 +150,28 @@ scenario(
     }
   },
 );
+
+scenario("a consumer starts and moves while a shard is down", once, async (sim) => {
+  const program = hosting(note);
+  const plugins = { "replication-log": { copies: 1 } };
+  const cluster = await ProgramCluster.start(sim, "abc", program, "ab", plugins);
+  const [down, up] = new Set(cluster.owners("note"));
+  const lateKey = cluster.keyOn("note", down);
+  const key = cluster.keyOn("note", up);
+  const set = (key, n) => cluster.node(up).session(note, key).set(n, patient);
+  const copy = new Copy();
+  await set(lateKey, 1);
+  for (const [round, name] of ["c", up].entries()) {
+    cluster.nodes.get(down).crash();
+    await sim.run(10_000);
+    await using _following = copy.follow(cluster.node(name));
+    await set(key, round + 1);
+    await sim.run(3000);
+    assert.deepEqual([copy.values[key], copy.listings], [round + 1, round]);
+    await sim.run(35_000);
+    await cluster.start(down, program);
+    await set(lateKey, round + 2);
+    await sim.run(5000);
+    assert.deepEqual([copy.values[lateKey], copy.listings], [round + 2, 1]);
+  }
+});

@@ -85,7 +85,7 @@ scenario("undo leaves later work alone, and can be repeated and undone", once, a
     "taken",
   ]);
   assert.deepEqual(await valuesOf(node), { twice: 1, edited: 20, taken: 13, gone: 4, thief: 3 });
-  assert.equal((await notes.undo("bad")).undone, 3);
+  assert.partialDeepStrictEqual(await notes.undo("bad"), { undone: 0, unchanged: 3 });
   await notes.undo(report.id);
   assert.deepEqual(await valuesOf(node), damaged);
   await notes.undo("edit");
@@ -213,8 +213,11 @@ scenario("a history begins when the upgrade is finalized", once, async (sim) => 
   await node.session(note, "k").set(1);
   await assert.rejects(entriesOf(node, "k"), { code: "not_finalized" });
   assert.match(await healthOf(node), /the history of/);
+  new Copy().follow(node);
+  await sim.run(40_000);
   await node.get(upgrade).finalize();
   await sim.run(1000);
+  assert.doesNotMatch(await healthOf(node), /consumer/);
   await node.session(note, "k").set(2);
   assert.deepEqual(await trailOf(node, "k"), ["call 1>2"]);
 });
@@ -283,4 +286,81 @@ scenario("undo leaves a hot key alone that it reports as skipped", once, async (
   }
   assert.deepEqual((await node.sessions(note).undo("bad")).skippedKeys, ["k"]);
   assert.deepEqual(await valuesOf(node), { k: 20 });
+});
+
+scenario("a history keeps its retention through clock jumps and restarts", once, async (sim) => {
+  const program = hosting(typeWith({ history: "5m", shards: 1 }));
+  const cluster = await ProgramCluster.start(sim, "a", program);
+  await cluster.node("a").session(note, "k").set(1);
+  const lengths = [];
+  for (const days of [1, 1, -3]) {
+    sim.clock("a").step(days * 86_400_000);
+    await sim.run(140_000);
+    await cluster.deploy("a", program);
+    lengths.push((await trailOf(cluster.node("a"), "k")).length);
+  }
+  assert.deepEqual(lengths, [1, 1, 0]);
+});
+
+scenario("an undo says that a part of its operation may have expired", once, async (sim) => {
+  const node = await alone(sim, typeWith({ history: "4m" }));
+  await node.session(note, "a").set(1, request("long"));
+  await sim.run(100_000);
+  await node.session(note, "b").set(1, request("long"));
+  const undo = (id) => node.sessions(note).undo(id, { dryRun: true });
+  assert.partialDeepStrictEqual(await undo("long"), { undone: 2, mayBeIncomplete: false });
+  await sim.run(220_000);
+  await node.session(note, "c").set(1, request("recent"));
+  assert.partialDeepStrictEqual(await undo("long"), { undone: 1, mayBeIncomplete: true });
+  assert.equal((await undo("recent")).mayBeIncomplete, false);
+});
+
+scenario("an erasure removes earlier results, and their calls stay done", once, async (sim) => {
+  const node = await alone(sim);
+  const session = node.session(note, "k");
+  const set = (n) => session.set(n, { idempotencyKey: `${n}` });
+  const erase = () => session.remove(true, { idempotencyKey: "erase" });
+  await Promise.all(Array.from({ length: 600 }, (_, n) => set(n + 1)));
+  await sim.run(10);
+  await Promise.all([erase(), set(1000)]);
+  await sim.run(1000);
+  for (const n of [1, 99]) await assert.rejects(set(n), { code: "answer_gone" });
+  await set(1000);
+  await erase();
+  assert.deepEqual(await trailOf(node, "k"), ["call >", "call >1000"]);
+});
+
+scenario("an erasure by index includes sessions that were deleted before", once, async (sim) => {
+  const parts = { history: "10m", indexes: { byN: { on: ["n"] } } };
+  const cluster = await ProgramCluster.start(sim, "a", hosting(typeWith(parts)));
+  for (const [key, n] of Object.entries({ gone: 1, other: 2, reused: 1 })) {
+    await cluster.node("a").session(note, key).set(n);
+    await cluster.node("a").session(note, key).remove(false);
+  }
+  const newer = typeWith({ ...parts, stateVersion: 2 });
+  await cluster.deploy("a", hosting(newer));
+  const node = cluster.node("a");
+  await node.session(newer, "live").set(100);
+  await node.session(newer, "reused").set(200);
+  const selection = { index: "byN", where: { n: 100 } };
+  const { changed } = await node.sessions(newer).deleteMany(selection, { eraseHistory: true });
+  assert.equal(changed, 2);
+  for (const [key, length] of Object.entries({ live: 1, gone: 1, other: 2, reused: 3 })) {
+    assert.equal((await trailOf(node, key, newer)).length, length, key);
+  }
+});
+
+scenario("a dry run counts repeated keys as the import does", once, async (sim) => {
+  const notes = (await alone(sim)).sessions(note);
+  for (const overwrite of [false, true]) {
+    const sessions = ["bad", 1, 1, 2, 1].map((n) => ({ key: `${overwrite}`, state: { n } }));
+    const counts = async (dryRun) => {
+      const report = await notes.importMany(sessions, { overwrite, dryRun })
+        .catch((it) => it.details);
+      return [report.changed, report.unchanged, report.failed];
+    };
+    for (const round of ["new", "existing"]) {
+      assert.deepEqual(await counts(true), await counts(false), round);
+    }
+  }
 });

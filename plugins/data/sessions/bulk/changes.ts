@@ -4,7 +4,7 @@ import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { BulkTally } from "../../../shared/shards/bulk_requests.ts";
 import { concurrentShards } from "../data/client.ts";
-import { isSelected, type Selection } from "./selection.ts";
+import { deletedVersion, isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 
 const maxAttempts = 50;
@@ -22,7 +22,7 @@ export interface BulkChange {
   plan(key: string, state: unknown): PlannedWrite | undefined | Promise<PlannedWrite | undefined>;
 }
 
-/** Applies a change to a page. A session that was listed without its state is written in any case. */
+/** Applies a change to a page. A live session without its state is written in any case. */
 export async function changePage(
   change: BulkChange,
   page: readonly ListedSession[],
@@ -55,6 +55,7 @@ async function planWrites(
       if (isRetry && !isSelected(change.selection, key, state)) continue;
       const write = await change.plan(key, state);
       if (write === undefined) change.tally.add(key, "unchanged");
+      else if (stateVersion === deletedVersion) writes.push({ ...write, expected: null });
       else writes.push({ ...write, expected: stored && { stateVersion, state: stored } });
     } catch (error) {
       change.tally.add(key, { reason: textOf(error) });

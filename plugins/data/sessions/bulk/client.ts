@@ -13,7 +13,12 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import { type BulkOperation, BulkTally } from "../../../shared/shards/bulk_requests.ts";
+import {
+  type BulkOperation,
+  BulkTally,
+  type SessionWrite,
+} from "../../../shared/shards/bulk_requests.ts";
+import { DryImport } from "../../../shared/shards/dry_import.ts";
 import { keyPart } from "../collection.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
 import { finalizedOpener } from "../data/finalized.ts";
@@ -87,13 +92,13 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       const isIterable = Symbol.iterator in Object(sessions) ||
         Symbol.asyncIterator in Object(sessions);
       if (!isIterable) throw invalidOption("importMany", "expected an iterable of { key, state }");
-      return runOperation(dependencies, definition, "import", options, async (run) => {
-        for await (const writes of roundsOf(sessions, stateVersion)) {
-          const outcomes = await run.writer.create(writes, options.overwrite ?? false);
-          outcomes.forEach((outcome, at) => run.tally.add(writes[at].key, outcome));
-          run.showProgress();
-        }
-      });
+      return runOperation(
+        dependencies,
+        definition,
+        "import",
+        options,
+        (it) => importAll(it, roundsOf(sessions, stateVersion), options),
+      );
     },
   };
 }
@@ -176,6 +181,22 @@ async function updateAll(run: Run, selection: Selection, plan: BulkChange["plan"
     const sessions = page.sessions.filter(([key]) => !seen?.has(key));
     for (const [key] of sessions) seen?.add(key);
     await changePage({ ...run, selection, plan }, sessions);
+    run.showProgress();
+  }
+}
+
+async function importAll(
+  run: Run,
+  rounds: AsyncIterable<PlannedWrite[]>,
+  { dryRun, overwrite = false }: SessionBulkOptions & { readonly overwrite?: boolean | undefined },
+): Promise<void> {
+  const dryImport = new DryImport(overwrite);
+  for await (const writes of rounds) {
+    for (const [at, outcome] of (await run.writer.create(writes, overwrite)).entries()) {
+      const { key, state }: SessionWrite = writes[at];
+      const isAccepted = typeof outcome === "string";
+      run.tally.add(key, dryRun && isAccepted ? dryImport.add(key, state!, outcome) : outcome);
+    }
     run.showProgress();
   }
 }

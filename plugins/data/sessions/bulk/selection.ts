@@ -1,18 +1,23 @@
 /** Finds the sessions that a bulk operation applies to. */
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Page, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, Page, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { listSessions } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
 import { pageInputOf } from "../indexes/client.ts";
 import { cursorOf } from "../indexes/conditions.ts";
 import { entriesOf } from "../indexes/entries.ts";
 import { queryPage } from "../indexes/pages.ts";
-import type { EntriesInput, IndexHosts } from "../indexes/requests.ts";
+import type { EntriesInput, IndexHosts, KeyedState } from "../indexes/requests.ts";
 import { positionOf } from "../indexes/rows.ts";
 import type { IndexSpec } from "../indexes/spec.ts";
+
+/** The state version with which a page lists a deleted session. */
+export const deletedVersion = 0;
 
 /** A prefix, and the entries of an index if there is one. */
 export interface Selection {
@@ -48,7 +53,7 @@ export async function* selectedPages(
 }
 
 /**
- * Like `selectedPages`, for a deletion. An erasure by prefix goes on with the sessions that were
+ * Like `selectedPages`, for a deletion. An erasure goes on with the sessions that were
  * deleted before, one shard after the other.
  */
 export async function* pagesToDelete(
@@ -57,8 +62,8 @@ export async function* pagesToDelete(
   eraseHistory: boolean,
   start = "",
 ): AsyncGenerator<Page> {
-  const { prefix, index } = selection;
-  if (!eraseHistory || index !== undefined) {
+  const { prefix } = selection;
+  if (!eraseHistory) {
     return yield* selectedPages(shards, selection, "none", start);
   }
   const cursor = /^(live|\d+)\/(.*)$/s.exec(start || "live/");
@@ -68,7 +73,7 @@ export async function* pagesToDelete(
   const [, phase, lastKey] = cursor;
   if (phase === "live") {
     for await (const { sessions, next } of selectedPages(shards, selection, "none", lastKey)) {
-      yield { sessions, next: `live/${next}` };
+      yield { sessions, next: next === undefined ? "0/" : `live/${next}` };
     }
   }
   for (const shard of shards.all.slice(phase === "live" ? 0 : Number(phase))) {
@@ -76,13 +81,28 @@ export async function* pagesToDelete(
     const pages = eachPage((it) =>
       shards.ask(shard, "deletedKeys", { prefix, after: it || first })
     );
-    for await (const { keys, next } of pages) {
+    for await (const { sessions, next } of pages) {
+      const keys = await selectedKeys(shards, selection, sessions);
       yield {
-        sessions: keys.map((key) => [key, 0, 0, [], 0]),
+        sessions: keys.map((key) => [key, 0, 0, [], deletedVersion]),
         next: next === undefined ? `${shard + 1}/` : `${shard}/${next}`,
       };
     }
   }
+}
+
+/** Returns the keys of the deleted sessions whose last state was in the selection. */
+async function selectedKeys(
+  hosts: IndexHosts,
+  selection: Selection,
+  deleted: readonly KeyedState[],
+): Promise<string[]> {
+  if (selection.index === undefined) return deleted.map((it) => it.key);
+  const listed = deleted.map((it): ListedSession => [it.key, 0, 0, [], it.stateVersion, it.state]);
+  // A state that cannot be migrated is judged as it is stored.
+  const converted = await inVersion(hosts, selection.index.spec.stateVersion, listed, () => {});
+  return converted.filter(({ 0: key, 5: state }) => isSelected(selection, key, decodeState(state!)))
+    .map(([key]) => key);
 }
 
 /** True if a session that was selected still is, with this state. */

@@ -1,5 +1,6 @@
 /** Keeps requests that release 5 does not know from a cluster that may have such hosts. */
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import { Condition } from "../../../../core/kit/timeout.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { historyFormat } from "../../../shared/shards/history_requests.ts";
 import type { OpenClient } from "./client.ts";
@@ -15,12 +16,27 @@ export function finalizedOpener(
     const routes = log.routes(type);
     // The routes of a type that is new to this node know the format once a shard has answered.
     if (routes.shards === undefined) {
-      await shards.ask(0, "hasEngine", null).catch((error) => {
+      const answered = shards.ask(0, "hasEngine", null).catch((error) => {
         // Release 5 knows no operator's rights, but the missing upgrade is the better reason.
         if (routes.shards === undefined) throw error;
       });
+      // That shard may be down, which must not hold up the others.
+      const ended = new AbortController();
+      await Promise.race([answered, untilFinalized(routes, ended.signal)])
+        .finally(() => ended.abort());
     }
-    if ((routes.format ?? historyFormat) >= historyFormat) return shards;
+    if (isFinalized(routes)) return shards;
     throw notFinalized(historyFormat, `${feature} of "${type}"`);
   };
+}
+
+/** Resolves once the routes show that the upgrade is finalized, or the signal has aborted. */
+export async function untilFinalized(routes: LogRoutes, signal: AbortSignal): Promise<void> {
+  const changes = new Condition();
+  using _watch = routes.onChange(() => changes.changed());
+  await changes.until(() => isFinalized(routes), signal).catch(() => {});
+}
+
+function isFinalized({ format = historyFormat }: LogRoutes): boolean {
+  return format >= historyFormat;
 }

@@ -21,6 +21,7 @@ import type {
   FeedPage,
 } from "../../../shared/shards/history_requests.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
+import type { ShardClaims } from "./claims.ts";
 import { viewChange } from "./rows.ts";
 import { decodeStates } from "./states.ts";
 
@@ -42,6 +43,7 @@ export interface FeedDependencies {
   readonly consumer: Consumer;
   readonly claim: ConsumerClaim;
   readonly shards: TypeShards & IndexHosts;
+  readonly claims: ShardClaims;
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;
   readonly isFromStart: boolean;
@@ -69,7 +71,10 @@ export function isFaultOfNode(error: unknown): boolean {
 export class Feed {
   readonly #dependencies: FeedDependencies;
   readonly #context: FollowContext;
-  readonly #cursors: FeedCursor[];
+  /** Of the shards that have answered their claim. */
+  readonly #cursors = new Map<number, FeedCursor>();
+  /** See `ConsumerProgress.handled`. */
+  readonly #handled: number[];
   readonly #pending = new Set<PendingPage>();
   readonly #arrivals = new Condition();
   readonly #releases = new Condition();
@@ -79,15 +84,23 @@ export class Feed {
   readonly #failures = new Map<number | "callback", string>();
   /** The shards whose last page the handler has been given, but has not completed. */
   readonly #unhandled = new Set<number>();
-  #isListed: boolean;
+  #isListed = false;
+  /** True once this node has called `onListed` or `onResumed`. */
+  #isAnnounced = false;
 
-  /** @param progress of each shard, all in the same listing. */
-  constructor(dependencies: FeedDependencies, progress: readonly ConsumerProgress[]) {
-    const { claim: { epoch }, signal, isFromStart, restart } = dependencies;
+  constructor(dependencies: FeedDependencies) {
+    const { claim: { epoch }, claims: { listing }, signal, isFromStart, restart } = dependencies;
     this.#dependencies = dependencies;
-    this.#context = { listing: progress[0].listing, isFromStart, epoch, signal, restart };
-    this.#cursors = progress.map((it) => it.cursor);
-    this.#isListed = progress.some((it) => it.isListed);
+    this.#handled = dependencies.shards.all.map(() => 0);
+    const handled: FollowContext["handled"] = () => ({
+      counts: [...this.#handled],
+      isListed: this.#isListed,
+    });
+    this.#context = { listing, isFromStart, epoch, signal, restart, handled };
+  }
+
+  get claimedShards(): number[] {
+    return [...this.#cursors.keys()];
   }
 
   /** Why it is held up at the moment. */
@@ -98,20 +111,32 @@ export class Feed {
   /** Runs until the signal has aborted and the handler has returned or timed out. It never rejects. */
   async run(): Promise<void> {
     const readers = this.#dependencies.shards.all.map((it) =>
-      this.#repeat(it, () => this.#read(it))
+      this.#repeat(it, () => this.#cursors.has(it) ? this.#read(it) : this.#claim(it))
     );
     await Promise.allSettled([this.#repeat("callback", () => this.#deliver()), ...readers]);
   }
 
-  /** Returns what a shard should store. The first also holds the failure, for operators. */
+  /** Returns what a claimed shard should store. The first also holds the failure, for operators. */
   progressOf(shard: number): ConsumerClaim & ConsumerProgress {
     return {
       ...this.#dependencies.claim,
       listing: this.#context.listing,
-      cursor: this.#cursors[shard],
+      cursor: this.#cursors.get(shard)!,
+      handled: this.#handled[shard],
       isListed: this.#isListed,
       failure: shard === 0 ? this.failure : undefined,
     };
+  }
+
+  async #claim(shard: number): Promise<void> {
+    const { claims, restart } = this.#dependencies;
+    const progress = await claims.progressIn(shard);
+    if (progress?.listing !== claims.listing) return restart();
+    this.#cursors.set(shard, progress.cursor);
+    this.#handled[shard] = progress.handled;
+    this.#isListed ||= progress.isListed;
+    this.#clearFailure(shard);
+    this.#arrivals.changed();
   }
 
   /** Reads a page, and waits until it is handled or has to be read again. */
@@ -126,9 +151,9 @@ export class Feed {
     this.#clearFailure(shard);
     if (page.bytes >= evenShare) this.#backlogged.add(shard);
     else this.#backlogged.delete(shard);
-    const isIdle = page.changes.length === 0 && this.#cursors[shard].listedKey === undefined;
+    const isIdle = page.changes.length === 0 && this.#cursors.get(shard)!.listedKey === undefined;
     if (isIdle) {
-      this.#cursors[shard] = page.cursor;
+      this.#cursors.set(shard, page.cursor);
       return;
     }
     this.#pending.add(page);
@@ -159,22 +184,34 @@ export class Feed {
     return { shard, cursor, changes, bytes };
   }
 
+  get #isAnnouncementDue(): boolean {
+    return !this.#isAnnounced && this.#cursors.size === this.#handled.length &&
+      this.#cursors.values().every((it) => it.listedKey === undefined);
+  }
+
+  /** Tells the consumer that every shard is listed. */
+  async #announce(): Promise<void> {
+    const { onListed, onResumed } = this.#dependencies.consumer;
+    const callback = this.#isListed ? onResumed : onListed;
+    await this.#runCallback(() => callback?.(this.#context));
+    this.#isListed = true;
+    this.#isAnnounced = true;
+    if (this.#unhandled.size === 0) this.#failures.delete("callback");
+    this.#report();
+  }
+
   /** Hands the next batch over. */
   async #deliver(): Promise<void> {
-    const { consumer: { handler, onListed }, signal } = this.#dependencies;
-    if (!this.#isListed && this.#cursors.every((it) => it.listedKey === undefined)) {
-      await this.#runCallback(() => onListed?.(this.#context));
-      this.#isListed = true;
-      if (this.#unhandled.size === 0) this.#failures.delete("callback");
-      this.#report();
-    }
-    await this.#arrivals.until(() => this.#pending.size > 0, signal);
+    const { consumer: { handler }, signal } = this.#dependencies;
+    await this.#arrivals.until(() => this.#pending.size > 0 || this.#isAnnouncementDue, signal);
+    if (this.#isAnnouncementDue) return await this.#announce();
     const pages = this.#nextBatch();
     const changes = pages.flatMap((it) => it.changes);
     for (const { shard } of pages) this.#unhandled.add(shard);
     if (changes.length > 0) await this.#runCallback(() => handler(changes, this.#context));
     for (const page of pages) {
-      this.#cursors[page.shard] = page.cursor;
+      this.#cursors.set(page.shard, page.cursor);
+      this.#handled[page.shard] += page.changes.length;
       this.#unhandled.delete(page.shard);
       this.#pending.delete(page);
     }
@@ -245,6 +282,7 @@ export class Feed {
   /** Tells the first shard the state at once. If that fails, its next read does. */
   #report(): void {
     const { shards, restart } = this.#dependencies;
+    if (!this.#cursors.has(0)) return;
     shards.ask(0, "acknowledge", this.progressOf(0)).then((isKnown) => {
       if (!isKnown) restart();
     }, () => {});

@@ -9,14 +9,17 @@ import {
   metricFamilies,
 } from "../../../../core/contracts/telemetry.ts";
 import { abortSafely } from "../../../../core/kernel/callback.ts";
+import { codeOf } from "../../../../core/kernel/errors.ts";
 import { errorFields, raceTimeout } from "../../../../core/kernel/host.ts";
 import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { backOff } from "../../../../core/kit/time.ts";
 import { anySignal } from "../../../../core/kit/timeout.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
+import type { ConsumerClaim } from "../../../shared/shards/history_requests.ts";
 import type { OpenClient } from "../data/client.ts";
+import { untilFinalized } from "../data/finalized.ts";
 import type { SessionsScope } from "../plugin.ts";
+import { claimShards, type ShardClaims } from "./claims.ts";
 import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";
 
 /** How long a consumer that stops tries to store its positions, in ms. */
@@ -93,6 +96,10 @@ export class Follower {
           this.#noteFailure(running, error);
         }
         if (attempts >= maxRetries && isFaultOfNode(error)) running.resign();
+        if (attempts >= quietAttempts && codeOf(error) === "not_finalized") {
+          await untilFinalized(needs.log.routes(definition.name), signal);
+          attempts = 0;
+        }
       }
       await backOff(host, retries, attempts, signal);
     }
@@ -116,28 +123,29 @@ export class Follower {
       running.mustRestart = true;
       abortSafely(outdated, undefined, onFailure);
     };
-    const stored = running.mustRestart ? undefined : await storedProgress(running.claim, shards);
-    const progress = stored ?? await this.#startListing(running, shards);
+    const stored = running.mustRestart ? undefined : await claimShards(shards, running.claim);
+    const claims = stored ?? await this.#startListing(running, shards);
+    // The type may have been created again while the claims were waiting.
+    if ((await this.#open(type, { signal })).all.length !== shards.all.length) return restart();
     const isFromStart = stored === undefined;
     const feed = new Feed(
-      { ...running, host, shards, signal, isFromStart, onFailure, restart },
-      progress,
+      { ...running, host, shards, claims, signal, isFromStart, onFailure, restart },
     );
     running.state = feed;
     await feed.run();
     if (running.mustRestart) return;
     // With these positions, the next node repeats nothing.
     const last = await this.#open(type, { timeoutMs: handoverMs });
-    const stores = shards.all.map((it) => last.ask(it, "acknowledge", feed.progressOf(it)));
+    const stores = feed.claimedShards.map((it) => last.ask(it, "acknowledge", feed.progressOf(it)));
     await raceTimeout(host, handoverMs, Promise.allSettled(stores), () => []);
   }
 
-  async #startListing(running: Running, shards: TypeShards): Promise<ConsumerProgress[]> {
+  async #startListing(running: Running, shards: TypeShards): Promise<ShardClaims> {
     const { host } = this.#scope;
     host.log.info("A consumer starts with a listing of all sessions.", labelsOf(running));
-    const started = await shards.askAll("claimConsumer", { ...running.claim, listing: host.id() });
+    const started = await claimShards(shards, { ...running.claim, listing: host.id() });
     running.mustRestart = false;
-    return started.map((it) => it!);
+    return started!;
   }
 
   #noteFailure(running: Running, error: unknown): void {
@@ -160,16 +168,4 @@ export class Follower {
 
 function labelsOf({ definition, consumer }: Running): { type: string; consumer: string } {
   return { type: definition.name, consumer: consumer.name };
-}
-
-/** Takes a consumer over. Returns undefined unless all shards can continue the same listing. */
-async function storedProgress(
-  claim: ConsumerClaim,
-  shards: TypeShards,
-): Promise<ConsumerProgress[] | undefined> {
-  const stored = await shards.askAll("claimConsumer", claim);
-  const usable = stored.filter((it) => it !== null).filter((it) =>
-    it.listing === stored[0]?.listing
-  );
-  return usable.length === stored.length ? usable : undefined;
 }

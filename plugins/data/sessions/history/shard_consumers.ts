@@ -64,7 +64,15 @@ export class ShardConsumers {
     }
     const cursor = { position: committed, listedKey: "" };
     const listedAt = type.host.wallTime();
-    return this.#store({ ...claim, origin, listedAt, listing, cursor, isListed: false });
+    return this.#store({
+      ...claim,
+      origin,
+      listedAt,
+      listing,
+      cursor,
+      handled: 0,
+      isListed: false,
+    });
   }
 
   /** True if the history has every change that follows a consumer's progress. */

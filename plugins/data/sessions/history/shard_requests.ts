@@ -7,7 +7,14 @@ import { historyFormat, type HistoryRow } from "../../../shared/shards/history_r
 import type { ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import { endPosition, keyRows, nextChangedKey, positionOf, viewChange } from "./rows.ts";
+import {
+  decodeChange,
+  endPosition,
+  keyRows,
+  nextChangedKey,
+  positionOf,
+  viewChange,
+} from "./rows.ts";
 import { shardFeed } from "./shard_feed.ts";
 import { shardUndo } from "./shard_undo.ts";
 
@@ -69,19 +76,22 @@ function deletedKeys(
   { term, history }: Primary,
   { prefix, after }: InputOf<"deletedKeys">,
 ): ResultOf<"deletedKeys"> {
-  const keys: string[] = [];
+  const sessions: ResultOf<"deletedKeys">["sessions"] = [];
   let next = after;
   for (let count = 0, bytes = 0; count < pageChanges && bytes < pageBytes; count++) {
     const key = nextChangedKey((range) => term.copy.scan(range, 1), prefix, next);
-    if (key === undefined) return { keys };
+    if (key === undefined) return { sessions };
     next = key;
     const [last] = term.copy.scanBackward(keyRows(key, 0, endPosition));
     const row = history.changeAt(positionOf(last));
     bytes += row?.[1].length ?? 0;
-    const isErased = row !== undefined && viewChange(row).erases;
-    if (!isErased && term.peek(recordRow(key)) === undefined) keys.push(key);
+    if (row === undefined || term.peek(recordRow(key)) !== undefined) continue;
+    const change = decodeChange(row);
+    // An erasure has neither state. A restore removes a session without recording a deletion.
+    const lastState = change.after ?? change.before;
+    if (lastState !== undefined) sessions.push({ key, ...lastState });
   }
-  return { keys, next };
+  return { sessions, next };
 }
 
 function pageOfKey(

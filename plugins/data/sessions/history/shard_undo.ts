@@ -14,6 +14,7 @@ import {
   erasuresAfter,
   keyRows,
   positionOf,
+  positionsPerMs,
   viewChange,
 } from "./rows.ts";
 import { isSameState } from "./shard_history.ts";
@@ -26,6 +27,8 @@ const earlierChanges = 4096;
 const earlierBulkChanges = 16;
 /** A session with more later changes counts as changed, even if they were all undone. */
 const laterChanges = 256;
+/** The longest pause that is assumed between two changes of one operation, in ms. */
+const maxPauseMs = 60 * 60_000;
 
 type Change = Omit<RecordedChange, "before">;
 
@@ -44,17 +47,26 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
     const cause = { kind: "undo", name: target, id, by } as const;
     const skippedKeys: string[] = [];
     const failures: { key: string; reason: string }[] = [];
-    let undone = 0;
+    const counts = { undone: 0, unchanged: 0, skipped: 0 };
     await forEachConcurrently(found.map(decodeChange), concurrentSessions, async (change) => {
       try {
-        if (await undoFrom(primary, change, cause, dryRun)) undone++;
-        else skippedKeys.push(change.key);
+        const outcome = await undoFrom(primary, change, cause, dryRun);
+        counts[outcome]++;
+        if (outcome === "skipped") skippedKeys.push(change.key);
       } catch (error) {
         failures.push({ key: change.key, reason: refusalOf(error) });
       }
     });
-    const counts = { undone, skipped: skippedKeys.length, failed: failures.length };
-    return await term.answer({ ...counts, skippedKeys, failures, next });
+    const { expired, retentionMs } = history.settings;
+    return await term.answer({
+      ...counts,
+      skippedKeys,
+      failed: failures.length,
+      failures,
+      firstPosition: found[0]?.[0] ?? endPosition,
+      completeFrom: expired && expired + Math.min(maxPauseMs, retentionMs / 2) * positionsPerMs,
+      next,
+    });
   },
 
   async revert(primary, { id, key, position, before }, _runQuery, by) {
@@ -111,13 +123,13 @@ function findChanges(
   return { found, next: last < history.committed ? last : undefined };
 }
 
-/** Sets the state from before a request's first change. Returns false if the session has changed since. */
+/** Sets the state from before a request's first change, unless the session has changed since. */
 async function undoFrom(
   primary: Primary,
   first: RecordedChange,
   cause: Cause,
   dryRun: boolean,
-): Promise<boolean> {
+): Promise<"undone" | "unchanged" | "skipped"> {
   const { term } = primary;
   const { key, position, before } = first;
   if (first.erases) throw new MycnetError("invalid_argument", "its history was erased");
@@ -127,14 +139,16 @@ async function undoFrom(
   const positions = term.scan(keyRows(key, position, endPosition), 4).map(positionOf);
   const later = changesAt(primary, positions).take(laterChanges).toArray();
   const standing = withoutUndone([first, ...later]);
-  if (!standing.includes(first)) return true;
+  const isRetry = later.some((it) => it.cause.id === cause.id);
+  if (!standing.includes(first)) return isRetry ? "undone" : "unchanged";
   const isOwn = (it: Change): boolean => it.cause.id === first.cause.id && !it.erases;
-  if (later.length === laterChanges || !standing.every(isOwn)) return false;
+  if (later.length === laterChanges || !standing.every(isOwn)) return "skipped";
   // A restore or a loss changes a session without a trace in its history.
-  if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return false;
+  if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return "skipped";
+  if (isSameState(term.recordOf(key), before)) return "unchanged";
   const state = before && await acceptState(primary, key, before);
   if (!dryRun) await writeState(primary, key, state, cause);
-  return true;
+  return "undone";
 }
 
 /** Leaves out migrations, and each undo together with the changes that it has taken back. */

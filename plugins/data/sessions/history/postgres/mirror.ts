@@ -62,5 +62,6 @@ export function mirrorToPostgres(
   const mirror = new MirrorTable(host, poolOf(caller, client, host), table, definition.name);
   return node.follow(definition, name, (changes, context) => mirror.write(changes, context), {
     onListed: (context) => mirror.removeUnlisted(context),
+    onResumed: (context) => mirror.verify(context),
   });
 }

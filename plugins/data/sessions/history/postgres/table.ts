@@ -3,7 +3,8 @@
  *
  * Each write locks and updates the table's row in `mycnet_mirrors`. That has the epoch, which fences
  * former writers, and each shard's last position. So a repeated change is ignored, also after a
- * deletion, and the table needs no tombstones.
+ * deletion, and the table needs no tombstones. It also counts the changes as the feed does, so
+ * a database that has lost writes is noticed by any node.
  */
 import type {
   FollowContext,
@@ -28,8 +29,12 @@ interface Progress {
   readonly file: string;
   /** The position of each shard's last change. */
   readonly positions: Record<number, number>;
-  /** The number of writes. It falls if the database has lost some. */
-  readonly writes: number;
+  /** The number of each shard's changes. */
+  readonly counts: Record<number, number>;
+  /** True once the rows of earlier listings are deleted. */
+  isListed: boolean;
+  /** Reveals a `DELETE` of all rows, which keeps the file. */
+  hasRows: boolean;
 }
 
 /** The table of one mirror. */
@@ -42,8 +47,6 @@ export class MirrorTable {
   readonly #table: string;
   readonly #mirrors: string;
   #isCreated = false;
-  /** What this node has last committed. */
-  #written: Progress | undefined;
 
   /** @param table has only word characters, and a dot after its schema. */
   constructor(host: Host, pool: Pool, table: string, type: string) {
@@ -59,7 +62,12 @@ export class MirrorTable {
 
   /** Stores the last change of each key. */
   write(changes: readonly SessionChange<unknown>[], context: FollowContext): Promise<void> {
-    return this.#transaction(context, batchMs, (connection, { positions }) => {
+    return this.#transaction(context, batchMs, async (connection, progress) => {
+      const { positions, counts } = progress;
+      const earlier = context.handled().counts;
+      for (const [shard, { length }] of Map.groupBy(changes, (it) => it.shard)) {
+        counts[shard] = earlier[shard] + length;
+      }
       const latest = new Map<string, unknown[]>();
       for (const { key, state, time, shard, position } of changes) {
         if (position < (positions[shard] ?? 0)) continue;
@@ -77,14 +85,34 @@ export class MirrorTable {
         SELECT key, state, changed_at, $2::text FROM batch WHERE state IS NOT NULL
         ON CONFLICT (key) DO UPDATE
         SET state = excluded.state, changed_at = excluded.changed_at, listing = excluded.listing`;
-      return connection.query(statement, [jsonbText([...latest.values()]), context.listing]);
+      const batch = jsonbText([...latest.values()]);
+      const { rowCount } = await connection.query(statement, [batch, context.listing]);
+      progress.hasRows = rowCount > 0 || await this.#hasRows(connection);
     });
   }
 
   /** Deletes the rows that a complete listing has not written. */
   removeUnlisted(context: FollowContext): Promise<void> {
     const statement = `DELETE FROM ${this.#table} WHERE listing <> $1`;
-    return this.#transaction(context, sweepMs, (it) => it.query(statement, [context.listing]));
+    return this.#transaction(context, sweepMs, async (connection, progress) => {
+      await connection.query(statement, [context.listing]);
+      progress.isListed = true;
+      progress.hasRows = await this.#hasRows(connection);
+    });
+  }
+
+  /** Asks for a new listing if the table has lost changes. */
+  verify(context: FollowContext): Promise<void> {
+    return this.#transaction(context, batchMs, () => Promise.resolve());
+  }
+
+  async #hasRows(connection: Connection): Promise<boolean> {
+    return (await connection.query(this.#firstRow)).rowCount > 0;
+  }
+
+  /** It uses the index, since a scan of the table may pass many dead rows. */
+  get #firstRow(): string {
+    return `SELECT 1 FROM ${this.#table} ORDER BY key LIMIT 1`;
   }
 
   async #transaction(
@@ -109,7 +137,6 @@ export class MirrorTable {
         JSON.stringify(progress),
       ]);
       await connection.queryAndBegin("COMMIT");
-      this.#written = progress;
       this.#isCreated = true;
     };
     await orAborted(run(), late.signal).finally(() => connection.close());
@@ -136,9 +163,9 @@ export class MirrorTable {
   async #lock(connection: Connection, context: FollowContext): Promise<Progress | undefined> {
     const { epoch, listing, isFromStart } = context;
     // The timeout frees the lock of a writer that has frozen.
-    const [text, file] = columnsOf(
+    const [text, file, firstRow] = columnsOf(
       await connection.query(
-        `SELECT progress, pg_relation_filenode($2::text::regclass),
+        `SELECT progress, pg_relation_filenode($2::text::regclass), (${this.#firstRow}),
          set_config('idle_in_transaction_session_timeout', '30s', true)
        FROM ${this.#mirrors} WHERE name = $1 FOR UPDATE`,
         [this.#name, this.#table],
@@ -155,12 +182,20 @@ export class MirrorTable {
         `the table ${this.#table} belongs to ${writer}; choose another, or delete its row in mycnet_mirrors`,
       );
     }
-    const ownWrites = this.#written?.listing === listing ? this.#written.writes : 0;
-    if (stored?.listing === listing) {
-      const isWhole = stored.file === file && stored.writes >= ownWrites;
-      return isWhole ? { ...stored, epoch, writes: stored.writes + 1 } : undefined;
-    }
-    if (!isFromStart || ownWrites > 0) return undefined;
-    return { type: this.#type, epoch, listing, file, positions: {}, writes: 1 };
+    const empty = { positions: {}, counts: {}, isListed: false, hasRows: false };
+    const isContinued = stored?.listing === listing;
+    if (!isContinued && !isFromStart) return undefined;
+    const progress: Progress = isContinued
+      ? { ...stored, epoch }
+      : { ...empty, type: this.#type, epoch, listing, file };
+    const wasEmptied = progress.file !== file || (progress.hasRows && firstRow !== "1");
+    return wasEmptied || isBehind(progress, context) ? undefined : progress;
   }
+}
+
+/** True if the feed has had writes confirmed that the database no longer has. */
+function isBehind(progress: Progress, context: FollowContext): boolean {
+  const { counts, isListed } = context.handled();
+  if (isListed && !progress.isListed) return true;
+  return counts.some((count, shard) => count > (progress.counts[shard] ?? 0));
 }
