@@ -10,7 +10,10 @@
 /** With two, one long piece of work does not hold up all others. */
 const minLimit = 2;
 const maxLimit = 1024;
-/** Work may be delayed by a quarter of its timeout, within these bounds, in ms. */
+/**
+ * Work may be delayed by its own duration, up to a quarter of its timeout, within these bounds, in ms.
+ * Longer queues cost throughput, because the garbage collector must copy their partial results.
+ */
 const minDelayMs = 25;
 const maxDelayMs = 200;
 /** About so many durations make up the average. */
@@ -33,7 +36,8 @@ export class ConcurrencyLimit {
     this.#samples = Math.min(maxSamples, this.#samples + 1);
     this.#meanMs += (tookMs - this.#meanMs) / this.#samples;
     this.#baseMs = concurrency <= minLimit ? this.#meanMs : Math.min(this.#baseMs, this.#meanMs);
-    const allowedMs = this.#baseMs + Math.min(maxDelayMs, Math.max(minDelayMs, timeoutMs / 4));
+    const delayMs = Math.max(minDelayMs, Math.min(this.#baseMs, timeoutMs / 4, maxDelayMs));
+    const allowedMs = this.#baseMs + delayMs;
     const fitting = concurrency * allowedMs / tookMs;
     // One outlier must not leave the hosts idle. If all work is slow, each round halves the limit.
     const lowest = Math.min(this.#limit, concurrency) - 0.5;

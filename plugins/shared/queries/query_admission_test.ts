@@ -30,6 +30,13 @@ Deno.test("queueing in the first answers does not keep the limit high", () => {
   assert.ok(wasted < 10, `${wasted}`);
 });
 
+Deno.test("fast work keeps a short queue, whatever its timeout", () => {
+  const limit = new ConcurrencyLimit();
+  limit.recordSuccess(1, 1, 30_000);
+  for (let at = 0; at < 5000; at++) limit.recordSuccess(limit.value, limit.value, 30_000);
+  assert.equal(limit.value, 26);
+});
+
 Deno.test("answers from near shards do not keep those from distant ones waiting", () => {
   const limit = new ConcurrencyLimit();
   for (let at = 0; at < 1000; at++) {
