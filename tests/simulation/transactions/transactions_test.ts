@@ -58,14 +58,20 @@ async function crashAtEveryStep(
 
 for (const victim of ["coordinator", "leader", "both"] as const) {
   scenario(`a transfer is atomic if ${victim} crashes at any step`, once, async (sim) => {
-    const states = await crashAtEveryStep(sim, await Bank.start(sim), victim);
-    assert.deepEqual([...states].sort(), [
+    const expected = [
       "0 prepared, 0 committed",
       "0 prepared, 2 committed",
       "1 prepared, 0 committed",
       "1 prepared, 1 committed",
       "2 prepared, 0 committed",
-    ]);
+    ];
+    const bank = await Bank.start(sim);
+    let states = new Set<string>();
+    // The duration of a commit varies, so one sweep can step over a short state.
+    for (let sweep = 0; sweep < 5 && states.size < expected.length; sweep++) {
+      states = states.union(await crashAtEveryStep(sim, bank, victim));
+    }
+    assert.deepEqual([...states].sort(), expected);
   });
 }
 
