@@ -1,5 +1,5 @@
 /**
- * The cost of a history, and the speed of consumers and of bulk operations, which run on a host.
+ * The cost of a history, and the speed of consumers and of bulk operations, which run in a script.
  *
  *     deno run -A bench/history.ts [--seconds 3] [--rounds 10] [--size 1000000] [--json]
  *
@@ -36,10 +36,11 @@ async function heldBytes(hosts: readonly Program[]): Promise<number> {
 export async function benchHistory(options: BenchOptions): Promise<Report> {
   await using stack = new AsyncDisposableStack();
   const program = new URL("./programs/history.ts", import.meta.url);
-  const { client: plain, voters: [plainHost] } = await startOurs(stack, program, {
+  const { client: plain, voters: plainHosts, startWorker } = await startOurs(stack, program, {
     hasHistory: false,
   });
   const { client, voters } = await startOurs(stack, program, { hasHistory: true });
+  const script = await startWorker();
   const load = { what: "update", inFlight: 256, ms: 1000 * options.seconds };
   const rateOf = (it: Program) => async (): Promise<number> =>
     (await it.ask<Round>("load", load)).perSecond;
@@ -49,15 +50,16 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
     await voters[0].ask("bulk", { what: "import", size });
     for (const it of [client, plain]) await it.ask("use", size);
     await client.ask("consume");
-    const imported = await plainHost.ask<Pass>("bulk", { what: "import", size });
-    const updated = await plainHost.ask<Pass>("bulk", { what: "update", size });
+    const imported = await script.ask<Pass>("bulk", { what: "import", size });
+    const updated = await script.ask<Pass>("bulk", { what: "update", size });
     const rates = await alternate(options.rounds, { kept: rateOf(client), plain: rateOf(plain) });
     const read = await client.ask<Pass>("consume");
     memories.push({
       "a host with history": await heldBytes(voters),
+      "a host without": await heldBytes(plainHosts),
       "a consumer": read.heldBytes,
-      "an import": imported.heldBytes,
-      "a bulk update": updated.heldBytes,
+      "an importing script": imported.heldBytes,
+      "an updating script": updated.heldBytes,
     });
     rows.push(
       rowOf(

@@ -1,16 +1,17 @@
-/** A host or the client of bench/history.ts. */
+/** A host, the client or the operator's script of bench/history.ts. */
 import { setTimeout } from "node:timers/promises";
 import postgres from "postgres";
 import { z } from "zod";
-import { defineSession } from "../../mod.ts";
+import { connect, defineSession, type Node } from "../../mod.ts";
 import { mirrorToPostgres } from "../../postgres.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { memory } from "../lib/memory.ts";
 import { programArgument, serveCommands } from "../lib/program.ts";
 import { median } from "../lib/rounds.ts";
+import type { GroupNode } from "./coordination.ts";
 import { settled, startNode } from "./sessions.ts";
 
-const { hasHistory } = programArgument<{ hasHistory: boolean }>();
+const { hasHistory, id, stateDir, voters } = programArgument<GroupNode & { hasHistory: boolean }>();
 const item = defineSession("item", {
   version: 1,
   ...hasHistory && { history: "1d" },
@@ -20,7 +21,14 @@ const item = defineSession("item", {
 const text = "x".repeat(180);
 const policy = { allow: [{ nodes: ["client"], read: ["sessions"] }] };
 
-await using node = await startNode({ policy });
+async function connectAsOperator(): Promise<Node> {
+  const config = `${stateDir}/deno.json`;
+  const mycnet = { node: { cluster: "bench", stateDir }, plugins: { static: { seeds: voters } } };
+  await Deno.writeTextFile(config, JSON.stringify({ mycnet }));
+  return await connect({ config, operator: true });
+}
+
+await using node = await (id === "worker" ? connectAsOperator() : startNode({ policy }));
 if (node.self.type === "sclerotia") {
   node.host(item, { create: () => ({ count: 0, text }), add: (_, { state }) => ++state.count });
 }
