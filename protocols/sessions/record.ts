@@ -77,6 +77,10 @@ const shortFormVersions = 0x80;
 const timeMarker = 0xc1;
 /** The size of that byte and the time, a big-endian integer. */
 const timeBytes = 7;
+/** In a type with a history, a record may start with this byte and the position of its last change. */
+const positionMarker = 0xc2;
+/** The size of that byte and the position, a big-endian integer. */
+const positionBytes = 8;
 /** The row that holds the highest event number of the shard's deleted sessions. */
 export const eventFloorRow = "floor";
 let lastKey = "";
@@ -114,10 +118,39 @@ export function viewRecord(value: Uint8Array): SessionRecord {
   return readRecord(value, true);
 }
 
+/** Returns the position of a record's last change in its shard's history, or 0. */
+export function lastChangeOf(value: Uint8Array | undefined): number {
+  return value?.[0] === positionMarker ? readInteger(value, 1, positionBytes) : 0;
+}
+
+/** Returns a copy of a record with the position of its last change. Release 5 cannot read it. */
+export function withLastChange(
+  value: Uint8Array,
+  position: number,
+  allocate: (bytes: number) => Uint8Array,
+): Uint8Array {
+  const offset = value[0] === positionMarker ? 0 : positionBytes;
+  const copy = allocate(offset + value.length);
+  copy.set(value, offset);
+  copy[0] = positionMarker;
+  writeInteger(copy, 1, positionBytes, position);
+  return copy;
+}
+
+function readInteger(bytes: Uint8Array, start: number, end: number): number {
+  let integer = 0;
+  for (let at = start; at < end; at++) integer = integer * 256 + bytes[at]!;
+  return integer;
+}
+
+function writeInteger(bytes: Uint8Array, start: number, end: number, integer: number): void {
+  for (let at = end - 1, rest = integer; at >= start; at--, rest /= 256) bytes[at] = rest;
+}
+
 function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
-  const start = value[0] === timeMarker ? timeBytes : 0;
-  let changedAt = 0;
-  for (let at = 1; at < start; at++) changedAt = changedAt * 256 + value[at]!;
+  const timeStart = value[0] === positionMarker ? positionBytes : 0;
+  const start = value[timeStart] === timeMarker ? timeStart + timeBytes : timeStart;
+  const changedAt = readInteger(value, timeStart + 1, start);
   let stateVersion = value[start]!, usedAt = 0, timers = noTimers, state, events;
   if (stateVersion < shortFormVersions) {
     state = isView ? value.subarray(start + 1) : copyRange(value, start + 1, value.length);
@@ -125,7 +158,7 @@ function readRecord(value: Uint8Array, isView: boolean): SessionRecord {
     const fields = (isView ? decodeViews : decode)(value.subarray(start)) as LongForm;
     [stateVersion, state, usedAt, timers, events] = fields;
   }
-  return start === 0
+  return start === timeStart
     ? { stateVersion, state, usedAt, timers, events }
     : { stateVersion, state, usedAt, timers, events, changedAt };
 }
@@ -155,7 +188,7 @@ function encodeRecord(record: SessionRecord, allocate?: (bytes: number) => Uint8
   const bytes = start + (isLong ? 0 : 1) + body.length;
   const value = allocate?.(bytes) ?? new Uint8Array(bytes);
   if (start > 0) value[0] = timeMarker;
-  for (let at = start - 1, time = changedAt; at > 0; at--, time /= 256) value[at] = time;
+  writeInteger(value, 1, start, changedAt);
   if (!isLong) value[start] = stateVersion;
   value.set(body, value.length - body.length);
   return value;

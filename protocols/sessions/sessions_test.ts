@@ -12,6 +12,7 @@ import {
   eventRow,
   HotKeys,
   idempotencyRow,
+  lastChangeOf,
   type Receipt,
   receiptLimits,
   ReceiptTable,
@@ -19,6 +20,7 @@ import {
   resumePosition,
   type Row,
   sessionOfRow,
+  withLastChange,
   writeRecord,
 } from "./mod.ts";
 
@@ -175,6 +177,27 @@ Deno.test("a record round-trips and is due at its first timer or its expiry", ()
   }
   assert(!recordRow("a\0b").includes("\0"));
   assert.equal(sessionOfRow(idempotencyRow("a", "b")), undefined);
+});
+
+Deno.test("the position of a record's last change leaves its other fields alone", () => {
+  const allocate = (bytes) => new Uint8Array(bytes);
+  for (const fields of [{}, { usedAt: 1 }, { changedAt: 2 ** 41 }, { usedAt: 1, changedAt: 1 }]) {
+    const record = {
+      stateVersion: 1,
+      state: encode({}),
+      usedAt: 0,
+      timers: [],
+      events: undefined,
+      ...fields,
+    };
+    let { value } = writeRecord("k", record, Infinity);
+    assert.equal(lastChangeOf(value), 0);
+    for (const position of [1, 2 ** 32 + 255, Number.MAX_SAFE_INTEGER]) {
+      value = withLastChange(value, position, allocate);
+      assert.equal(lastChangeOf(value), position);
+      assert.deepEqual(decodeRecord(value), record);
+    }
+  }
 });
 
 Deno.test("hot keys are found among many others, and forgotten when they cool", () =>

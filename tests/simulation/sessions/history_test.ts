@@ -364,3 +364,30 @@ scenario("a dry run counts repeated keys as the import does", once, async (sim) 
     }
   }
 });
+
+scenario("a session's history spans its deletions and restores", once, async (sim) => {
+  const node = await alone(sim);
+  const session = node.session(note, "k");
+  await session.set(1);
+  const file = await Array.fromAsync(node.get(backups).take());
+  await session.remove(false);
+  await session.set(2);
+  await node.get(backups).restore(() => file, { overwrite: true });
+  await session.set(3);
+  await session.later(4);
+  await sim.run(2000);
+  const trail = ["call >1", "call 1>", "call >2", "call 1>3", "timer 3>4"];
+  assert.deepEqual(await trailOf(node, "k"), trail);
+  await sim.run(720_000);
+  assert.deepEqual(await trailOf(node, "k"), []);
+});
+
+scenario("erasures that overlap leave only the later changes", once, async (sim) => {
+  const node = await alone(sim);
+  const session = node.session(note, "k");
+  const change = (_, n) => n % 100 === 99 ? session.remove(n > 600) : session.set(n + 1);
+  await Promise.all(Array.from({ length: 901 }, change));
+  await sim.run(1000);
+  assert.deepEqual(await trailOf(node, "k"), ["call >", "call >901"]);
+  assert.ok(await node.sessions(note).bytes() < 1000);
+});

@@ -4,14 +4,17 @@ import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/kit/failure.ts";
 import { idempotencyMs, type KeyedResult } from "../host/calls/calls.ts";
 import { encodeError } from "../host/calls/stored_outcomes.ts";
+import { changesOf } from "./chains.ts";
 import {
+  changeRow,
   deletionOf,
-  deletionsOf,
   erasedKeyOf,
   erasureRows,
-  keyRows,
+  headRow,
   positionOf,
+  previousOf,
   viewChange,
+  writeHead,
 } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
@@ -60,11 +63,22 @@ export class Eraser {
     const { copy } = this.#history.term;
     for (const erasure of copy.scan(erasureRows)) {
       const key = erasedKeyOf(erasure);
-      for (const row of copy.scan(keyRows(key, 0, positionOf(erasure)))) {
-        yield { writes: deletionsOf(key, positionOf(row)) };
-      }
+      yield* this.#changeRemovals(key, erasure);
       yield* this.#resultRemovals(key, erasure);
       yield { writes: [deletionOf(erasure.key)] };
+    }
+  }
+
+  /** Each removal leaves a head row for the rest of the chain, since it may be the step's last. */
+  *#changeRemovals(key: string, erasure: Row): Generator<Removal> {
+    for (const row of changesOf(this.#history, key, positionOf(erasure))) {
+      const [position, value] = row;
+      const writes = [changeRow(position), headRow(key, position)].map(deletionOf);
+      // An earlier erasure has removed the rest, possibly in this step.
+      if (viewChange(row).erases) return yield { writes };
+      const previous = previousOf(row);
+      if (this.#history.changeAt(previous) !== undefined) writes.push(writeHead(key, previous));
+      yield { writes, readBytes: value.length };
     }
   }
 

@@ -47,6 +47,8 @@ type StoredChange = [
   after: Uint8Array,
   beforeVersion: number,
   before: Part[],
+  /** The position of the session's previous change, or 0 at the start of a chain. */
+  previous: number,
 ];
 
 function positionText(position: number): string {
@@ -69,34 +71,35 @@ export function changeRows(after: number): RowRange {
   return [changeRow(after), "h;"];
 }
 
-function keyRow(key: string, position: number): string {
+/** Returns the key of the row that points to a chain of changes for which there is no record. */
+export function headRow(key: string, position: number): string {
   return `h${recordRow(key)}${positionText(position)}`;
 }
 
-/** Returns the rows that point to a session's changes between two positions. */
-export function keyRows(key: string, after: number, below: number): RowRange {
-  return [keyRow(key, after), keyRow(key, below)];
+/** Returns the write of a {@linkcode headRow}. */
+export function writeHead(key: string, position: number): Row {
+  return { key: headRow(key, position), value: noBytes, due: 0 };
 }
 
-/** Returns the next key with a prefix that has changes, in the order of the rows. */
-export function nextChangedKey(
+/** Returns a session's head rows below a position. */
+export function headRows(key: string, below: number): RowRange {
+  return [headRow(key, 0), headRow(key, below)];
+}
+
+/** Returns the next key with a prefix that has a head row, in the order of the rows. */
+export function nextDeletedKey(
   scan: (range: RowRange) => Iterable<Row>,
   prefix: string,
   after: string,
 ): string | undefined {
   const start = `h${rowPrefix(prefix)}`;
-  const [row] = scan([after === "" ? start : keyRow(after, endPosition), "h#"]);
+  const [row] = scan([after === "" ? start : headRow(after, endPosition), "h#"]);
   return row?.key.startsWith(start) ? JSON.parse(row.key.slice(1, -2 * halfLength)) : undefined;
 }
 
 /** Returns the write that deletes a row. */
 export function deletionOf(key: string): Row {
   return { key, value: undefined, due: 0 };
-}
-
-/** Returns the writes that delete a change. */
-export function deletionsOf(key: string, position: number): Row[] {
-  return [changeRow(position), keyRow(key, position)].map(deletionOf);
 }
 
 function erasureRow(key: string, position: number): string {
@@ -114,7 +117,7 @@ export function erasedKeyOf({ key }: Row): string {
 }
 
 /** Returns the writes that store a change. */
-export function writesOf(change: RecordedChange): Row[] {
+export function writesOf(change: RecordedChange, previous: number): Row[] {
   const { position, time, key, cause, before, after, erases } = change;
   const state = after?.state ?? noBytes;
   const stored: StoredChange = [
@@ -129,10 +132,10 @@ export function writesOf(change: RecordedChange): Row[] {
     state,
     before?.stateVersion ?? 0,
     before === undefined ? [] : partsOf(state, before.state),
+    previous,
   ];
   const rows: Row[] = [
     { key: changeRow(position), value: copyOf(encodeShared(stored)), due: 0 },
-    { key: keyRow(key, position), value: noBytes, due: 0 },
   ];
   if (erases) rows.push({ key: erasureRow(key, position), value: noBytes, due: 0 });
   return rows;
@@ -151,6 +154,12 @@ export function viewChange([position, value]: HistoryRow): Omit<RecordedChange, 
   };
   const after = stateVersion === 0 ? undefined : { stateVersion, state };
   return { position, time, key, cause, erases, after };
+}
+
+/** Returns the position of the change that precedes one in its chain, or 0. */
+export function previousOf([, value]: HistoryRow): number {
+  const { 11: previous } = decodeViews(value) as StoredChange;
+  return previous;
 }
 
 /** Decodes a change with both states. */

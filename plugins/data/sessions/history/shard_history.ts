@@ -1,10 +1,17 @@
 /** Records the changes of a shard's sessions, in the log entries that make them. */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type Row, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import {
+  lastChangeOf,
+  type Row,
+  sessionOfRow,
+  viewRecord,
+  withLastChange,
+} from "@mycnet/protocols/sessions";
 import { logLimits } from "../../../../core/contracts/replication_log.ts";
 import { parseDuration } from "../../../../core/kernel/config.ts";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { allocate } from "../../../../core/kit/slab.ts";
 import { Condition } from "../../../../core/kit/timeout.ts";
 import {
   historyFormat,
@@ -22,6 +29,7 @@ import {
   positionOf,
   positionsPerMs,
   settingsRow,
+  writeHead,
   writesOf,
 } from "./rows.ts";
 
@@ -37,8 +45,6 @@ export interface HistorySettings {
   readonly id: string;
   /** The position up to which changes have expired. */
   readonly expired: number;
-  /** The changes up to this position existed at this time, whatever a fast clock has dated them. */
-  readonly seen?: { readonly position: number; readonly time: number } | undefined;
 }
 
 /** Returns how long a type's code asks to keep changes, in ms, or 0. */
@@ -81,7 +87,7 @@ export class ShardHistory {
       this.#load();
     }
     term.keepsHistory = this.isKept || declaredRetentionMs(type) > 0;
-    term.hooks.add((change, cause) => term.keepsHistory ? this.#record(change, cause) : change);
+    term.hooks.add((change, cause) => this.#isInUse ? this.#record(change, cause) : change);
   }
 
   /** True if the shard has ever had a history. */
@@ -91,6 +97,11 @@ export class ShardHistory {
 
   get isKept(): boolean {
     return this.settings.retentionMs > 0;
+  }
+
+  /** It stays true until a dropped history is deleted, since that may be kept again before. */
+  get #isInUse(): boolean {
+    return this.term.keepsHistory || this.#appended > this.settings.expired;
   }
 
   /** Names an unbroken sequence of changes. A loss, a restore or a drop starts another. */
@@ -145,6 +156,7 @@ export class ShardHistory {
 
   /** Returns the change at a position, committed or not. */
   changeAt(position: number): HistoryRow | undefined {
+    if (position <= this.settings.expired) return undefined;
     const value = this.term.peek(changeRow(position));
     return value && [position, value];
   }
@@ -163,12 +175,10 @@ export class ShardHistory {
 
   #record(change: PendingChange, cause: Cause | undefined): PendingChange {
     const isOfRestore = cause === undefined && this.term.restore.phase !== "open";
-    if (isOfRestore) return change;
-    const rows = [...change.rows];
-    for (const row of change.rows) {
-      rows.push(...this.#writesFor(row, change.time, cause ?? migration));
-    }
-    if (rows.length === change.rows.length) return change;
+    const recordedCause = isOfRestore || !this.term.keepsHistory ? undefined : cause ?? migration;
+    const rows: Row[] = [];
+    for (const row of change.rows) rows.push(...this.#writesFor(row, change.time, recordedCause));
+    if (rows.length === change.rows.length) return { ...change, rows };
     const position = this.#appended;
     const onCommit = (): void => {
       this.committed = position;
@@ -185,15 +195,29 @@ export class ShardHistory {
     return change;
   }
 
-  #writesFor(row: Row, time: number, cause: Cause): Row[] {
+  /** Returns the writes that replace one. @param cause undefined if it is not to be recorded. */
+  #writesFor(row: Row, time: number, cause: Cause | undefined): Row[] {
     const key = sessionOfRow(row.key);
-    if (key === undefined) return [];
+    if (key === undefined) return [row];
+    const stored = this.term.peek(row.key);
+    const previous = lastChangeOf(stored);
+    if (cause === undefined) return this.#linked(row, key, previous);
     this.#startIfDeclared();
     const erases = cause.erased?.includes(key) ?? false;
-    const before = erases ? undefined : this.term.recordOf(key);
+    const before = erases ? undefined : stored && viewRecord(stored);
     const after = row.value && viewRecord(row.value);
-    if (!this.isKept || (isSameState(before, after) && !erases)) return [];
-    this.#appended = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
-    return writesOf({ position: this.#appended, time, key, cause, before, after, erases });
+    const isChange = erases || !isSameState(before, after);
+    if (!this.isKept || !isChange) return this.#linked(row, key, previous);
+    const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
+    this.#appended = position;
+    const change = { position, time, key, cause, before, after, erases };
+    return [...this.#linked(row, key, position), ...writesOf(change, previous)];
+  }
+
+  /** Returns the writes that store or delete a record, and point to its last change. */
+  #linked(row: Row, key: string, position: number): Row[] {
+    if (position <= this.settings.expired) return [row];
+    if (row.value === undefined) return [row, writeHead(key, position)];
+    return [{ key: row.key, value: withLastChange(row.value, position, allocate), due: row.due }];
   }
 }

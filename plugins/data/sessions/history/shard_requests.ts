@@ -7,14 +7,8 @@ import { historyFormat, type HistoryRow } from "../../../shared/shards/history_r
 import type { ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import {
-  decodeChange,
-  endPosition,
-  keyRows,
-  nextChangedKey,
-  positionOf,
-  viewChange,
-} from "./rows.ts";
+import { changesOf } from "./chains.ts";
+import { decodeChange, nextDeletedKey, viewChange } from "./rows.ts";
 import { shardFeed } from "./shard_feed.ts";
 import { shardUndo } from "./shard_undo.ts";
 
@@ -79,11 +73,10 @@ function deletedKeys(
   const sessions: ResultOf<"deletedKeys">["sessions"] = [];
   let next = after;
   for (let count = 0, bytes = 0; count < pageChanges && bytes < pageBytes; count++) {
-    const key = nextChangedKey((range) => term.copy.scan(range, 1), prefix, next);
+    const key = nextDeletedKey((range) => term.copy.scan(range, 1), prefix, next);
     if (key === undefined) return { sessions };
     next = key;
-    const [last] = term.copy.scanBackward(keyRows(key, 0, endPosition));
-    const row = history.changeAt(positionOf(last));
+    const [row]: Iterable<HistoryRow | undefined> = changesOf(history, key);
     bytes += row?.[1].length ?? 0;
     if (row === undefined || term.peek(recordRow(key)) !== undefined) continue;
     const change = decodeChange(row);
@@ -95,16 +88,15 @@ function deletedKeys(
 }
 
 function pageOfKey(
-  { term, history }: Primary,
+  { history }: Primary,
   { key, below, limit }: InputOf<"history">,
 ): ResultOf<"history"> {
   const changes: HistoryRow[] = [];
   let bytes = 0;
-  for (const pointer of term.copy.scanBackward(keyRows(key, history.settings.expired, below))) {
+  for (const row of changesOf(history, key, below)) {
+    if (row[0] > history.committed) continue;
     const isFull = changes.length >= limit || changes.length >= pageChanges || bytes >= pageBytes;
     if (isFull) return { changes, next: changes.at(-1)?.[0] };
-    const row = history.changeAt(positionOf(pointer));
-    if (row === undefined) continue;
     changes.push(row);
     bytes += row[1].length;
     if (viewChange(row).erases) break;

@@ -7,13 +7,12 @@ import { untilCurrent } from "../data/shard_reads.ts";
 import { acceptState, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import type { Cause } from "./causes.ts";
+import { changesOf } from "./chains.ts";
 import {
   changeRow,
   decodeChange,
   endPosition,
   erasuresAfter,
-  keyRows,
-  positionOf,
   positionsPerMs,
   viewChange,
 } from "./rows.ts";
@@ -136,8 +135,7 @@ async function undoFrom(
   using _lock = await lockKey(primary, key);
   await term.prefetch(key);
   checkServing(primary);
-  const positions = term.scan(keyRows(key, position, endPosition), 4).map(positionOf);
-  const later = changesAt(primary, positions).take(laterChanges).toArray();
+  const later = changesAbove(primary, key, position).take(laterChanges).toArray().reverse();
   const standing = withoutUndone([first, ...later]);
   const isRetry = later.some((it) => it.cause.id === cause.id);
   if (!standing.includes(first)) return isRetry ? "undone" : "unchanged";
@@ -165,14 +163,15 @@ function withoutUndone(changes: readonly Change[]): Change[] {
   return standing;
 }
 
-/** Yields a session's committed changes below a position, newest first. */
-function changesBelow(primary: Primary, key: string, below: number): Generator<Change> {
-  return changesAt(primary, primary.term.copy.scanBackward(keyRows(key, 0, below)).map(positionOf));
+/** Yields a session's changes before one of them, newest first. */
+function changesBelow({ history }: Primary, key: string, below: number): IteratorObject<Change> {
+  return changesOf(history, key, below).map(viewChange);
 }
 
-function* changesAt({ history }: Primary, positions: Iterable<number>): Generator<Change> {
-  for (const position of positions) {
-    const row = history.changeAt(position);
-    if (row !== undefined) yield viewChange(row);
+/** Yields a session's changes after one of them, newest first. */
+function* changesAbove({ history }: Primary, key: string, above: number): Generator<Change> {
+  for (const row of changesOf(history, key)) {
+    if (row[0] <= above) return;
+    yield viewChange(row);
   }
 }

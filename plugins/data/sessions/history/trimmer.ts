@@ -4,7 +4,7 @@ import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 import { LazyTimer } from "../../../../core/kit/time.ts";
 import { ChangeAges } from "./ages.ts";
 import { Eraser } from "./eraser.ts";
-import { changeRow, deletionsOf, viewChange } from "./rows.ts";
+import { changeRow, deletionOf, headRow, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 const stepChanges = 512;
@@ -76,10 +76,10 @@ export class Trimmer {
     const kept = changes.find((it) => !this.#ages.hasExpired(it));
     const old = changes.filter((it) => kept === undefined || it.position < kept.position);
     if (old.length === 0) return false;
-    history.update(
-      { expired: old.at(-1)!.position },
-      old.flatMap((it) => deletionsOf(it.key, it.position)),
-    );
+    const heads = old.map((it) => headRow(it.key, it.position))
+      .filter((it) => history.term.peek(it) !== undefined);
+    const rows = [...old.map((it) => changeRow(it.position)), ...heads];
+    history.update({ expired: old.at(-1)!.position }, rows.map(deletionOf));
     return true;
   }
 }

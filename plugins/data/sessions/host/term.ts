@@ -127,6 +127,12 @@ export class Term implements PrimaryTerm {
     return overlay(this.copy.scan(range, expected), writes);
   }
 
+  /** Like `scan`, from the end of the range. */
+  scanBackward(range: RowRange): Generator<LiveRow> {
+    const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
+    return overlay(this.copy.scanBackward(range), writes.reverse(), true);
+  }
+
   /** The keys of the rows that have an uncommitted change. */
   get uncommittedKeys(): string[] {
     return [...this.#rows.keys()];
