@@ -5,8 +5,8 @@
  * creates no state folder. A second process that opens a locked file gets an error. Errors name the
  * file and affect only the features that need that database, so the node still starts.
  */
-import { statfsSync } from "node:fs";
 import { join, resolve } from "node:path";
+import process from "node:process";
 import { DatabaseSync } from "node:sqlite";
 import { z } from "zod";
 import { privatePaths, settings } from "../../../core/contracts/node.ts";
@@ -123,6 +123,8 @@ class FolderDatabases implements Databases {
     // Without the permission, Deno would prompt for it.
     if (Deno.permissions.querySync({ name: "sys", kind: "statfs" }).state !== "granted") return;
     try {
+      // Loading node:fs takes 2 MiB, and most clients never measure their disk.
+      const { statfsSync } = process.getBuiltinModule("node:fs");
       const size: { blocks: number; bavail: number; bsize: number; frsize?: number } = statfsSync(
         this.#folder,
       );
