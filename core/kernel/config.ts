@@ -5,6 +5,7 @@
 import { z } from "zod";
 import { MycnetError } from "./errors.ts";
 import type { Needs, Scope } from "./plugin.ts";
+import { sharedSchema } from "./shared_schemas.ts";
 
 const unitsMs: Readonly<Record<string, number>> = {
   ms: 1,
@@ -92,7 +93,11 @@ export function duration(
 /** Like {@linkcode duration}, without a default. Add `.optional()` where it may be left out. */
 export function requiredDuration(
   { minMs = 0, maxMs = Infinity }: DurationBounds = {},
-) {
+): z.ZodType<number, number | string> {
+  return sharedSchema(`duration ${minMs} ${maxMs}`, () => durationBetween(minMs, maxMs));
+}
+
+function durationBetween(minMs: number, maxMs: number): z.ZodType<number, number | string> {
   return writtenDuration.transform((value, context) => {
     const ms = durationMs(value) ?? Infinity;
     if (ms >= minMs && ms <= maxMs) return ms;

@@ -13,6 +13,7 @@ import { hash, X509Certificate } from "node:crypto";
 import { z } from "zod";
 import type { Identity, Policy } from "../../core/contracts/identity.ts";
 import type { Host } from "../../core/kernel/host.ts";
+import { boundedInt, stringUpTo } from "../../core/kernel/shared_schemas.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
 import { readRecord } from "../shared/calls/service_record.ts";
@@ -26,8 +27,8 @@ const maxDeletionMs = deletionMs.lasting + 86_400_000;
 
 const presenceQuota: SporeQuota = { name: "presence", scale: 1 };
 
-const count = z.int().min(0);
-const label = z.string().max(255).optional();
+const count = boundedInt(0);
+const label = stringUpTo(255).optional();
 const amount = z.number().optional();
 
 const nodeEntry = z.object({
@@ -37,7 +38,7 @@ const nodeEntry = z.object({
   generation: count,
   /** The removal count in the node's certificate. */
   removals: count,
-  addresses: z.array(z.string().max(255)).max(32).transform((all) => all.filter(isFullAddress)),
+  addresses: z.array(stringUpTo(255)).max(32).transform((all) => all.filter(isFullAddress)),
   version: label,
   datacenter: label,
   rack: label,
@@ -53,7 +54,7 @@ const networkEntry = z.object({
    * In a seed file: its serial number, the coordination store's revision, and the hash of its other
    * spores.
    */
-  file: z.object({ serial: count, revision: count, contents: z.string().max(64) }).optional(),
+  file: z.object({ serial: count, revision: count, contents: stringUpTo(64) }).optional(),
 });
 /** The body of a spore of the kind `network`. */
 export type NetworkEntry = z.output<typeof networkEntry>;

@@ -37,6 +37,7 @@ import { duration } from "../../core/kernel/config.ts";
 import { MycnetError } from "../../core/kernel/errors.ts";
 import { type Host, raceTimeout } from "../../core/kernel/host.ts";
 import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
+import { boundedInt } from "../../core/kernel/shared_schemas.ts";
 import { bindMethods } from "../../core/kit/bind_methods.ts";
 import { repeatEvery } from "../../core/kit/time.ts";
 import { orAborted, withTimeout } from "../../core/kit/timeout.ts";
@@ -75,7 +76,7 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     interval: duration("10s", { minMs: 100 }).describe(
       "Time between anti-entropy comparisons with a random peer.",
     ),
-    fanout: z.int().min(0).max(100).default(3)
+    fanout: boundedInt(0, 100).default(3)
       .describe(
         "Number of peers that receive a new spore in full. Other peers receive only an " +
           "announcement.",

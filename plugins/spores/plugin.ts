@@ -19,6 +19,7 @@ import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { duration } from "../../core/kernel/config.ts";
+import { boundedInt } from "../../core/kernel/shared_schemas.ts";
 import { Divergence } from "./divergence.ts";
 import type { SporePersistence } from "./persistence.ts";
 import { NodeSpores } from "./spores.ts";
@@ -68,11 +69,11 @@ const plugin: Plugin<Spores> = definePlugin({
     upgrades: live(upgrade),
   },
   config: z.strictObject({
-    maxRecords: z.int().min(1).max(500_000).default(usual.maxRecords)
+    maxRecords: boundedInt(1, 500_000).default(usual.maxRecords)
       .describe(
         "Maximum number of spores of each kind. One writer may own at most half as many values.",
       ),
-    maxBytes: z.int().min(262_144).default(usual.maxBytes).describe(
+    maxBytes: boundedInt(262_144).default(usual.maxBytes).describe(
       "Maximum bytes of spores of each kind. One writer's values may use at most half.",
     ),
     ttl: duration(usual.ttlMs, { minMs: 1000 })

@@ -5,11 +5,11 @@
  * port. With port 0 the system picks a UDP port, and the bind is retried if that TCP port is in
  * use.
  */
-import { z } from "zod";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { healthSources } from "../../core/contracts/telemetry.ts";
 import { networkFault, type Sockets, sockets } from "../../core/contracts/transport.ts";
+import { emptyConfig } from "../../core/kernel/shared_schemas.ts";
 import type { SystemPort } from "./sockets/system_port.ts";
 
 const portModule = lazyModule(() => import("./sockets/system_port.ts"));
@@ -20,7 +20,7 @@ const plugin: Plugin<Sockets> = definePlugin({
   summary: "UDP and TCP sockets on one port, for protocols that do their own encryption.",
   provides: sockets,
   needs: { faults: live(networkFault) },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   permissions: () => ({ net: true }),
   setup({ id, needs: { faults }, host, own, contribute }): Sockets {
     const ports = new Set<SystemPort>();

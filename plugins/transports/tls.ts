@@ -34,6 +34,7 @@ import { duration, requiredDuration } from "../../core/kernel/config.ts";
 import type { Host } from "../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../core/kernel/reload_guard.ts";
+import { nonEmptyString } from "../../core/kernel/shared_schemas.ts";
 import {
   advertiseField,
   announcedAddress,
@@ -60,7 +61,7 @@ import { credentialHider } from "../shared/certificates/private_files.ts";
 import { settingsChecks } from "../shared/node/settings_checks.ts";
 
 const file = (what: string) =>
-  z.string().min(1).optional().describe(`${what} Default: the identity plugin's file.`);
+  nonEmptyString().optional().describe(`${what} Default: the identity plugin's file.`);
 
 const config = z.strictObject({
   bindAddress: bindField().optional()

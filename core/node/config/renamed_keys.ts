@@ -4,6 +4,7 @@ import { requiredDuration } from "../../kernel/config.ts";
 import { isRecord } from "../../kernel/plugins_config.ts";
 import type { Logger } from "../../kernel/host.ts";
 import type { Entry } from "../../kernel/plan.ts";
+import { boundedInt } from "../../kernel/shared_schemas.ts";
 
 /** Where a key of `plugins.services` went. A number outside the successor's range is clamped. */
 const successors = {
@@ -28,8 +29,8 @@ function deprecated<T extends z.ZodType>(key: OldKey, schema: T): z.ZodOptional<
 export const renamedServicesKeys = {
   directoryInterval: deprecated("directoryInterval", requiredDuration({ minMs: 100 })),
   recordTtl: deprecated("recordTtl", requiredDuration({ minMs: 1000 })),
-  maxRecords: deprecated("maxRecords", z.int().min(1).max(1_000_000)),
-  maxDirectoryBytes: deprecated("maxDirectoryBytes", z.int().min(65_536)),
+  maxRecords: deprecated("maxRecords", boundedInt(1, 1_000_000)),
+  maxDirectoryBytes: deprecated("maxDirectoryBytes", boundedInt(65_536)),
 };
 
 function oldKeysIn(config: unknown): OldKey[] {

@@ -12,6 +12,7 @@ import { z } from "zod";
 import { messageAliases, type Priority } from "@mycnet/protocols/frame";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
 import type { Schema } from "../../kernel/schema.ts";
+import { boundedNumber, nonEmptyString, stringUpTo } from "../../kernel/shared_schemas.ts";
 import type { MessageDefinition } from "./define.ts";
 
 /** The largest field of bytes, so that a message fits a frame of the default size. */
@@ -130,7 +131,7 @@ export interface CustomMessage {
   readonly payload: Uint8Array;
 }
 
-const name = z.string().min(1).max(128);
+const name = nonEmptyString(128);
 const priority = z.enum(["critical", "high", "normal", "low"]).default("normal");
 const bytes = z.custom<Uint8Array>(
   (it) => it instanceof Uint8Array && it.length <= maxFieldBytes,
@@ -147,7 +148,7 @@ const dataBytes = (data: Readonly<Record<string, Uint8Array>>) =>
   Object.entries(data).reduce((sum, [key, { length }]) => sum + key.length + length, 0);
 const keysUpTo = (most: number) => (it: object) => Object.keys(it).length <= most;
 
-const query = z.object({ id: z.uuid(), sql: z.string().max(1024 * 1024), priority });
+const query = z.object({ id: z.uuid(), sql: stringUpTo(1024 * 1024), priority });
 const queryResult = z.object({ id: z.uuid(), result: bytes });
 const transaction = z.object({ txnId: name });
 
@@ -215,7 +216,7 @@ export const messages: RegisteredMessages = Object.freeze({
     "resource.allocation",
     z.object({
       resourceType: name,
-      allocationRequest: z.record(name, z.number().min(0)).refine(
+      allocationRequest: z.record(name, boundedNumber(0)).refine(
         keysUpTo(64),
         "expected at most 64 entries",
       ),
@@ -231,12 +232,12 @@ export const messages: RegisteredMessages = Object.freeze({
   replicationLog: define("replication.log", z.object({ lsn, data: bytes })),
   heartbeat: define(
     "heartbeat",
-    z.object({ node: name, timestamp: z.number().min(0) }),
+    z.object({ node: name, timestamp: boundedNumber(0) }),
   ),
   metadataSync: define(
     "metadata.sync",
     z.object({
-      data: z.record(z.string().min(1).max(255), bytes)
+      data: z.record(nonEmptyString(255), bytes)
         .refine(keysUpTo(10_000), "expected at most 10000 keys")
         .refine((it) => dataBytes(it) <= maxFieldBytes, `expected at most ${maxFieldBytes} bytes`),
     }),

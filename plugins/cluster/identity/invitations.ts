@@ -33,6 +33,7 @@ import { joinAcceptors } from "../../../core/contracts/transport.ts";
 import { requiredDuration } from "../../../core/kernel/config.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { emptyConfig, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { parseHostPort } from "../../../core/kit/address.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -66,7 +67,7 @@ const plugin: Plugin<Invitations> = definePlugin({
     keys: live(gossipKeys),
     enrollers: live(enrollers),
   },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   permissions: () => ({ net: true }),
   async setup({ needs, host, own, contribute }) {
     const { identity, issuer, peers, settings } = needs;
@@ -242,9 +243,9 @@ const bodies = {
     uses: z.number().optional(),
     tags: z.record(z.string(), z.string()).optional(),
     expires: requiredDuration(life).optional(),
-    addresses: z.array(z.string().max(tokenLimits.addressLength)).optional(),
+    addresses: z.array(stringUpTo(tokenLimits.addressLength)).optional(),
   }),
-  revoke: z.strictObject({ token: z.string().max(64) }),
+  revoke: z.strictObject({ token: stringUpTo(64) }),
 };
 
 /** Returns the plugin's admin routes. */

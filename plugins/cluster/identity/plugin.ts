@@ -29,6 +29,7 @@ import type { Host } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
 import { sameExcept } from "../../../core/kernel/config.ts";
+import { nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import {
   clusterPaths,
@@ -71,15 +72,15 @@ const config = z.strictObject({
     "Keep a lock file and the generation in nodes/<id> of the state folder, if it exists. " +
       "Setting this to false has an effect only with insecure.",
   ),
-  certPath: z.string().min(1).optional().describe(
+  certPath: nonEmptyString().optional().describe(
     "Path of the node's certificate and intermediates (PEM). Default: nodes/<id>/cert.pem in " +
       "the state folder.",
   ),
-  keyPath: z.string().min(1).optional().describe(
+  keyPath: nonEmptyString().optional().describe(
     "Path of the certificate's private key (PKCS#8 PEM). Default: nodes/<id>/key.pem in the " +
       "state folder.",
   ),
-  caCertPath: z.string().min(1).optional().describe(
+  caCertPath: nonEmptyString().optional().describe(
     "Path of the cluster's CA certificates (PEM). Default: ca.pem in the state folder.",
   ),
 });

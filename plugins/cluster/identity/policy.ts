@@ -33,6 +33,7 @@ import { healthSources, metricsSources } from "../../../core/contracts/telemetry
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { boundedInt, nonEmptyString, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { nodePathsIn } from "../../shared/storage/state_files.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { AuditLog } from "./audit.ts";
@@ -52,7 +53,7 @@ const rule = z.strictObject({
     .describe("Message classes that matching nodes may send to this node; * for all."),
   serve: z.array(z.union([any, z.string().regex(serviceName)])).max(maxItems).optional()
     .describe("Services that matching nodes may serve to this node; * for all."),
-  hold: z.array(z.string().min(1).max(200)).max(maxItems).optional()
+  hold: z.array(nonEmptyString(200)).max(maxItems).optional()
     .describe(
       "Regions and virtual machines that matching nodes may open, back up, move and remove; * " +
         "for all.",
@@ -66,11 +67,11 @@ const rule = z.strictObject({
 const caller = z.strictObject({
   types: rule.shape.types,
   nodes: rule.shape.nodes,
-  tags: z.record(z.string().min(1).max(63), z.string().max(255)).optional()
+  tags: z.record(nonEmptyString(63), stringUpTo(255)).optional()
     .describe(
       "Tags and values that the caller's certificate must have. See `mycnet invite --tag`.",
     ),
-  minTrust: z.int().min(0).max(100).optional()
+  minTrust: boundedInt(0, 100).optional()
     .describe(
       "The caller's minimum trust level: its `trust` tag, or else 100, 50 or 10 by node type.",
     ),

@@ -54,6 +54,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { boundedInt, emptyConfig, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { bindMethods } from "../../../core/kit/bind_methods.ts";
 import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { nodePathsIn } from "../../shared/storage/state_files.ts";
@@ -97,11 +98,11 @@ const maxLogged = 20;
 
 /** The message that two nodes exchange, as both request and response. */
 const messageSchema = z.object({
-  digest: z.string().max(64),
+  digest: stringUpTo(64),
   // An out-of-range epoch is ignored, but the removals in the message still apply.
-  epoch: z.int().min(0).max(highestEpoch).catch(0),
+  epoch: boundedInt(0, highestEpoch).catch(0),
   signed: z.tuple([binary(4 << 20), binary(64), z.array(binary(16 * 1024)).max(8)]).optional(),
-  key: z.string().max(64).optional(),
+  key: stringUpTo(64).optional(),
 });
 type RemovalMessage = z.infer<typeof messageSchema>;
 
@@ -120,7 +121,7 @@ const plugin: Plugin<NodeRemoval> = definePlugin({
     keys: live(gossipKeys),
     holders: live(holders),
   },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup({ needs, host, own, contribute }): Promise<NodeRemoval> {
     const { identity, issuer, peers, messenger } = needs;
     const path = identity.dir && nodePathsIn(identity.dir).removed;
@@ -576,7 +577,7 @@ function namesOf(chain: readonly Uint8Array[] | undefined): readonly CertifiedNa
 }
 
 const body = z.strictObject({
-  id: z.string().max(100),
+  id: stringUpTo(100),
   certified: z.boolean().optional(),
   unknown: z.boolean().optional(),
 });

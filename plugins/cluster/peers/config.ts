@@ -10,6 +10,7 @@ import type { NodeState } from "../../../core/contracts/peers.ts";
 import type { Connection, NetworkFault, Transport } from "../../../core/contracts/transport.ts";
 import { duration, requiredDuration } from "../../../core/kernel/config.ts";
 import type { Host } from "../../../core/kernel/host.ts";
+import { boundedInt, boundedNumber } from "../../../core/kernel/shared_schemas.ts";
 import type { Batch } from "./links/writer.ts";
 import { pathsConfig } from "./paths/config.ts";
 import type { LocalAddress } from "./address_advertiser.ts";
@@ -42,24 +43,24 @@ export const peersConfig = z.strictObject({
   backoff: z.strictObject({
     initial: duration("100ms", { minMs: 1 })
       .describe("Delay after the first failed dial."),
-    factor: z.number().min(1).max(10).default(1.5)
+    factor: boundedNumber(1, 10).default(1.5)
       .describe("Factor by which the delay grows after each failed dial."),
     cap: duration("5s", { minMs: 1 })
       .describe("Maximum delay between dials."),
   }).prefault({ initial: undefined, cap: undefined }),
-  dialAttempts: z.int().min(1).max(100).default(3)
+  dialAttempts: boundedInt(1, 100).default(3)
     .describe(
       "Number of passes over a node's addresses before an on-demand dial fails. Persistent " +
         "seeds are retried indefinitely.",
     ),
-  linksPerPeer: z.int().min(1).max(64).default(4)
+  linksPerPeer: boundedInt(1, 64).default(4)
     .transform((it) => Math.min(it, 63)) // The last of the 64 slots is for private links.
     .describe(
       "Maximum links per peer, plus one while a link is being replaced. The same number of " +
         "replaced links may still be draining. 64 is treated as 63.",
     ),
   pool: z.strictObject({
-    warm: z.int().min(1).max(64).default(1)
+    warm: boundedInt(1, 64).default(1)
       .describe(
         "Number of links opened to a peer as soon as it is connected. More links save a " +
           "handshake on the first burst, but use memory at both ends.",
@@ -84,33 +85,33 @@ export const peersConfig = z.strictObject({
   compression: z.strictObject({
     enabled: z.boolean().default(true)
       .describe("Set to false to disable compression to and from this node."),
-    threshold: z.int().min(64).max(2 ** 31 - 1).default(1024)
+    threshold: boundedInt(64, 2 ** 31 - 1).default(1024)
       .describe("Minimum body size to compress, in bytes."),
   }).prefault({}),
   link: z.strictObject({
-    maxStreams: z.int().min(1).max(65_536).optional()
+    maxStreams: boundedInt(1, 65_536).optional()
       .describe(
         "Maximum concurrent streams that each side may open on a link. Default: four fifths of " +
           "`maxExchanges`, which leaves the rest for calls.",
       ),
-    maxExchanges: z.int().min(1).max(1_000_000).default(20_480)
+    maxExchanges: boundedInt(1, 1_000_000).default(20_480)
       .describe("Maximum in-flight requests that each side may open on a link, including streams."),
-    streamWindowBytes: z.int().min(1024).max(2 ** 30).default(256 * kib)
+    streamWindowBytes: boundedInt(1024, 2 ** 30).default(256 * kib)
       .describe(
         "Flow control window per stream, in bytes. A larger window is faster on high-latency " +
           "links, but a slow reader uses more memory.",
       ),
-    highWaterBytes: z.int().min(1024).max(2 ** 30).default(1024 * kib)
+    highWaterBytes: boundedInt(1024, 2 ** 30).default(1024 * kib)
       .describe("Number of queued bytes at which senders start to wait (backpressure)."),
-    maxOutputBytes: z.int().min(64 * kib).max(2 ** 31).default(40 * 1024 * kib)
+    maxOutputBytes: boundedInt(64 * kib, 2 ** 31).default(40 * 1024 * kib)
       .describe(
         "Number of queued bytes at which a peer that is not reading is disconnected. At " +
           "least two maximum-size frames plus `highWaterBytes`.",
       ),
-    maxFrameBytes: z.int().min(64 * kib).max(256 * 1024 * kib).default(16 * 1024 * kib)
+    maxFrameBytes: boundedInt(64 * kib, 256 * 1024 * kib).default(16 * 1024 * kib)
       .describe("Maximum message size, in bytes."),
     batch: z.strictObject({
-      maxBytes: z.int().min(kib).max(256 * kib).default(64 * kib)
+      maxBytes: boundedInt(kib, 256 * kib).default(64 * kib)
         .describe(
           "Maximum bytes per write, 1 KiB to 256 KiB. An urgent message waits behind at most " +
             "this much data.",
@@ -124,7 +125,7 @@ export const peersConfig = z.strictObject({
     }).prefault({ delay: undefined }),
   }).prefault({}),
   uplinks: z.strictObject({
-    count: z.int().min(0).max(16).default(3)
+    count: boundedInt(0, 16).default(3)
       .describe(
         "Number of nodes that a hyphae (client node) stays linked to, including seeds. Other " +
           "nodes keep as many links while all their seeds are unreachable.",
@@ -134,18 +135,18 @@ export const peersConfig = z.strictObject({
         "node.connectionTimeout. By default the node starts and keeps trying.",
     ),
   }).prefault({}),
-  maxPeers: z.int().min(1).max(1_000_000).default(10_000)
+  maxPeers: boundedInt(1, 1_000_000).default(10_000)
     .describe("Maximum number of peers remembered. The least recently seen is evicted first."),
-  maxHandshakes: z.int().min(1).max(65_536).default(256)
+  maxHandshakes: boundedInt(1, 65_536).default(256)
     .describe(
       "Maximum concurrent inbound handshakes, and the same number of outbound dials. Above " +
         "this limit, the slowest are dropped.",
     ),
-  maxHints: z.int().min(1).max(1_000_000).default(10_000)
+  maxHints: boundedInt(1, 1_000_000).default(10_000)
     .describe(
       "Maximum address hints per discovery source. The total for all sources is twice this.",
     ),
-  maxKept: z.int().min(0).max(10_000).default(128)
+  maxKept: boundedInt(0, 10_000).default(128)
     .describe(
       "Maximum number of nodes with a persistent link. Further nodes are dialled on demand.",
     ),
@@ -162,7 +163,7 @@ export const peersConfig = z.strictObject({
       .describe("Time between pings on a link that carries application traffic."),
     timeout: duration("500ms", { minMs: 10 })
       .describe("How long to wait after a ping before it counts as missed."),
-    failureThreshold: z.int().min(1).max(100).default(defaultHealthLimits.failureThreshold)
+    failureThreshold: boundedInt(1, 100).default(defaultHealthLimits.failureThreshold)
       .describe(
         "Number of consecutive missed pings after which a link gets no new traffic. The link " +
           "is closed only after ten times as long (15 s), because the node may just be busy.",
@@ -171,11 +172,11 @@ export const peersConfig = z.strictObject({
       .describe(
         "A node is degraded if its ping latency exceeds that of the fastest node by this much.",
       ),
-    maxLoss: z.number().min(0).max(1).default(defaultHealthLimits.maxLoss)
+    maxLoss: boundedNumber(0, 1).default(defaultHealthLimits.maxLoss)
       .describe(
         "Fraction of the last 100 pings that may be lost before the node is degraded.",
       ),
-    phiThreshold: z.number().min(1).max(100).default(defaultPhiThreshold)
+    phiThreshold: boundedNumber(1, 100).default(defaultPhiThreshold)
       .describe(
         "Phi accrual suspicion level at which a node without a link is unhealthy and gets no " +
           "calls. At level n, a live node is wrongly suspected once in 10^n times.",

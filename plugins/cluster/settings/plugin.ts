@@ -20,6 +20,7 @@ import { MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, type Logger } from "../../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { boundedInt, nonEmptyString, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { advertiseField, bindField } from "../../../core/kit/address.ts";
 import { minMemoryLimitBytes, parseByteSize } from "../../../core/kit/byte_size.ts";
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
@@ -47,7 +48,7 @@ const override = z.strictObject({
     .describe("Minimum encryption level; high also signs messages. Links below it are refused."),
   compression: z.enum(["none", "low", "medium", "high"]).optional()
     .describe("Compression level."),
-  compressions: z.array(z.string().min(1).max(32)).max(8).optional()
+  compressions: z.array(nonEmptyString(32)).max(8).optional()
     .describe(
       "Compression algorithms in order of preference: zstd, lz4, snappy or none. Other names are ignored.",
     ),
@@ -185,13 +186,13 @@ const nodeSettings = z.strictObject({
   advertiseAddress: advertiseField().optional().describe(
     "The address that other nodes use to reach this node.",
   ),
-  datacenter: z.string().max(63).optional().describe(
+  datacenter: stringUpTo(63).optional().describe(
     "The node's datacenter. Calls prefer servers in the same datacenter.",
   ),
-  rack: z.string().max(63).optional().describe(
+  rack: stringUpTo(63).optional().describe(
     "The node's rack: a failure domain within the datacenter.",
   ),
-  machine: z.string().min(1).max(63).optional().describe(
+  machine: nonEmptyString(63).optional().describe(
     "The node's machine: a failure domain within the rack. Default: MYCNET_MACHINE, otherwise " +
       "Linux's boot id, otherwise the host name.",
   ),
@@ -200,7 +201,7 @@ const nodeSettings = z.strictObject({
     memoryBytes: z.number().nonnegative().optional(),
     diskBytes: z.number().nonnegative().optional(),
   }).optional().describe("The node's resource capacity."),
-  memoryLimit: z.union([z.string().max(32), z.number().positive()])
+  memoryLimit: z.union([stringUpTo(32), z.number().positive()])
     .refine((it) => bytesOf(it) >= minMemoryLimitBytes, {
       error: ({ input }) =>
         Number.isNaN(bytesOf(input as string | number))
@@ -213,10 +214,10 @@ const nodeSettings = z.strictObject({
         "from it, and refuses new work close to it. Default and maximum: the container's " +
         "limit, or the machine's memory.",
     ),
-  metadata: z.record(z.string().max(63), z.string().max(255))
+  metadata: z.record(stringUpTo(63), stringUpTo(255))
     .refine((it) => Object.keys(it).length <= 32, "must have at most 32 labels").default({})
     .describe("Free-form labels."),
-  maxConnections: z.int().min(1).max(100_000).default(1000).describe(
+  maxConnections: boundedInt(1, 100_000).default(1000).describe(
     "Maximum total number of links.",
   ),
   connectionTimeout: duration("5s").describe("Timeout for dialling and for the handshake."),

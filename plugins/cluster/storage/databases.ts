@@ -20,6 +20,7 @@ import {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import type { Logger } from "../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { boundedInt, nonEmptyString, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { parseByteSize } from "../../../core/kit/byte_size.ts";
 import { defaultReserveBytes } from "../../shared/storage/disk_reserve.ts";
 import {
@@ -39,11 +40,11 @@ import { reportDamage, unusable } from "./damage.ts";
 import { WorkerDatabase } from "./worker_database.ts";
 
 const config = z.strictObject({
-  folder: z.string().min(1).optional().describe(
+  folder: nonEmptyString().optional().describe(
     "The folder for databases, created if missing. Default: nodes/<id> in the state folder, " +
       "if it exists.",
   ),
-  reserve: z.union([z.string().max(32), z.int().min(0)])
+  reserve: z.union([stringUpTo(32), boundedInt(0)])
     .refine((it) => bytesOf(it) !== undefined, 'must be a size such as "2Gi", or a number of bytes')
     .optional().describe(
       'The free disk space below which sessions, queues and workflows stop growing, such as "2Gi". ' +

@@ -28,6 +28,7 @@ import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
 import { MemoryStore } from "./memory_store.ts";
 import { textOf } from "@mycnet/protocols/text";
+import { nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { ignoreNotFound, syncFolder, writeAll } from "../../shared/storage/state_files.ts";
 
 const fileMode = 0o600;
@@ -36,7 +37,7 @@ const temporary = /\.tmp~$/;
 const lockName = ".lock";
 
 const config = z.strictObject({
-  dir: z.string().min(1).optional()
+  dir: nonEmptyString().optional()
     .describe("The folder for the store's files. Default: nodes/<id>/store in the state folder."),
   inMemory: z.boolean().default(false)
     .describe("Keep everything in memory, so that nothing survives a restart. For tests."),

@@ -1,7 +1,7 @@
 /** The `mycnet.suspects` plugin. Its rule is in plugins/shared/calls/suspects.ts. */
-import { z } from "zod";
 import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { type Suspects, suspects } from "../../shared/calls/suspects.ts";
 import { SuspectLimiter } from "./limiter.ts";
 
@@ -11,7 +11,7 @@ const plugin: Plugin<Suspects> = definePlugin({
   summary: "Keeps work apart that may have killed a process, so that its culprit is found.",
   provides: suspects,
   needs: {},
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   setup({ host, own, contribute }): Suspects {
     const limiter = own(new SuspectLimiter(host));
     contribute(healthSources, () => {

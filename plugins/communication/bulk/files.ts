@@ -28,6 +28,7 @@ import {
   type Scope,
 } from "../../../core/kernel/plugin.ts";
 import { nodeTypes } from "@mycnet/protocols/identity";
+import { boundedInt, nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 
@@ -41,7 +42,7 @@ export interface Files {
 export const files: Capability<Files> = capability("files");
 
 const config = z.strictObject({
-  root: z.string().min(1).optional()
+  root: nonEmptyString().optional()
     .describe(
       "The folder shared with other nodes. If unset, nothing is shared. It must not contain " +
         "the node's keys or configuration.",
@@ -52,12 +53,12 @@ const config = z.strictObject({
   write: z.boolean().default(false).describe(
     "Allow other nodes to write files to the shared folder.",
   ),
-  maxBytes: z.int().min(0).default(64 * 1024 ** 3)
+  maxBytes: boundedInt(0).default(64 * 1024 ** 3)
     .describe("Maximum size of an incoming file, in bytes."),
   allow: z.strictObject({
     types: z.array(z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"])).optional()
       .describe("Node types allowed to access the shared folder. Default: all."),
-    nodes: z.array(z.string().min(1)).max(1000).optional()
+    nodes: z.array(nonEmptyString()).max(1000).optional()
       .describe("Node ids allowed to access the shared folder. Default: all."),
   }).prefault({}),
   partTtl: duration("24h", { minMs: 1000 })

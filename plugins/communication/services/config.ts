@@ -3,32 +3,33 @@ import { defaultBreakerConfig } from "@mycnet/protocols/balancing";
 import { defaultHealthLimits } from "@mycnet/protocols/health";
 import { z } from "zod";
 import { duration } from "../../../core/kernel/config.ts";
+import { boundedInt, boundedNumber, nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { defaultResultLimits } from "../../shared/calls/keyed.ts";
 import { renamedServicesKeys } from "../../../core/node/config/renamed_keys.ts";
 import { defaultHotSpotRate } from "./routing/hot_spot.ts";
 import { jsonRules, serviceProblem } from "./rules/schema.ts";
 
-const weights = z.record(z.string(), z.number().min(0).max(1000)).default({});
+const weights = z.record(z.string(), boundedNumber(0, 1000)).default({});
 
 const route = z.strictObject({
-  balancer: z.string().min(1).optional(),
+  balancer: nonEmptyString().optional(),
   weights,
   rules: jsonRules.optional().describe("Routing rules, tried in order."),
 });
 
 export const config = z.strictObject({
-  maxConcurrentCalls: z.int().min(1).max(1_000_000).default(10_000)
+  maxConcurrentCalls: boundedInt(1, 1_000_000).default(10_000)
     .describe(
       "Maximum concurrent calls per caller; the total for all callers is twice this. Further " +
         "calls fail as overloaded.",
     ),
-  maxEndlessStreams: z.int().min(1).max(1_000_000).optional()
+  maxEndlessStreams: boundedInt(1, 1_000_000).optional()
     .describe(
       "Maximum subscriptions and endless streams per caller, which do not count as calls; the " +
         "total for all callers is twice this. Default: 50000, or maxConcurrentCalls if that is " +
         "higher.",
     ),
-  balancer: z.string().min(1).default("adaptive")
+  balancer: nonEmptyString().default("adaptive")
     .describe(
       "The default load balancer, used when a client specifies none: the id of a balancer " +
         "under plugins.",
@@ -47,23 +48,23 @@ export const config = z.strictObject({
     })
     .default({})
     .describe("Routing rules, and balancer and weight overrides, by service name."),
-  subset: z.int().min(12).max(10_000).default(48)
+  subset: boundedInt(12, 10_000).default(48)
     .describe("Maximum number of servers per service that this node keeps links to (subsetting)."),
-  hotSpotAbove: z.number().min(1).default(defaultHotSpotRate).describe(
+  hotSpotAbove: boundedNumber(1).default(defaultHotSpotRate).describe(
     "Call rate from this node to one server above which that server counts as a hot spot, in " +
       "calls per second averaged over a minute.",
   ),
   breaker: z.strictObject({
-    failureThreshold: z.int().min(1).default(defaultBreakerConfig.failureThreshold)
+    failureThreshold: boundedInt(1).default(defaultBreakerConfig.failureThreshold)
       .describe(
         "Number of consecutive failures of a method that open a server's circuit breaker for " +
           "that method.",
       ),
-    successThreshold: z.int().min(1).default(defaultBreakerConfig.successThreshold)
+    successThreshold: boundedInt(1).default(defaultBreakerConfig.successThreshold)
       .describe("Number of consecutive successes that close the circuit breaker again."),
     timeout: duration(defaultBreakerConfig.timeoutMs, { minMs: 1 })
       .describe("How long the circuit breaker stays open before a trial call."),
-    maxOpenShare: z.number().min(0).max(1).default(defaultBreakerConfig.maxOpenShare)
+    maxOpenShare: boundedNumber(0, 1).default(defaultBreakerConfig.maxOpenShare)
       .describe(
         "Maximum fraction of a service's servers whose circuit breakers may be open at once. 0 " +
           "means none.",
@@ -72,7 +73,7 @@ export const config = z.strictObject({
   check: z.strictObject({
     interval: duration("1s", { minMs: 10 }).describe("Time between health checks of a service."),
     timeout: duration("500ms", { minMs: 1 }).describe("Timeout for one health check."),
-    failureThreshold: z.int().min(1).default(defaultHealthLimits.failureThreshold)
+    failureThreshold: boundedInt(1).default(defaultHealthLimits.failureThreshold)
       .describe(
         "Number of consecutive failed checks after which the service is unhealthy on this node.",
       ),
@@ -81,24 +82,24 @@ export const config = z.strictObject({
   rates: z.record(
     z.string(),
     z.strictObject({
-      perSecond: z.number().min(0.001).max(1e6).describe("Sustained rate, in calls per second."),
-      burst: z.number().min(1).max(1e6).optional()
+      perSecond: boundedNumber(0.001, 1e6).describe("Sustained rate, in calls per second."),
+      burst: boundedNumber(1, 1e6).optional()
         .describe("Maximum burst, in calls. Default: one second's worth."),
     }),
   ).default({}).describe(
     "Per-caller rate limits on this node, by service name. They override the limits set by " +
       "the application.",
   ),
-  maxDepth: z.int().min(1).max(1000).default(32)
+  maxDepth: boundedInt(1, 1000).default(32)
     .describe("Maximum depth of nested calls. This stops call cycles."),
   drainTimeout: duration("5s", { maxMs: 600_000 })
     .describe("How long to wait for in-flight calls when a service stops."),
-  maxResults: z.int().min(1).max(1_000_000).default(defaultResultLimits.maxEntries)
+  maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
     .describe(
       "Maximum idempotency keys remembered per caller, including those of in-flight calls. " +
         "The total for all callers is twice this.",
     ),
-  maxResultBytes: z.int().min(0).max(1024 * 1024 * 1024).default(defaultResultLimits.maxBytes)
+  maxResultBytes: boundedInt(0, 1024 * 1024 * 1024).default(defaultResultLimits.maxBytes)
     .describe(
       "Maximum bytes of responses cached per caller for repeated calls. The total for all " +
         "callers is twice this.",

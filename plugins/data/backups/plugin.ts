@@ -39,6 +39,7 @@ import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { databases } from "../../../core/contracts/store.ts";
+import { boundedInt, nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { OpenedStores } from "./opened_stores.ts";
 
 const takeRules: OptionRules<BackupOptions> = {
@@ -55,7 +56,7 @@ const restoreRules: OptionRules<RestoreOptions> = {
 };
 const defaults = { schedule: "0 3 * * *", keep: 7, maxAge: 26 * 3_600_000 };
 
-const folderField = z.string().min(1).superRefine((folder, context) => {
+const folderField = nonEmptyString().superRefine((folder, context) => {
   try {
     if (isS3Url(folder)) parseS3Url(folder);
   } catch (error) {
@@ -69,7 +70,7 @@ const config = z.strictObject({
       "Default: none are taken.",
   ),
   schedule: z.string().default(defaults.schedule).describe("A cron pattern, in UTC."),
-  keep: z.union([z.int().min(1), z.literal("all")]).default(defaults.keep).describe(
+  keep: z.union([boundedInt(1), z.literal("all")]).default(defaults.keep).describe(
     'The number of backups kept in the folder. With "all", none is deleted.',
   ),
   maxAge: duration("26h", { minMs: 1000, maxMs: 366 * 86_400_000 })

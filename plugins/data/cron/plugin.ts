@@ -1,5 +1,4 @@
 /** The `mycnet.cron` plugin: jobs that run at set times, once in the cluster. */
-import { z } from "zod";
 import { type Cron, cron, type CronJob } from "../../../core/contracts/cron.ts";
 import { settings } from "../../../core/contracts/node.ts";
 import {
@@ -8,6 +7,7 @@ import {
   metricsSources,
 } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -22,7 +22,7 @@ const plugin: Plugin<Cron> = definePlugin({
   summary: "Cron jobs that run once in the cluster, on any coordination plugin.",
   provides: cron,
   needs: { suspects, settings: live(settings) },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Cron> {
     const { host, needs: { suspects, settings: [node] }, contribute } = scope;
     const part = await deferOnClient(scope, node, jobModule, (it) => it.runCron);

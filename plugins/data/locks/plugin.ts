@@ -1,9 +1,9 @@
 /** The `mycnet.locks` plugin: locks, leader elections and the check of fencing tokens. */
-import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Candidacy, type Locks, locks } from "../../../core/contracts/locks.ts";
 import { settings } from "../../../core/contracts/node.ts";
 import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -17,7 +17,7 @@ const plugin: Plugin<Locks> = definePlugin({
   summary: "Locks, leader elections and fencing tokens, on any coordination plugin.",
   provides: locks,
   needs: { engines: live(coordination), settings: live(settings) },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Locks> {
     const { host, needs } = scope;
     const [node] = needs.settings;

@@ -4,7 +4,6 @@
  * state/ is a queue's rows and rules, and host/ runs that on the shard's primary. client.ts adds
  * and manages jobs, and worker.ts runs them.
  */
-import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { holders } from "../../../core/contracts/holders.ts";
@@ -20,6 +19,7 @@ import { sessions } from "../../../core/contracts/sessions.ts";
 import { tracer } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { checkQueue } from "../../../core/kit/define_queue.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
@@ -77,7 +77,7 @@ const plugin: Plugin<Queues> = definePlugin({
   summary: "Durable job queues, stored by the full nodes.",
   provides: queues,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Queues> {
     const { host, needs, own, contribute } = scope;
     const draining = new AbortController();

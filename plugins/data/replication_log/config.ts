@@ -1,6 +1,7 @@
 /** The settings of the `replication-log` plugin. */
 import { z } from "zod";
 import { duration } from "../../../core/kernel/config.ts";
+import { boundedInt } from "../../../core/kernel/shared_schemas.ts";
 
 /** The cluster format from which logs share a journal and batches, and are placed evenly. */
 export const sharedFormat = 5;
@@ -20,13 +21,13 @@ export interface LogConfig {
 
 /** The schema of the settings. */
 export const config: z.ZodType<LogConfig> = z.strictObject({
-  copies: z.int().min(1).max(7).default(3)
+  copies: boundedInt(1, 7).default(3)
     .describe("The number of copies of each shard, if that many nodes host it."),
-  minCopies: z.int().min(1).max(7).default(2).describe(
+  minCopies: boundedInt(1, 7).default(2).describe(
     "The fewest in-sync copies with which a shard answers, once it has had that many. With 1, " +
       "the loss of one node can lose acknowledged changes.",
   ),
-  minDatacenters: z.int().min(1).max(7).default(1).describe(
+  minDatacenters: boundedInt(1, 7).default(1).describe(
     "The fewest datacenters that a shard's in-sync copies must span for it to answer. With 2, " +
       "the loss of a datacenter loses no acknowledged change.",
   ),

@@ -19,6 +19,7 @@ import type {
 import { logLimits, type LogRoutes, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import type { SchemaResult } from "../../../core/kernel/schema.ts";
+import { boundedInt } from "../../../core/kernel/shared_schemas.ts";
 import { parseValue } from "../../../core/kit/parsing.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
@@ -32,7 +33,7 @@ import { describeShard } from "./status.ts";
 const table = shardsTable;
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 
-const id = z.int().min(1);
+const id = boundedInt(1);
 const recordSchema = z.object({
   version: id,
   epoch: id,
@@ -73,7 +74,7 @@ export interface DropRecord {
 
 const dropSchema = z.lazy(() =>
   z.object({
-    generation: z.int().min(0),
+    generation: boundedInt(0),
     phase: z.enum(["proposed", "deleting"]).optional(),
     vetoedBy: z.string().optional(),
   })

@@ -1,5 +1,4 @@
 /** The `sessions` plugin: hosts and calls keyed state that has one owner at a time. */
-import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { messenger } from "../../../core/contracts/messenger.ts";
@@ -15,6 +14,7 @@ import {
 import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
@@ -69,7 +69,7 @@ const plugin: Plugin<Sessions> = definePlugin({
   summary: "Keyed, replicated state with one owner at a time (virtual actors).",
   provides: sessions,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Sessions> {
     const { needs, host, signal, contribute } = scope;
     const { services, log, identity, policy } = needs;

@@ -1,5 +1,4 @@
 /** The `mycnet.stores` plugin: shared stores, in the coordination engine or in spores. */
-import { z } from "zod";
 import { coordination, tableUsed } from "../../../core/contracts/coordination.ts";
 import { settings } from "../../../core/contracts/node.ts";
 import { memberStates } from "../../../core/contracts/peers.ts";
@@ -12,6 +11,7 @@ import {
 import { spores } from "../../../core/contracts/spores.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import type { Schema } from "../../../core/kernel/schema.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
@@ -51,7 +51,7 @@ const plugin: Plugin<SharedStores> = definePlugin({
   summary: "Small key-value stores that all nodes share, on any coordination plugin.",
   provides: sharedStores,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<SharedStores> {
     const { host, needs, own, lasting } = scope;
     const schemas = lasting("store schemas", () => new OpenedSchemas());

@@ -6,7 +6,6 @@
  * With sessions only, one of their shards holds the decision instead (shard_commits.ts).
  * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction.
  */
-import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity } from "../../../core/contracts/identity.ts";
 import { memberStates } from "../../../core/contracts/peers.ts";
@@ -25,6 +24,7 @@ import {
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
@@ -60,7 +60,7 @@ const plugin: Plugin<Transactions> = definePlugin({
   summary: "Runs transactions across sessions and databases by two-phase commit.",
   provides: transactions,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Transactions> {
     const { needs, contribute } = scope;
     const part = await deferOnClient(

@@ -4,7 +4,6 @@
  * run/ executes one run, and host/ stores and schedules the runs of a shard on its primary.
  * client.ts starts and manages runs from any node.
  */
-import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity, policy } from "../../../core/contracts/identity.ts";
 import { settings } from "../../../core/contracts/node.ts";
@@ -23,6 +22,7 @@ import {
 } from "../../../core/contracts/workflows.ts";
 import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { invalidOption, option, validateStrictly } from "../../../core/kit/options.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
@@ -88,7 +88,7 @@ const plugin: Plugin<Workflows> = definePlugin({
   summary: "Durable workflows, written as async functions.",
   provides: workflows,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Workflows> {
     const { needs, contribute } = scope;
     const caller = await deferOnClient(

@@ -33,6 +33,7 @@ import {
   type Plugin,
   type Scope,
 } from "../../../core/kernel/plugin.ts";
+import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import {
   bindField,
   formatHostPort,
@@ -66,7 +67,7 @@ const config = z.strictObject({
     .describe(
       "Allows a non-loopback address. The endpoint uses plain HTTP, so tokens can be intercepted.",
     ),
-  allowedHosts: z.array(z.string().max(253)).max(32).default([])
+  allowedHosts: z.array(stringUpTo(253)).max(32).default([])
     .describe("Host names accepted in the Host header, in addition to localhost."),
   token: z.string()
     .refine(isToken, "must be 16 to 512 letters, digits and -._~+/=")
@@ -97,7 +98,7 @@ const config = z.strictObject({
     perSecond: z.number().positive().default(100).describe(
       "The sustained rate, in requests per second.",
     ),
-    burst: z.int().min(1).default(500).describe("The maximum burst, in requests."),
+    burst: boundedInt(1).default(500).describe("The maximum burst, in requests."),
   }).prefault({}).describe("The rate limit for each additional token and for browser sessions."),
   bodyTimeout: duration("10s", { minMs: 1 }).describe("The timeout for receiving a request body."),
   drainTimeout: duration("5s", { maxMs: 25_000 })

@@ -4,7 +4,6 @@
  * incidents.ts collects what this node sees and takes over, reporter.ts stores that in the
  * coordination store, and reports.ts assembles the reports of all nodes.
  */
-import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Failovers, failovers, tookOver } from "../../../core/contracts/failover.ts";
 import { memberEvent } from "../../../core/contracts/membership.ts";
@@ -23,6 +22,7 @@ import { transactions } from "../../../core/contracts/transactions.ts";
 import { views } from "../../../core/contracts/views.ts";
 import type { Host } from "../../../core/kernel/host.ts";
 import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { Incidents } from "./incidents.ts";
@@ -48,7 +48,7 @@ const plugin: Plugin<Failovers> = definePlugin({
   summary: "Records what each failed node held, where it went and how long that took.",
   provides: failovers,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Failovers> {
     const { needs, host, own, contribute } = scope;
     const { settings: { id: self }, peers, services, states } = needs;

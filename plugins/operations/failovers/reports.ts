@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
 import type { FailoverMove, FailoverRecord, HeldKind } from "../../../core/contracts/failover.ts";
+import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { formatVersions } from "../../shared/storage/formats.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 
@@ -29,9 +30,9 @@ export const heldKinds = [
   "jobs",
 ] as const satisfies readonly HeldKind[];
 
-const text = z.string().max(maxText);
+const text = stringUpTo(maxText);
 const time = z.number().min(0).max(Date.UTC(9999, 0));
-const count = z.int().min(0);
+const count = boundedInt(0);
 const reportSchema = z.object({
   version: z.literal(formatVersions["failover report"]),
   node: text,

@@ -13,7 +13,6 @@
  * propagates an unsampled trace without creating spans.
  */
 import type { Attributes, Context, Span as ApiSpan, SpanContext } from "@opentelemetry/api";
-import { z } from "zod";
 import { runtimeVersion, settings } from "../../../core/contracts/node.ts";
 import {
   type Span,
@@ -22,6 +21,7 @@ import {
   tracer,
 } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
 import { traceContextOf } from "../../shared/calls/tracing.ts";
 
@@ -206,7 +206,7 @@ const plugin: Plugin<Tracer> = definePlugin({
   summary: "Records spans for calls and messages if the process has an OpenTelemetry tracer.",
   provides: tracer,
   needs: { settings },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup({ needs, host }): Promise<Tracer> {
     if (!hasTracer()) return inactive;
     const made = tracerOf(await import("@opentelemetry/api"), needs.settings.id);

@@ -4,7 +4,6 @@
  * The Raft leader and the shard hosts enforce the format, so an older node that joins between the
  * check and the write is dropped like one that joins later.
  */
-import { z } from "zod";
 import { adminRoutes } from "../../../core/contracts/admin.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { identity } from "../../../core/contracts/identity.ts";
@@ -12,6 +11,7 @@ import { peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { MycnetError } from "../../../core/kernel/errors.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import {
   decodeFormat,
   encodeFormat,
@@ -35,7 +35,7 @@ const plugin: Plugin<Upgrade> = definePlugin({
   summary: "Keeps new storage and wire formats off until an upgrade is finalized.",
   provides: upgrade,
   needs: { engine: coordination, identity, peers, services },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   setup({ needs, host, signal, contribute }): Upgrade {
     const { engine, identity: { self } } = needs;
     const read = async () => {

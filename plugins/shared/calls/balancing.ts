@@ -13,6 +13,7 @@ import { z } from "zod";
 import { type Balancer, balancer, type Candidate } from "../../../core/contracts/services.ts";
 import type { MetricsSource } from "../../../core/contracts/telemetry.ts";
 import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { boundedNumber, emptyConfig } from "../../../core/kernel/shared_schemas.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 
 /** Exponents that ignore every factor. */
@@ -68,7 +69,7 @@ export function costPlugin(
 ): Plugin<Balancer> {
   const initial = { ...zeroExponents, ...exponents };
   const exponent = (key: Exclude<keyof Exponents, "byCapacity">, what: string) =>
-    z.number().min(0).max(10).default(initial[key])
+    boundedNumber(0, 10).default(initial[key])
       .describe(`Weight of ${what} in a node's cost, as an exponent. 0 ignores it.`);
   return definePlugin({
     name,
@@ -108,7 +109,7 @@ export function roundRobinPlugin(
     summary,
     provides: balancer,
     needs: {},
-    config: z.strictObject({}).meta({ "x-remote": [] }),
+    config: emptyConfig,
     setup({ id }): Balancer {
       const turns = perSubjectState(1024, () => new RoundRobin<Candidate>(weightOf));
       return {
@@ -142,7 +143,7 @@ const maxHotSpots = 10_000;
 const spareBelow = 0.8;
 
 /** The configuration field for the call rate above which {@linkcode HotSpots} spill over. */
-export const spillAbove: z.ZodDefault<z.ZodNumber> = z.number().min(1).default(1000).describe(
+export const spillAbove: z.ZodDefault<z.ZodNumber> = boundedNumber(1).default(1000).describe(
   "Maximum calls per second from this node for one affinity key or to one node, averaged " +
     "over a minute. Excess calls spill over to the next best node, unless the preferred node " +
     "reports spare capacity.",

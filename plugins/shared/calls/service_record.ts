@@ -4,6 +4,7 @@ import type { Spore } from "@mycnet/protocols/spore";
 import { hash } from "node:crypto";
 import { z } from "zod";
 import type { ServiceRecord } from "../../../core/contracts/services.ts";
+import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { isFullAddress } from "../../../core/kit/address.ts";
 import { serviceName } from "../../../core/kit/define_service.ts";
 import { LruCache } from "../collections/lru_cache.ts";
@@ -17,11 +18,11 @@ const maxMethods = 1024;
 /** The limit across all services. More well-formed methods than this do not fit in a record. */
 const maxAllMethods = 2400;
 
-const count = z.int().min(0);
+const count = boundedInt(0);
 const jsonSchema = z.record(z.string(), z.unknown()).optional();
 const flag = z.boolean().optional().catch(undefined);
 const method = z.object({
-  name: z.string().max(63),
+  name: stringUpTo(63),
   kind: z.enum(["unary", "stream", "upload", "duplex"]),
   idempotent: z.boolean(),
   endless: z.boolean().optional().catch(undefined),
@@ -39,21 +40,21 @@ const service = z.object({
   // A newer node may have method kinds that this build does not know. Those methods are ignored.
   methods: z.array(method.nullable().catch(null)).max(maxMethods)
     .transform((all) => all.filter((it) => it !== null)),
-  httpStatuses: z.record(z.string().max(63), z.int().min(400).max(499)).optional().catch(undefined),
+  httpStatuses: z.record(stringUpTo(63), boundedInt(400, 499)).optional().catch(undefined),
   session: flag,
   workflow: flag,
   authorizes: flag,
 });
 const trouble = z.object({
   status: z.enum(["degraded", "unhealthy"]),
-  reason: z.string().max(maxReason).optional(),
+  reason: stringUpTo(maxReason).optional(),
 });
 const serviceList = z.object({ services: z.array(service).max(maxServices) });
 const recordSchema = z.object({
   // Addresses that this build cannot dial are dropped, because others may still work.
-  addresses: z.array(z.string().max(255)).max(maxAddresses)
+  addresses: z.array(stringUpTo(255)).max(maxAddresses)
     .transform((all) => all.filter(isFullAddress)),
-  troubles: z.record(z.string().max(63), trouble).optional().catch(undefined),
+  troubles: z.record(stringUpTo(63), trouble).optional().catch(undefined),
 });
 
 /**

@@ -6,6 +6,7 @@ import type {
   TableEntry,
 } from "../../../core/contracts/coordination.ts";
 import type { CronRecord, CronRun } from "../../../core/contracts/cron.ts";
+import { stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { tryDecodeAs } from "../encoding/decoding.ts";
 
 /** The table of all jobs. */
@@ -52,13 +53,13 @@ const recordSchema = z.object({
   last: time,
   runs: z.array(z.object({
     at: time,
-    node: z.string().max(100),
+    node: stringUpTo(100),
     startedAt: time,
     tookMs: z.number().optional(),
     state: z.enum(["running", "done", "failed", "lost"]),
-    error: z.string().max(errorLength).optional(),
+    error: stringUpTo(errorLength).optional(),
     attempt: z.int(),
-    startedBy: z.array(z.string().max(100)).max(keptRuns).optional(),
+    startedBy: z.array(stringUpTo(100)).max(keptRuns).optional(),
   })).max(keptRuns),
 });
 

@@ -24,6 +24,7 @@ import type { MessageContext, Messenger } from "../../../../core/contracts/messe
 import { linkUp, type Peers } from "../../../../core/contracts/peers.ts";
 import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
 import {
   clusterPaths,
   nodePaths,
@@ -65,7 +66,7 @@ const noLonger = "the new certificate expires no later than the current one";
 
 const requestSchema = z.tuple([binary(1024), binary(64), z.array(binary(16 * 1024)).max(8)]);
 const bodySchema = z.object({ purpose: z.literal(purpose), authority: binary(256).optional() });
-const answerSchema = z.object({ certificate: z.string().max(64 * 1024) });
+const answerSchema = z.object({ certificate: stringUpTo(64 * 1024) });
 
 /** A validity period, in ms since the epoch. */
 export interface Span {

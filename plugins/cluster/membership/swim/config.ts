@@ -5,12 +5,12 @@
 import type { SwimConfig } from "@mycnet/protocols/swim";
 import { z } from "zod";
 import { duration, requiredDuration } from "../../../../core/kernel/config.ts";
+import { boundedInt, nonEmptyString, stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
 import { parseKey } from "./key_text.ts";
 
-const address = z.string().max(300)
+const address = stringUpTo(300)
   .regex(/^(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]*):\d{1,5}$/, "must be host:port");
-const count = (least: number, most: number) => z.int().min(least).max(most);
-const span = () => requiredDuration({ maxMs: 86_400_000 });
+const span = requiredDuration({ maxMs: 86_400_000 });
 
 /** The settings of {@linkcode SwimConfig} as a user writes them. Durations have no `Ms` suffix. */
 export const tuning = {
@@ -18,29 +18,29 @@ export const tuning = {
     .describe("Time between probes (the SWIM protocol period)."),
   probeTimeout: requiredDuration({ minMs: 5, maxMs: 600_000 })
     .describe("How long to wait for a direct ack before starting indirect probes."),
-  indirectChecks: count(0, 64).describe(
+  indirectChecks: boundedInt(0, 64).describe(
     "Number of members asked to probe indirectly when a direct probe fails.",
   ),
   streamFallback: z.boolean().describe("Fall back to a TCP probe when the UDP probe fails."),
-  streamTimeout: span().describe("Timeout for a whole TCP exchange, including connecting."),
-  awarenessMax: count(1, 64).describe(
+  streamTimeout: span.describe("Timeout for a whole TCP exchange, including connecting."),
+  awarenessMax: boundedInt(1, 64).describe(
     "Maximum factor by which poor local health (Lifeguard) lengthens the probe interval.",
   ),
-  suspicionMult: count(1, 100).describe(
+  suspicionMult: boundedInt(1, 100).describe(
     "Multiplier for the minimum suspicion timeout: suspicionMult * log10(members) * " +
       "probeInterval.",
   ),
-  suspicionMin: span().describe("Lower bound on the minimum suspicion timeout."),
-  suspicionMaxMult: count(1, 100).describe(
+  suspicionMin: span.describe("Lower bound on the minimum suspicion timeout."),
+  suspicionMaxMult: boundedInt(1, 100).describe(
     "Maximum suspicion timeout, as a multiple of the minimum.",
   ),
-  smallMembers: count(0, 100_000).describe(
+  smallMembers: boundedInt(0, 100_000).describe(
     "Clusters with up to this many members use smallSuspicionMax. 0 disables this.",
   ),
-  smallSuspicionMax: span().describe(
+  smallSuspicionMax: span.describe(
     "Maximum suspicion timeout in a small cluster (see smallMembers).",
   ),
-  suspicionConfirmations: count(0, 64)
+  suspicionConfirmations: boundedInt(0, 64)
     .describe("Number of confirmations that reduce a suspicion timeout to its minimum."),
   tellSuspects: z.boolean().describe(
     "Notify a suspected member when pinging it, so that it can refute sooner (Lifeguard's " +
@@ -48,17 +48,17 @@ export const tuning = {
   ),
   gossipInterval: requiredDuration({ minMs: 10, maxMs: 600_000 })
     .describe("Time between gossip rounds."),
-  gossipNodes: count(1, 64).describe("Number of members to gossip to in each round."),
-  gossipToTheDead: span().describe("How long a dead member is kept and still receives gossip."),
-  retransmitMult: count(1, 100).describe(
+  gossipNodes: boundedInt(1, 64).describe("Number of members to gossip to in each round."),
+  gossipToTheDead: span.describe("How long a dead member is kept and still receives gossip."),
+  retransmitMult: boundedInt(1, 100).describe(
     "Multiplier for retransmissions: a gossip message is sent retransmitMult * log10(members) " +
       "times.",
   ),
-  pushPullInterval: span().describe("Time between full state syncs (push/pull). 0 disables them."),
-  deadNodeReclaim: span().describe(
+  pushPullInterval: span.describe("Time between full state syncs (push/pull). 0 disables them."),
+  deadNodeReclaim: span.describe(
     "Time after which a dead member's name can be reclaimed from a different address.",
   ),
-  packetBytes: count(512, 65_507).describe("Maximum size of an outgoing packet, in bytes."),
+  packetBytes: boundedInt(512, 65_507).describe("Maximum size of an outgoing packet, in bytes."),
   compressPackets: z.boolean().describe("Compress packets when that makes them smaller."),
   compressStreams: z.boolean().describe("Compress streams when that makes them smaller."),
   checksums: z.boolean().describe("Add a checksum to packets."),
@@ -73,29 +73,29 @@ export const tuning = {
         "a running cluster.",
     ),
   checkAckSource: z.boolean().describe("Accept an ack only from the address that was probed."),
-  pause: span().describe(
+  pause: span.describe(
     "A timer that fires this late means that the process was paused. The pause does not count " +
       "against other members.",
   ),
-  lag: span().describe("Event loop lag at or above which the local health score worsens."),
-  falseAlarmPeriods: count(0, 100).describe(
+  lag: span.describe("Event loop lag at or above which the local health score worsens."),
+  falseAlarmPeriods: boundedInt(0, 100).describe(
     "Maximum probe intervals by which probes wait longer after several members have refuted " +
       "suspicions. Above smallMembers, suspicions last longer too, and a lagging node gossips " +
       "less. 0 disables all of this.",
   ),
-  deafPeriods: count(0, 10_000).describe(
+  deafPeriods: boundedInt(0, 10_000).describe(
     "Number of probe intervals without any message after which this node considers itself " +
       "isolated. 0 disables this.",
   ),
-  maxMembers: count(2, 1_000_000).describe("Maximum number of known members."),
-  maxRelaysPerSecond: count(1, 1_000_000).describe(
+  maxMembers: boundedInt(2, 1_000_000).describe("Maximum number of known members."),
+  maxRelaysPerSecond: boundedInt(1, 1_000_000).describe(
     "Maximum packets per second sent at the request of other nodes (indirect pings, and acks " +
       "to non-members).",
   ),
-  maxFavoursPerSecond: count(1, 1_000_000)
+  maxFavoursPerSecond: boundedInt(1, 1_000_000)
     .meta({ description: "Deprecated: use `maxRelaysPerSecond`.", deprecated: true }),
-  maxStreams: count(1, 65_536).describe("Maximum concurrent inbound TCP exchanges."),
-  maxStreamBytes: count(65_536, 1024 * 1024 * 1024).describe(
+  maxStreams: boundedInt(1, 65_536).describe("Maximum concurrent inbound TCP exchanges."),
+  maxStreamBytes: boundedInt(65_536, 1024 * 1024 * 1024).describe(
     "Maximum size of the state accepted over TCP, in bytes.",
   ),
 } satisfies { [Name in keyof SwimConfig as WithoutUnit<Name>]?: z.ZodType<SwimConfig[Name]> };
@@ -128,13 +128,13 @@ export const swimConfig = z.strictObject({
     "Rejoin previously known members even after a graceful leave. The join and " +
       "joinDiscovered options apply regardless.",
   ),
-  tags: z.record(z.string().min(1).max(63), z.string().max(255)).default({})
+  tags: z.record(nonEmptyString(63), stringUpTo(255)).default({})
     .describe("Serf tags of this node, in addition to those that the runtime sets."),
   encryptKey: z.string()
     .refine((it) => parseKey(it) !== undefined, "must be 16, 24 or 32 bytes in base64")
     .optional()
     .describe("The gossip encryption key. Prefer the keyring file (keyringPath)."),
-  keyringPath: z.string().min(1).optional()
+  keyringPath: nonEmptyString().optional()
     .describe("Path of the gossip keyring file. Default: gossip.keyring in the state folder."),
   insecure: z.boolean().default(false)
     .describe("Disable gossip encryption. Anyone who can reach the port can take part."),

@@ -2,6 +2,7 @@
 import { isIP } from "node:net";
 import { z } from "zod";
 import { duration } from "../../../../core/kernel/config.ts";
+import { boundedInt, boundedNumber } from "../../../../core/kernel/shared_schemas.ts";
 import { isFullAddress, isWildcard } from "../../../../core/kit/address.ts";
 
 const address = z.string().refine(
@@ -25,7 +26,7 @@ export const pathsConfig = z.strictObject({
     ),
   checkInterval: duration("100ms", { minMs: 10, maxMs: 1000 })
     .describe("Time between probes on each path to a peer with traffic."),
-  failureThreshold: z.int().min(1).max(50).default(3)
+  failureThreshold: boundedInt(1, 50).default(3)
     .describe("Number of consecutive missed checks after which a path loses its traffic."),
   recoveryTime: duration("5s", { minMs: 1 })
     .describe(
@@ -34,7 +35,7 @@ export const pathsConfig = z.strictObject({
     ),
   idleTimeout: duration("30s", { minMs: 1000 })
     .describe("Standby connections to a peer are closed after this long without regular traffic."),
-  bufferBytes: z.int().min(64 * 1024).max(2 ** 28).default(4 * 2 ** 20)
+  bufferBytes: boundedInt(64 * 1024, 2 ** 28).default(4 * 2 ** 20)
     .describe(
       "Unacknowledged bytes kept per link while a second path exists. Writers wait above it, " +
         "so set it to at least twice the bandwidth times the round-trip time.",
@@ -47,7 +48,7 @@ export const pathsConfig = z.strictObject({
     .describe("Period over which the loss of a path is measured."),
   optimizeInterval: duration("60s", { minMs: 100 })
     .describe("Time between runs of the route optimiser."),
-  minImprovement: z.number().min(0).max(1).default(0.2)
+  minImprovement: boundedNumber(0, 1).default(0.2)
     .describe(
       "Fraction by which another path must lower the expected call time before traffic moves " +
         "to it. The gain must also be at least 5 ms.",

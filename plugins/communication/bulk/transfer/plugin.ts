@@ -29,6 +29,7 @@ import { MycnetError } from "../../../../core/kernel/errors.ts";
 import type { Host } from "../../../../core/kernel/host.ts";
 import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
+import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { bindMethods } from "../../../../core/kit/bind_methods.ts";
 import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
@@ -43,7 +44,7 @@ import { checkWellFormed } from "../../../shared/encoding/well_formed.ts";
 const config = z.strictObject({
   idleTimeout: duration("30s", { minMs: 10, maxMs: 3_600_000 })
     .describe("A transfer is aborted after this long without progress (detected up to 25% later)."),
-  maxTransfers: z.int().min(1).max(10_000).default(64)
+  maxTransfers: boundedInt(1, 10_000).default(64)
     .describe(
       "Maximum concurrent transfers per node and direction; the total for all nodes is twice " +
         "this. Further transfers fail as overloaded.",

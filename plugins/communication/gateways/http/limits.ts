@@ -1,7 +1,7 @@
 /** The settings that bound a gateway's calls. */
-import { z } from "zod";
 import { maxBodyBytes } from "../../../shared/http/body.ts";
 import { duration } from "../../../../core/kernel/config.ts";
+import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
 import { defaultMaxStreams } from "./stream_quota.ts";
 
 /** The longest time for which a stopping gateway waits for sockets and calls together, in ms. */
@@ -9,15 +9,15 @@ export const maxDrainMs = 25_000;
 
 /** The fields of a gateway's configuration that bound its calls. */
 export const limitsConfig = {
-  maxCalls: z.int().min(1).max(100_000).default(2048).describe(
+  maxCalls: boundedInt(1, 100_000).default(2048).describe(
     "Maximum concurrent calls; further ones fail as overloaded. One client may use at most " +
       "half, and may have that many response streams too.",
   ),
-  maxStreams: z.int().min(1).max(1_000_000).optional().describe(
+  maxStreams: boundedInt(1, 1_000_000).optional().describe(
     "Maximum open response streams; further ones fail as overloaded. Default: " +
       `${defaultMaxStreams}, or maxCalls if that is higher.`,
   ),
-  maxBodyBytes: z.int().min(1).max(16 * maxBodyBytes).default(maxBodyBytes)
+  maxBodyBytes: boundedInt(1, 16 * maxBodyBytes).default(maxBodyBytes)
     .describe("Maximum size of a call's input and of each uploaded item, in bytes."),
   drainTimeout: duration("5s", { maxMs: maxDrainMs })
     .describe("How long to wait for in-flight calls when the gateway stops."),

@@ -1,6 +1,7 @@
 /** The configuration and the counters of the delivery plugin. */
 import { z } from "zod";
 import { duration } from "../../../../core/kernel/config.ts";
+import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
 
 const mebibyte = 1024 * 1024;
 
@@ -8,20 +9,20 @@ const mebibyte = 1024 * 1024;
 export const deliveryConfig = z.strictObject({
   // A larger window needs more memory. A smaller one blocks senders sooner on high-latency paths.
   window: z.strictObject({
-    messages: z.int().min(1).max(1 << 20).default(8192),
-    bytes: z.int().min(1).max(1024 * mebibyte).default(16 * mebibyte),
+    messages: boundedInt(1, 1 << 20).default(8192),
+    bytes: boundedInt(1, 1024 * mebibyte).default(16 * mebibyte),
   }).prefault({}).describe("Limits on unacknowledged messages, per peer and priority."),
   // Shared by all destinations. Each destination gets a fair share, at most half.
   outbox: z.strictObject({
-    rows: z.int().min(1).max(100_000_000).default(100_000),
-    bytes: z.int().min(1).max(1024 * 1024 * mebibyte).default(256 * mebibyte),
+    rows: boundedInt(1, 100_000_000).default(100_000),
+    bytes: boundedInt(1, 1024 * 1024 * mebibyte).default(256 * mebibyte),
   }).prefault({}).describe("Limits on the guaranteed messages stored on disk."),
   // A send beyond this limit fails with `overloaded`.
-  waitingBytes: z.int().min(1).max(1024 * 1024 * mebibyte).default(64 * mebibyte)
+  waitingBytes: boundedInt(1, 1024 * 1024 * mebibyte).default(64 * mebibyte)
     .describe(
       "Maximum bytes held by senders that are waiting for space in the window or the outbox.",
     ),
-  retries: z.int().min(0).max(100).default(3)
+  retries: boundedInt(0, 100).default(3)
     .describe(
       "Number of times a message with high reliability is resent before it fails as undelivered.",
     ),
@@ -31,18 +32,18 @@ export const deliveryConfig = z.strictObject({
   maxBackoff: duration("30s", { minMs: 1 })
     .describe("Maximum delay between delivery attempts of a guaranteed message."),
   // With backoff, the default amounts to six minutes.
-  attempts: z.int().min(1).max(1_000_000).default(20)
+  attempts: boundedInt(1, 1_000_000).default(20)
     .describe(
       "Number of failed handler attempts after which a guaranteed message is dead-lettered.",
     ),
   maxAge: duration("7d", { minMs: 1 })
     .describe("How long a guaranteed message waits for its receiver before it is dead-lettered."),
-  deadLetterBytes: z.int().min(0).max(1024 * 1024 * mebibyte).default(64 * mebibyte)
+  deadLetterBytes: boundedInt(0, 1024 * 1024 * mebibyte).default(64 * mebibyte)
     .describe("Maximum disk space for dead letters, in bytes. Each node gets a share."),
   slowAfter: duration("10m", { minMs: 1 })
     .describe("How long a guaranteed message may be pending before the health check reports it."),
   // Senders that have a link are always tracked.
-  maxSenders: z.int().min(1).max(1_000_000).default(10_000)
+  maxSenders: boundedInt(1, 1_000_000).default(10_000)
     .describe("Maximum number of senders whose sequence numbers are tracked."),
 });
 

@@ -6,6 +6,7 @@ import { metricsSources, tracer } from "../../../../core/contracts/telemetry.ts"
 import { duration } from "../../../../core/kernel/config.ts";
 import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
 import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
+import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
 import { defaultResultLimits, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { NodeMessenger } from "./messenger.ts";
@@ -19,11 +20,11 @@ const plugin: Plugin<Messenger> = definePlugin({
   provides: messenger,
   needs: { peers, delivery, tracers: live(tracer) },
   config: z.strictObject({
-    maxResults: z.int().min(1).max(1_000_000).default(defaultResultLimits.maxEntries)
+    maxResults: boundedInt(1, 1_000_000).default(defaultResultLimits.maxEntries)
       .describe(
         "Maximum idempotency keys remembered per sender. The total for all senders is twice this.",
       ),
-    maxResultBytes: z.int().min(0).max(1024 * 1024 * 1024).default(defaultResultLimits.maxBytes)
+    maxResultBytes: boundedInt(0, 1024 * 1024 * 1024).default(defaultResultLimits.maxBytes)
       .describe(
         "Maximum bytes of responses cached per sender for repeated requests. The total for " +
           "all senders is twice this.",

@@ -1,6 +1,7 @@
 /** The admin routes of `mycnet authorize`. */
 import { z } from "zod";
 import type { Logger } from "../../../../core/kernel/host.ts";
+import { stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { GuardedNames } from "./guarded_names.ts";
 
@@ -14,7 +15,7 @@ export function authorizeRoutes(names: GuardedNames, log: Logger) {
     }),
     typedRoute("POST", `${path}/forget`, {
       summary: "Lets gateways use a name's servers that have no authorize function.",
-      body: z.strictObject({ name: z.string().max(63) }),
+      body: z.strictObject({ name: stringUpTo(63) }),
       async handler({ body: { name }, visitor }) {
         await names.forget(name);
         log.warn("A name no longer needs an `authorize` function.", { name, by: visitor.name });

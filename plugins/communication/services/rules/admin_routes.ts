@@ -2,6 +2,7 @@
 import { type RoutingRule, RuleTable } from "@mycnet/protocols/balancing";
 import { z } from "zod";
 import type { Logger } from "../../../../core/kernel/host.ts";
+import { stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
 import type { Offers } from "../directory/offers.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
 import type { ClusterRules } from "./cluster_rules.ts";
@@ -10,7 +11,7 @@ import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 
 const path = "/api/v1/routing";
 const body: z.ZodType<{ readonly service: string; readonly rules: readonly RoutingRule[] }> = z
-  .strictObject({ service: z.string().max(63), rules: jsonRules });
+  .strictObject({ service: stringUpTo(63), rules: jsonRules });
 
 export function routingRoutes(
   rules: RouteRules,

@@ -2,6 +2,12 @@
 import { type RoutingRule, totalPercent } from "@mycnet/protocols/balancing";
 import { z } from "zod";
 import { MycnetError } from "../../../../core/kernel/errors.ts";
+import {
+  boundedInt,
+  boundedNumber,
+  nonEmptyString,
+  stringUpTo,
+} from "../../../../core/kernel/shared_schemas.ts";
 import { serviceName } from "../../../../core/kit/define_service.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 
@@ -9,19 +15,19 @@ const maxRules = 100;
 
 /** Builds the schemas of a rule and its parts, which most nodes never need. */
 function ruleSchemas() {
-  const key = z.string().min(1).max(255);
+  const key = nonEmptyString(255);
   const header = key.regex(/^[\w!#$%&'*+.^`|~-]+$/, "must be an HTTP header name");
-  const scalar = z.union([z.string().max(1024), z.number(), z.boolean()]);
+  const scalar = z.union([stringUpTo(1024), z.number(), z.boolean()]);
   const values = z.union([scalar, z.array(scalar).min(1).max(1000)], {
     error: "must be a string, number or boolean, or a list of 1 to 1000 of them",
   });
-  const labels = z.record(z.string().min(1).max(63), z.string().max(255));
+  const labels = z.record(nonEmptyString(63), stringUpTo(255));
 
   const destination = z.strictObject({
     tags: labels.optional().describe("Tags that the node's certificate must have."),
     nodeMetadata: labels.optional().describe("Entries that the node's own `metadata` must have."),
-    version: z.int().min(1).optional().describe("The exact version of the service on the node."),
-    percent: z.number().min(0).max(100).optional()
+    version: boundedInt(1).optional().describe("The exact version of the service on the node."),
+    percent: boundedNumber(0, 100).optional()
       .describe("The share of the matching calls. Default 100."),
     shared: z.boolean().optional().describe("Lets other calls use these nodes too. Default false."),
   }).refine(

@@ -13,7 +13,6 @@
  * bypass the messenger, which is paused on a draining node.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
-import { z } from "zod";
 import {
   drained,
   type Maintenance,
@@ -34,6 +33,7 @@ import { healthSources, metricsSources } from "../../../../core/contracts/teleme
 import { anySignal } from "../../../../core/kit/timeout.ts";
 import { coordination } from "../../../../core/contracts/coordination.ts";
 import { holders } from "../../../../core/contracts/holders.ts";
+import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
 import type { NodeMaintenance } from "./node_maintenance.ts";
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
@@ -67,7 +67,7 @@ const plugin: Plugin<Maintenance> = definePlugin({
     restarts: live(rollingRestarts),
     engines: live(coordination),
   },
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Maintenance> {
     const { needs, host, own, contribute, signal, closing, lasting } = scope;
     const departures = lasting("departures", () => ({}));

@@ -1,5 +1,4 @@
 /** The `mycnet.rolling-restart` plugin: runs a rolling restart for the node's own program. */
-import { z } from "zod";
 import {
   maintenance,
   type RollingRestarts,
@@ -7,6 +6,7 @@ import {
 } from "../../../../core/contracts/node.ts";
 import { services } from "../../../../core/contracts/services.ts";
 import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
+import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 
 const restartModule = lazyModule(() => import("./rolling_restart.ts"));
@@ -17,7 +17,7 @@ const plugin: Plugin<RollingRestarts> = definePlugin({
   summary: "Restarts the cluster's nodes one at a time, for node.cluster.rollingRestart.",
   provides: rollingRestarts,
   needs: {},
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   setup: ({ host }): RollingRestarts => ({
     async run(node, options) {
       const current = () => ({

@@ -11,13 +11,13 @@
  * can do neither, and it serves no views to other nodes.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
-import { z } from "zod";
 import { definePlugin, type Plugin, type Scope } from "../../../../core/kernel/plugin.ts";
 import { deferOnClient, startAll } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { tableUsed } from "../../../../core/contracts/coordination.ts";
 import { dialUnanswered, linkUp } from "../../../../core/contracts/peers.ts";
 import { type Views, views } from "../../../../core/contracts/views.ts";
+import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { needs } from "./needs.ts";
 import { maxListed, maxTables } from "./wire.ts";
@@ -33,7 +33,7 @@ const plugin: Plugin<Views> = definePlugin({
   summary: "Lets this node inspect and operate the whole cluster.",
   provides: views,
   needs,
-  config: z.strictObject({}).meta({ "x-remote": [] }),
+  config: emptyConfig,
   async setup(scope): Promise<Views> {
     const { needs, host, own, lasting } = scope;
     const missed = new Set<string>();

@@ -1,6 +1,7 @@
 /** Schemas of view requests and responses between nodes. They are JSON, validated on receipt. */
 import { Buffer } from "node:buffer";
 import { z } from "zod";
+import { boundedInt, boundedNumber, stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
 import { historyLength, levels } from "../../../../core/node/recorder.ts";
 
 /** The maximum size of a response, in bytes. */
@@ -12,16 +13,16 @@ export const maxEvents = 100;
 /** The maximum number of locks, elections and stores in one digest. */
 export const maxTables = 64;
 
-const name = z.string().max(255);
+const name = stringUpTo(255);
 /** A truncated string. It is cloned, because a slice would keep the whole string in memory. */
 const truncatedString = (most: number) =>
   z.string().transform((it) => it.length > most ? structuredClone(it.slice(0, most)) : it);
 const text = truncatedString(1001);
-const time = z.number().min(0).max(8e15).transform(Math.floor);
+const time = boundedNumber(0, 8e15).transform(Math.floor);
 const health = z.enum(["healthy", "degraded", "unhealthy"]);
 const level = z.enum(levels);
 /** Small enough that sums and rates stay finite. */
-const figure = z.number().min(-1e18).max(1e18);
+const figure = boundedNumber(-1e18, 1e18);
 /**
  * Truncated rather than rejected, like events, because untrusted peers can influence what an honest
  * node reports.
@@ -68,7 +69,7 @@ export const questionSchema = z.lazy(() =>
     z.object({
       ask: z.literal("lines"),
       after: name.optional(),
-      most: z.int().min(0),
+      most: boundedInt(0),
       level,
       // Release 4 ignores it.
       request: name.optional(),

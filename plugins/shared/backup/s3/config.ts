@@ -1,6 +1,7 @@
 /** The `s3` settings of `mycnet.backups`. What they leave out comes from the `AWS_*` variables. */
 import { z } from "zod";
 import type { Permissions } from "../../../../core/kernel/plugin.ts";
+import { boundedInt, nonEmptyString } from "../../../../core/kernel/shared_schemas.ts";
 
 /** Returns the value of an environment variable. */
 export type ReadEnv = (name: string) => string | undefined;
@@ -27,7 +28,7 @@ export function isEndpoint(text: string): boolean {
   return url.username + url.password + url.search + url.hash === "";
 }
 
-const path = z.string().min(1).optional();
+const path = nonEmptyString().optional();
 
 /** The schema. Keys are named by their files, so that no view of the configuration has them. */
 export const s3Config = z.strictObject({
@@ -42,7 +43,7 @@ export const s3Config = z.strictObject({
     .describe("Puts the bucket in the URL's path, not its host. Default: true with an endpoint."),
   insecure: z.boolean().optional()
     .describe("Allows http:// to another machine. Default: true if MYCNET_S3_INSECURE is true."),
-  partSizeMiB: z.int().min(5).max(1024).default(16)
+  partSizeMiB: boundedInt(5, 1024).default(16)
     .describe("The size of an upload's parts. A backup may have 10,000 of them."),
   serverSideEncryption: z.enum(["AES256", "aws:kms", "aws:kms:dsse"]).optional().describe(
     "The encryption that uploads ask for. Default: that of the bucket.",
