@@ -127,14 +127,12 @@ function hardEdges(nodes: readonly GraphNode[]): Edges {
 /** Adds each soft edge that does not close a cycle. */
 function withSoftEdges(nodes: readonly GraphNode[], hard: Edges): Edges {
   const edges = new Map([...hard].map(([id, providers]) => [id, [...providers]]));
+  const byCapability = Map.groupBy(nodes, (node) => node.plugin.provides.id);
   for (const node of nodes) {
     for (const need of Object.values(node.plugin.needs)) {
       if (need.arity !== "live") continue;
-      for (const provider of nodes) {
-        if (provider.plugin.provides.id !== need.id || reaches(edges, provider.id, node.id)) {
-          continue;
-        }
-        edges.get(node.id)!.push(provider.id);
+      for (const provider of byCapability.get(need.id) ?? []) {
+        if (!reaches(edges, provider.id, node.id)) edges.get(node.id)!.push(provider.id);
       }
     }
   }

@@ -51,3 +51,6 @@ export function nonEmptyString(maxLength?: number): z.ZodString {
 /** The configuration of a plugin that has no settings. */
 export const emptyConfig: z.ZodType<Record<string, never>> = z.strictObject({})
   .meta({ "x-remote": [] });
+
+/** Options of `parse` off the hot paths, where zod's generated code costs more than it saves. */
+export const withoutCodegen: { readonly jitless: true } = { jitless: true };

@@ -13,7 +13,7 @@ import { hash, X509Certificate } from "node:crypto";
 import { z } from "zod";
 import type { Identity, Policy } from "../../core/contracts/identity.ts";
 import type { Host } from "../../core/kernel/host.ts";
-import { boundedInt, stringUpTo } from "../../core/kernel/shared_schemas.ts";
+import { boundedInt, stringUpTo, withoutCodegen } from "../../core/kernel/shared_schemas.ts";
 import { isFullAddress } from "../../core/kit/address.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
 import { readRecord } from "../shared/calls/service_record.ts";
@@ -47,15 +47,17 @@ const nodeEntry = z.object({
 /** The body of a spore of the kind `node`. */
 export type NodeEntry = z.output<typeof nodeEntry>;
 
-const networkEntry = z.object({
-  /** How many recoveries led to this history. */
-  epoch: count,
-  /**
-   * In a seed file: its serial number, the coordination store's revision, and the hash of its other
-   * spores.
-   */
-  file: z.object({ serial: count, revision: count, contents: stringUpTo(64) }).optional(),
-});
+const networkEntry = z.lazy(() =>
+  z.object({
+    /** How many recoveries led to this history. */
+    epoch: count,
+    /**
+     * In a seed file: its serial number, the coordination store's revision, and the hash of its other
+     * spores.
+     */
+    file: z.object({ serial: count, revision: count, contents: stringUpTo(64) }).optional(),
+  })
+);
 /** The body of a spore of the kind `network`. */
 export type NetworkEntry = z.output<typeof networkEntry>;
 
@@ -65,7 +67,7 @@ export function hasher(data: Uint8Array | string): string {
 }
 
 function readNode({ body, tier, subject, type, trust, signed: [, , chain] }: Spore): NodeEntry {
-  const entry = nodeEntry.parse(decode(body));
+  const entry = nodeEntry.parse(decode(body), withoutCodegen);
   if (!isNodeId(subject)) throw new Error("its subject is not a node id");
   if (tier === "latent" && (entry.type !== type || entry.trust !== trust)) {
     throw new Error("its type or trust level does not match the certificate");
@@ -99,7 +101,7 @@ export function sporeKinds(
     network: {
       tiers: ["primary", "seed"],
       owned: false,
-      read: ({ body }) => networkEntry.parse(decode(body)),
+      read: ({ body }) => networkEntry.parse(decode(body), withoutCodegen),
     },
     store: {
       tiers: ["latent"],

@@ -3,10 +3,10 @@ import { decode } from "@mycnet/protocols/codec";
 import { type Job, jobLayout } from "../../../plugins/data/queues/state/jobs.ts";
 import type { Block, SessionImage } from "../../../plugins/shared/backup/blocks.ts";
 import { sessionJson, storedJson, timeJson } from "../../../plugins/shared/backup/json.ts";
-import { routingTable } from "../../../plugins/shared/backup/summary.ts";
 import { cronTable } from "../../../plugins/shared/coordination/cron_records.ts";
 import { queuesTypeName } from "../../../plugins/shared/shards/internal_types.ts";
 import type { JobBatch } from "../../../plugins/shared/shards/jobs.ts";
+import { routingTable } from "../../../plugins/shared/stores/tables.ts";
 
 /** Returns one object for each item of a block. */
 export function linesOf(block: Block): object[] {

@@ -41,41 +41,46 @@ import { serviceName } from "../../../core/kit/define_service.ts";
 
 const maxItems = 1000;
 const any = z.literal("*");
+const nodeId = z.string().refine(isNodeId, "must be 1 to 63 characters from a-z 0-9 . _ -");
+const types = z.array(z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"])).min(1).optional()
+  .describe("The node types that the rule applies to. Default: all.");
+const nodes = z.array(nodeId).min(1).max(maxItems).optional()
+  .describe("The node ids that the rule applies to. Default: all.");
 
-const rule = z.strictObject({
-  types: z.array(z.enum(nodeTypes as ["sclerotia", "rhizomorph", "hyphae"])).min(1).optional()
-    .describe("The node types that the rule applies to. Default: all."),
-  nodes: z.array(z.string().refine(isNodeId, "must be 1 to 63 characters from a-z 0-9 . _ -")).min(
-    1,
-  ).max(maxItems)
-    .optional().describe("The node ids that the rule applies to. Default: all."),
-  send: z.array(z.union([any, z.enum(sendClasses as [typeof sendClasses[number]])])).optional()
-    .describe("Message classes that matching nodes may send to this node; * for all."),
-  serve: z.array(z.union([any, z.string().regex(serviceName)])).max(maxItems).optional()
-    .describe("Services that matching nodes may serve to this node; * for all."),
-  hold: z.array(nonEmptyString(200)).max(maxItems).optional()
-    .describe(
-      "Regions and virtual machines that matching nodes may open, back up, move and remove; * " +
-        "for all.",
-    ),
-  read: z.array(z.enum(["*", ...privateViews, "sessions"])).optional()
-    .describe(
-      "What matching nodes may read on this node: logs, config (* for both), or sessions.",
-    ),
-});
+const rule = z.lazy(() =>
+  z.strictObject({
+    types,
+    nodes,
+    send: z.array(z.union([any, z.enum(sendClasses as [typeof sendClasses[number]])])).optional()
+      .describe("Message classes that matching nodes may send to this node; * for all."),
+    serve: z.array(z.union([any, z.string().regex(serviceName)])).max(maxItems).optional()
+      .describe("Services that matching nodes may serve to this node; * for all."),
+    hold: z.array(nonEmptyString(200)).max(maxItems).optional()
+      .describe(
+        "Regions and virtual machines that matching nodes may open, back up, move and remove; * " +
+          "for all.",
+      ),
+    read: z.array(z.enum(["*", ...privateViews, "sessions"])).optional()
+      .describe(
+        "What matching nodes may read on this node: logs, config (* for both), or sessions.",
+      ),
+  })
+);
 
-const caller = z.strictObject({
-  types: rule.shape.types,
-  nodes: rule.shape.nodes,
-  tags: z.record(nonEmptyString(63), stringUpTo(255)).optional()
-    .describe(
-      "Tags and values that the caller's certificate must have. See `mycnet invite --tag`.",
-    ),
-  minTrust: boundedInt(0, 100).optional()
-    .describe(
-      "The caller's minimum trust level: its `trust` tag, or else 100, 50 or 10 by node type.",
-    ),
-});
+const caller = z.lazy(() =>
+  z.strictObject({
+    types,
+    nodes,
+    tags: z.record(nonEmptyString(63), stringUpTo(255)).optional()
+      .describe(
+        "Tags and values that the caller's certificate must have. See `mycnet invite --tag`.",
+      ),
+    minTrust: boundedInt(0, 100).optional()
+      .describe(
+        "The caller's minimum trust level: its `trust` tag, or else 100, 50 or 10 by node type.",
+      ),
+  })
+);
 
 /** The schema of `plugins.policy`. */
 export const policyConfig = z.strictObject({

@@ -97,13 +97,15 @@ const comeBack =
 const maxLogged = 20;
 
 /** The message that two nodes exchange, as both request and response. */
-const messageSchema = z.object({
-  digest: stringUpTo(64),
-  // An out-of-range epoch is ignored, but the removals in the message still apply.
-  epoch: boundedInt(0, highestEpoch).catch(0),
-  signed: z.tuple([binary(4 << 20), binary(64), z.array(binary(16 * 1024)).max(8)]).optional(),
-  key: stringUpTo(64).optional(),
-});
+const messageSchema = z.lazy(() =>
+  z.object({
+    digest: stringUpTo(64),
+    // An out-of-range epoch is ignored, but the removals in the message still apply.
+    epoch: boundedInt(0, highestEpoch).catch(0),
+    signed: z.tuple([binary(4 << 20), binary(64), z.array(binary(16 * 1024)).max(8)]).optional(),
+    key: stringUpTo(64).optional(),
+  })
+);
 type RemovalMessage = z.infer<typeof messageSchema>;
 
 /** The removal plugin. It is always present. */

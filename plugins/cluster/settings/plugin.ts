@@ -43,46 +43,48 @@ const pairs = nodeTypes.flatMap((a: NodeType) => nodeTypes.map((b: NodeType) => 
 
 const adaptationLevel = z.enum(["standard", "minimal"]);
 
-const override = z.strictObject({
-  encryption: z.enum(["minimal", "standard", "high"]).optional()
-    .describe("Minimum encryption level; high also signs messages. Links below it are refused."),
-  compression: z.enum(["none", "low", "medium", "high"]).optional()
-    .describe("Compression level."),
-  compressions: z.array(nonEmptyString(32)).max(8).optional()
-    .describe(
-      "Compression algorithms in order of preference: zstd, lz4, snappy or none. Other names are ignored.",
-    ),
-  transports: z.array(
-    z.string().regex(/^[a-z][a-z0-9+.-]{0,31}$/, "must be a scheme, such as quic"),
-  )
-    .min(1).max(8).optional()
-    .describe(
-      "Transports in order of preference. The others remain as fallbacks. Default: quic, tls, tcp.",
-    ),
-  reliability: z.enum(["best-effort", "high", "guaranteed"]).optional()
-    .describe("Minimum delivery guarantee for messages."),
-  validation: z.enum(["basic", "standard", "strict"]).optional()
-    .describe(
-      "Input validation. basic checks framing, sizes and flow control; standard also that each " +
-        "frame matches its request; strict also a message's class, source and target.",
-    ),
-  negotiationEnabled: z.boolean().optional()
-    .describe("Whether the link adapts with proposals from both ends, instead of from one."),
-  adaptation: z.strictObject({
-    base: adaptationLevel.default("standard").describe(
-      "The mode without pressure: standard compresses as configured, minimal sends the fewest bytes.",
-    ),
-    fallback: adaptationLevel.default("minimal").describe(
-      "The mode under sustained network pressure.",
-    ),
-    strategy: z.enum(["capability-based", "latency-based", "bandwidth-based"])
+const override = z.lazy(() =>
+  z.strictObject({
+    encryption: z.enum(["minimal", "standard", "high"]).optional()
+      .describe("Minimum encryption level; high also signs messages. Links below it are refused."),
+    compression: z.enum(["none", "low", "medium", "high"]).optional()
+      .describe("Compression level."),
+    compressions: z.array(nonEmptyString(32)).max(8).optional()
       .describe(
-        "When and how far the link falls back. latency-based reacts first and compresses up to " +
-          "medium; the others compress up to high, and bandwidth-based also batches.",
+        "Compression algorithms in order of preference: zstd, lz4, snappy or none. Other names are ignored.",
       ),
-  }).optional()
-    .describe("Renegotiates compression and batching on the live link."),
-});
+    transports: z.array(
+      z.string().regex(/^[a-z][a-z0-9+.-]{0,31}$/, "must be a scheme, such as quic"),
+    )
+      .min(1).max(8).optional()
+      .describe(
+        "Transports in order of preference. The others remain as fallbacks. Default: quic, tls, tcp.",
+      ),
+    reliability: z.enum(["best-effort", "high", "guaranteed"]).optional()
+      .describe("Minimum delivery guarantee for messages."),
+    validation: z.enum(["basic", "standard", "strict"]).optional()
+      .describe(
+        "Input validation. basic checks framing, sizes and flow control; standard also that each " +
+          "frame matches its request; strict also a message's class, source and target.",
+      ),
+    negotiationEnabled: z.boolean().optional()
+      .describe("Whether the link adapts with proposals from both ends, instead of from one."),
+    adaptation: z.strictObject({
+      base: adaptationLevel.default("standard").describe(
+        "The mode without pressure: standard compresses as configured, minimal sends the fewest bytes.",
+      ),
+      fallback: adaptationLevel.default("minimal").describe(
+        "The mode under sustained network pressure.",
+      ),
+      strategy: z.enum(["capability-based", "latency-based", "bandwidth-based"])
+        .describe(
+          "When and how far the link falls back. latency-based reacts first and compresses up to " +
+            "medium; the others compress up to high, and bandwidth-based also batches.",
+        ),
+    }).optional()
+      .describe("Renegotiates compression and batching on the live link."),
+  })
+);
 
 /** The fields of `profiles.wan`, which applies between datacenters. */
 const wanFields = ["compression", "compressions", "adaptation"];

@@ -11,11 +11,13 @@ import { jsonRules, serviceProblem } from "./rules/schema.ts";
 
 const weights = z.record(z.string(), boundedNumber(0, 1000)).default({});
 
-const route = z.strictObject({
-  balancer: nonEmptyString().optional(),
-  weights,
-  rules: jsonRules.optional().describe("Routing rules, tried in order."),
-});
+const route = z.lazy(() =>
+  z.strictObject({
+    balancer: nonEmptyString().optional(),
+    weights,
+    rules: jsonRules.optional().describe("Routing rules, tried in order."),
+  })
+);
 
 export const config = z.strictObject({
   maxConcurrentCalls: boundedInt(1, 1_000_000).default(10_000)

@@ -2,8 +2,7 @@
 import { nameFault } from "@mycnet/protocols/coordination/commands";
 import type { Host } from "../../../core/kernel/host.ts";
 import type { HeaderBlock, RecordsBlock } from "../../shared/backup/blocks.ts";
-import { routingTable } from "../../shared/backup/summary.ts";
-import { storeOpened, storeTable } from "../../shared/stores/tables.ts";
+import { routingTable, storeOpened, storeTable } from "../../shared/stores/tables.ts";
 
 /** A program may open a store for each tenant. Further ones are not listed. */
 const maxStores = 10_000;

@@ -2,9 +2,9 @@
 import type { RestoredData, RestoreOptions } from "../../../core/contracts/backups.ts";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
 import type { RecordsBlock } from "../../shared/backup/blocks.ts";
-import { routingTable } from "../../shared/backup/summary.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { lastingEntries } from "../../shared/stores/latent_tables.ts";
+import { routingTable } from "../../shared/stores/tables.ts";
 import type { RestorePlan } from "./restore_plan.ts";
 import { readProgress, type RestoreProgress } from "./restore_progress.ts";
 import {

@@ -7,7 +7,8 @@
  * that hands its shards over and withdraws can look like one that failed.
  */
 import type { Takeover } from "../../../core/contracts/failover.ts";
-import { maxMoves, maxText, type Report } from "./reports.ts";
+import { maxMoves, maxText } from "./limits.ts";
+import type { Report } from "./reports.ts";
 
 /** The most nodes with an incident. The oldest incident is dropped first. */
 export const maxIncidents = 256;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { Takeover } from "../../../core/contracts/failover.ts";
 import { type Incident, Incidents, maxIncidents } from "./incidents.ts";
-import { maxMoves } from "./reports.ts";
+import { maxMoves } from "./limits.ts";
 
 function setUp() {
   const reported = new Set<Incident>();

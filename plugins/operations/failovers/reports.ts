@@ -6,15 +6,10 @@ import type { FailoverMove, FailoverRecord, HeldKind } from "../../../core/contr
 import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
 import { formatVersions } from "../../shared/storage/formats.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
+import { maxMoves, maxReports, maxText } from "./limits.ts";
 
 /** The coordination table. Each key is `<failed node>/<reporter>/<detection time>`. */
 export const reportsTable = "mycnet.failovers";
-/** The most moves that one report lists. */
-export const maxMoves = 100;
-/** The most characters of a name or reason. */
-export const maxText = 200;
-/** The most reports that the table keeps. */
-export const maxReports = 256;
 /** Detections that are further apart than this, in ms, belong to different failures. */
 const sameFailureMs = 30_000;
 

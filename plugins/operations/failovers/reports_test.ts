@@ -1,11 +1,11 @@
 import { encode } from "@mycnet/protocols/codec";
 import assert from "node:assert/strict";
 import type { TableEntry } from "../../../core/contracts/coordination.ts";
+import { maxReports } from "./limits.ts";
 import {
   encodeReport,
   groupReports,
   keyOf,
-  maxReports,
   recordOf,
   type Report,
   reportsTable as table,

@@ -6,8 +6,9 @@ import type { FailoversView } from "../../shared/views/failover_views.ts";
 import { findHeldWork, type PendingDependencies } from "./pending.ts";
 import type { FailoversScope } from "./plugin.ts";
 import { Reporter, type ReporterDependencies } from "./reporter.ts";
-import { groupReports, maxReports, recordOf, reportsTable } from "./reports.ts";
+import { groupReports, recordOf, reportsTable } from "./reports.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
+import { maxReports } from "./limits.ts";
 
 const maxPending = 1024;
 const probeMs = 1000;

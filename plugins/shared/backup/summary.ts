@@ -1,12 +1,10 @@
 /** Reads a whole backup, and counts its contents. */
 import type { BackupSummary } from "../../../core/contracts/backups.ts";
 import { cronTable } from "../coordination/cron_records.ts";
+import { routingTable } from "../stores/tables.ts";
 import type { HeaderBlock } from "./blocks.ts";
 import { countItems, kindOf } from "./contents.ts";
 import type { FileBlock } from "./file.ts";
-
-/** The latent store that holds the cluster's routing rules. */
-export const routingTable = "store/mycnet.routing";
 
 /** @param see is called with each block. @throws as `readBlocks`. */
 export async function summarize(

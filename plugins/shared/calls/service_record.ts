@@ -4,7 +4,7 @@ import type { Spore } from "@mycnet/protocols/spore";
 import { hash } from "node:crypto";
 import { z } from "zod";
 import type { ServiceRecord } from "../../../core/contracts/services.ts";
-import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
+import { boundedInt, stringUpTo, withoutCodegen } from "../../../core/kernel/shared_schemas.ts";
 import { isFullAddress } from "../../../core/kit/address.ts";
 import { serviceName } from "../../../core/kit/define_service.ts";
 import { LruCache } from "../collections/lru_cache.ts";
@@ -25,13 +25,13 @@ const method = z.object({
   name: stringUpTo(63),
   kind: z.enum(["unary", "stream", "upload", "duplex"]),
   idempotent: z.boolean(),
-  endless: z.boolean().optional().catch(undefined),
+  endless: flag,
   timeoutMs: z.number().positive().max(2 ** 31).optional().catch(undefined),
   input: jsonSchema,
   output: jsonSchema,
   uploadItem: jsonSchema,
   streamItem: jsonSchema,
-  readOnly: z.boolean().optional().catch(undefined),
+  readOnly: flag,
   approximate: z.object({ input: jsonSchema, output: jsonSchema }).optional().catch(undefined),
 });
 const service = z.object({
@@ -73,14 +73,15 @@ const parsedLists = new LruCache<ServiceRecord["services"]>(64);
 
 function readServices({ services }: { services: unknown }): ServiceRecord["services"] {
   const key = hash("sha256", encode(services));
-  return parsedLists.get(key) ?? parsedLists.set(key, serviceList.parse({ services }).services);
+  return parsedLists.get(key) ??
+    parsedLists.set(key, serviceList.parse({ services }, withoutCodegen).services);
 }
 
 /** Parses the service record in a spore. @throws if it is malformed. */
 export function readRecord({ subject, type, clock, sequence, bound, body }: Spore): ServiceRecord {
   if (!bound) throw new Error("a service record must be bound to its node");
   const record = decode(body);
-  outline.parse(record);
+  outline.parse(record, withoutCodegen);
   const services = readServices(record as { services: unknown });
   const generation = Math.floor(clock / 1000);
   return {
@@ -89,6 +90,6 @@ export function readRecord({ subject, type, clock, sequence, bound, body }: Spor
     generation,
     version: sequence,
     services,
-    ...recordSchema.parse(record),
+    ...recordSchema.parse(record, withoutCodegen),
   };
 }

@@ -14,3 +14,6 @@ export const storeOpened: Topic<{
 export function storeTable(name: string): string {
   return `store/${name}`;
 }
+
+/** The latent store that holds the cluster's routing rules. */
+export const routingTable = "store/mycnet.routing";

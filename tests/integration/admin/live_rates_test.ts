@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { buildClusterView } from "../../../plugins/operations/admin/views/cluster_view.ts";
-import { type Digest, maxListed } from "../../../plugins/operations/admin/views/wire.ts";
+import { maxListed } from "../../../plugins/operations/admin/views/limits.ts";
+import type { Digest } from "../../../plugins/operations/admin/views/wire.ts";
 
 /** The call and error rates of `a/m` between two digests, one second apart, with these counters. */
 function rates(before: Record<string, number> | undefined, calls: number) {

@@ -64,9 +64,13 @@ const maxAsked = 5;
 const askTimeoutMs = 10_000;
 const noLonger = "the new certificate expires no later than the current one";
 
-const requestSchema = z.tuple([binary(1024), binary(64), z.array(binary(16 * 1024)).max(8)]);
-const bodySchema = z.object({ purpose: z.literal(purpose), authority: binary(256).optional() });
-const answerSchema = z.object({ certificate: stringUpTo(64 * 1024) });
+const requestSchema = z.lazy(() =>
+  z.tuple([binary(1024), binary(64), z.array(binary(16 * 1024)).max(8)])
+);
+const bodySchema = z.lazy(() =>
+  z.object({ purpose: z.literal(purpose), authority: binary(256).optional() })
+);
+const answerSchema = z.lazy(() => z.object({ certificate: stringUpTo(64 * 1024) }));
 
 /** A validity period, in ms since the epoch. */
 export interface Span {

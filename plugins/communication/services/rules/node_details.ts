@@ -3,6 +3,7 @@ import { decode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
+import { withoutCodegen } from "../../../../core/kernel/shared_schemas.ts";
 import { namesIn } from "../../../shared/certificates/chain.ts";
 import type { NodeDetails } from "../directory/offers.ts";
 
@@ -15,7 +16,7 @@ const fields = z.object({
 export function nodeDetails({ body, signed: [, , chain] }: Spore): () => NodeDetails {
   let details: NodeDetails | undefined;
   const read = (): NodeDetails => {
-    const { metadata, ruled } = fields.parse(decode(body));
+    const { metadata, ruled } = fields.parse(decode(body), withoutCodegen);
     // Unauthenticated nodes have no certificate, and their metadata stands in for its tags.
     let tags = chain.length === 0 ? metadata : undefined;
     return {

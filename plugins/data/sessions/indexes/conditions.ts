@@ -6,10 +6,15 @@ import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import { invalidOption, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { sortable } from "../../shard_store/row_order.ts";
-import { encodeValue, isIndexValue } from "./encoding.ts";
-import { sizeOfValue, termOf } from "./entries.ts";
+import {
+  allPositions,
+  encodeValue,
+  isIndexValue,
+  type PositionRange,
+  sizeOfValue,
+  termOf,
+} from "./encoding.ts";
 import type { EntriesInput } from "./requests.ts";
-import { allPositions, type PositionRange } from "./rows.ts";
 import { type IndexSpec, labelOf } from "./spec.ts";
 
 const valueKinds = "a string, number, boolean, bigint or date";

@@ -5,6 +5,7 @@
  * The first character is the value's kind. The text has no space, which sorts before all of its
  * characters and so can end it.
  */
+import { utf8Length } from "@mycnet/protocols/utf8";
 import type { IndexValue } from "../../../../core/contracts/session_indexes.ts";
 
 const kinds = {
@@ -83,4 +84,20 @@ function encodeBigInt(value: bigint): string {
   const length = `${digits.length}`.padStart(`${maxDigits}`.length, "0");
   if (value >= 0n) return `p${length}${digits}`;
   return `n${(length + digits).replace(/\d/g, (digit) => `${9 - Number(digit)}`)}`;
+}
+
+/** The positions between two bounds, which are both left out. */
+export type PositionRange = readonly [after: string, before: string];
+
+/** All positions. Each starts with a space or a digit. */
+export const allPositions: PositionRange = ["", "~"];
+
+/** Returns the term of encoded values. */
+export function termOf(values: readonly string[]): string {
+  return values.join(" ");
+}
+
+/** Returns the size that counts against `indexLimits.valueBytes`. */
+export function sizeOfValue(value: unknown): number {
+  return typeof value === "string" || typeof value === "bigint" ? utf8Length(`${value}`) : 0;
 }

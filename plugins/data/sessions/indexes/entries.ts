@@ -1,7 +1,7 @@
 /** Derives a session's entries in an index from its stored state. */
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { encodedNull, encodeValue, isIndexValue } from "./encoding.ts";
+import { encodedNull, encodeValue, isIndexValue, sizeOfValue, termOf } from "./encoding.ts";
 import type { IndexSpec } from "./spec.ts";
 
 /** Why a state cannot be indexed. The message quotes no value. */
@@ -68,11 +68,6 @@ export function entriesOf(spec: IndexSpec, state: unknown, stateVersion: number)
 export function haveSamePlaces(a: Places, b: Places): boolean {
   return a.order === b.order && a.terms.length === b.terms.length &&
     a.terms.every((term, at) => term === b.terms[at]);
-}
-
-/** Returns the term of encoded values. */
-export function termOf(values: readonly string[]): string {
-  return values.join(" ");
 }
 
 /** False for a term with a null, which any number of sessions may have in a unique index. */
@@ -167,9 +162,4 @@ class FieldValues {
   #refuse(code: Unindexable["code"], path: readonly string[], what: string): void {
     this.problem ??= { code, message: `its field "${path.join(".")}" ${what}` };
   }
-}
-
-/** Returns the size that counts against `indexLimits.valueBytes`. */
-export function sizeOfValue(value: unknown): number {
-  return typeof value === "string" || typeof value === "bigint" ? utf8Length(`${value}`) : 0;
 }

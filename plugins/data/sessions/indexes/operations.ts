@@ -4,9 +4,9 @@ import type { Host } from "../../../../core/kernel/host.ts";
 import { didYouMean } from "../../../../core/kernel/nearest.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
 import { dropIndex, readIndexes } from "./coordinator.ts";
+import { allPositions } from "./encoding.ts";
 import { queryPage } from "./pages.ts";
 import type { IndexHosts, ShardIndexStatus } from "./requests.ts";
-import { allPositions } from "./rows.ts";
 import { asStored, type IndexSpec, labelOf } from "./spec.ts";
 
 const maxReported = 20;

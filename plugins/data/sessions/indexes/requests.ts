@@ -9,7 +9,7 @@ import type {
 } from "../../../shared/backup/shard_requests.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import type { ShardIndex } from "./catalog.ts";
-import type { PositionRange } from "./rows.ts";
+import type { PositionRange } from "./encoding.ts";
 import type { IndexSpec, StateLevel } from "./spec.ts";
 
 /** The longest wait of a feed's poll, in ms. */

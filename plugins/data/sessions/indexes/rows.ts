@@ -27,7 +27,7 @@ import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { partitionOf } from "../../../shared/shards/placement.ts";
 import { groupedRowsMark, groupLength, type RowRange } from "../../shard_store/row_order.ts";
-import { decodeText, encodeText } from "./encoding.ts";
+import { allPositions, decodeText, encodeText, type PositionRange } from "./encoding.ts";
 import type { Entries, Places } from "./entries.ts";
 import type { Projection } from "./projections.ts";
 
@@ -72,12 +72,6 @@ export interface RowSpace {
   /** Undefined at format 5, where sessions are marked in order to be stored migrated. */
   readonly projections?: readonly Projection[] | undefined;
 }
-
-/** The positions between two bounds, which are both left out. */
-export type PositionRange = readonly [after: string, before: string];
-
-/** All positions. Each starts with a space or a digit. */
-export const allPositions: PositionRange = ["", "~"];
 
 /** A query needs a hash for many shards that share their secret, and a claim for several rows. */
 let recentHashes = new Map<string, string>();

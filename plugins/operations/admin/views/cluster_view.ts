@@ -10,7 +10,8 @@ import type {
   FailingCheck,
   Reach,
 } from "../../../../core/contracts/views.ts";
-import { type Digest, maxListed } from "./wire.ts";
+import { maxListed } from "./limits.ts";
+import type { Digest } from "./wire.ts";
 
 /** The locally known facts about a node. */
 export type NodeFacts =

@@ -14,8 +14,9 @@ import type { OwnEvent, Recorder } from "../../../../core/node/recorder.ts";
 import type { needs } from "./needs.ts";
 import type { Counters, Sampler } from "./sampler.ts";
 import { servesViews } from "./survey.ts";
-import { type Digest, latestThatFit, maxEvents, maxListed, maxTables } from "./wire.ts";
+import { type Digest, latestThatFit } from "./wire.ts";
 import { tryDecodeAs } from "../../../shared/encoding/decoding.ts";
+import { maxEvents, maxListed, maxTables } from "./limits.ts";
 
 /** The dependencies of the local views and actions. */
 export interface ViewsDependencies extends Providers<typeof needs> {

@@ -17,15 +17,9 @@ import { historyLength, levels } from "../../../../core/node/recorder.ts";
 import type { ViewsScope } from "./plugin.ts";
 import { type Sample, Sampler, stepMs } from "./sampler.ts";
 import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
-import {
-  digestSchema,
-  latestThatFit,
-  linesSchema,
-  maxAnswerBytes,
-  type Question,
-  questionSchema,
-} from "./wire.ts";
+import { digestSchema, latestThatFit, linesSchema, type Question, questionSchema } from "./wire.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
+import { maxAnswerBytes } from "./limits.ts";
 
 const name = "node.views";
 /** How long another node has to answer, in ms. */

@@ -19,8 +19,8 @@ import { dialUnanswered, linkUp } from "../../../../core/contracts/peers.ts";
 import { type Views, views } from "../../../../core/contracts/views.ts";
 import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
 import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
+import { maxListed, maxTables } from "./limits.ts";
 import { needs } from "./needs.ts";
-import { maxListed, maxTables } from "./wire.ts";
 
 /** The scope of this plugin, for its parts. */
 export type ViewsScope = Scope<unknown, typeof needs>;

@@ -3,15 +3,7 @@ import { Buffer } from "node:buffer";
 import { z } from "zod";
 import { boundedInt, boundedNumber, stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
 import { historyLength, levels } from "../../../../core/node/recorder.ts";
-
-/** The maximum size of a response, in bytes. */
-export const maxAnswerBytes = 4 * 1024 * 1024;
-/** The maximum number of peers, and of methods, in one digest. */
-export const maxListed = 1000;
-/** The maximum number of events in one digest. */
-export const maxEvents = 100;
-/** The maximum number of locks, elections and stores in one digest. */
-export const maxTables = 64;
+import { maxAnswerBytes, maxEvents, maxListed, maxTables } from "./limits.ts";
 
 const name = stringUpTo(255);
 /** A truncated string. It is cloned, because a slice would keep the whole string in memory. */
