@@ -2,13 +2,19 @@
 import type { HealthReport } from "../../../core/contracts/telemetry.ts";
 import { type Disk, isNearReserve, megabytes } from "../../shared/storage/disk_reserve.ts";
 import type { LogContext } from "./hosting/context.ts";
+import type { HostStates } from "./hosting/host_states.ts";
+import { spansMachines } from "./hosting/slow_copies.ts";
 import type { Shard } from "./shard.ts";
 
 /**
  * See `ShardPrimary.diskShortage`. One disk must not stop the cluster, so a shard grows for as long
- * as it could answer without the copies that are short of space.
+ * as it could answer without the copies that are short of space, and need not end up on one machine.
  */
-export function diskShortage(log: LogContext, shard: Shard): string | undefined {
+export function diskShortage(
+  log: LogContext,
+  states: HostStates,
+  shard: Shard,
+): string | undefined {
   if (!shard.record?.members.some((it) => isDiskShort(log, it.node))) return undefined;
   const { config } = log.dependencies;
   const nodes = shard.record.members.map((it) => it.node);
@@ -19,8 +25,31 @@ export function diskShortage(log: LogContext, shard: Shard): string | undefined 
   );
   // A host whose disk goes on filling deletes its copy, which must leave two.
   const required = Math.max(2, config.minCopies);
-  if (others.length >= required && datacenters.size >= config.minDatacenters) return undefined;
+  const canAnswer = others.length >= required && datacenters.size >= config.minDatacenters;
+  const keepsMachines = spansMachines(log.records.hosts, others) ||
+    !isSecondMachine(log, states, short);
+  if (canAnswer && keepsMachines) return undefined;
   return `free disk space is below the reserve on ${short.map((it) => `"${it}"`).join(", ")}`;
+}
+
+/** True if all hosts with room share one machine, and one of the `short` hosts is on another. */
+export function isSecondMachine(
+  log: LogContext,
+  states: HostStates,
+  short: readonly string[],
+): boolean {
+  const { hosts } = log.records;
+  const roomy = hostsWithRoom(log, states);
+  return !spansMachines(hosts, roomy) && spansMachines(hosts, [...roomy, ...short]);
+}
+
+/** Returns the hosts that are up, and whose free space is above their reserve. */
+export function hostsWithRoom(log: LogContext, states: HostStates): string[] {
+  const { self } = log.dependencies;
+  const nowMs = log.host.now();
+  const stateOf = (node: string) => node === self.node ? log.state : states.stateOf(node, nowMs);
+  const nodes = log.records.hosts.map((it) => it.node);
+  return nodes.filter((it) => !isDiskShort(log, it) && stateOf(it) === "up");
 }
 
 /** True if a host's free space is below its reserve, and the log is stored on disk. */

@@ -99,7 +99,7 @@ export class LogHost implements HostedLog, LogContext {
       takesSharedFormat: (node) =>
         Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,
       planLater,
-      diskShortage: (shard) => diskShortage(this, shard),
+      diskShortage: (shard) => diskShortage(this, hosts, shard),
       isDiskShort: (node) => isDiskShort(this, node),
       requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
     });

@@ -5,6 +5,7 @@
  * members themselves must report that they have their copies, and know no later record.
  */
 import {
+  datacenterCount,
   type PlacementView,
   type ShardMember,
   type ShardRecord,
@@ -12,7 +13,7 @@ import {
   spansDatacenters,
   wantedHosts,
 } from "@mycnet/protocols/replication";
-import { sharesMachine } from "./hosting/slow_copies.ts";
+import { spansMachines } from "./hosting/slow_copies.ts";
 import type { PlacementChange, PlacementContext } from "./placement_context.ts";
 import type { Shard } from "./shard.ts";
 
@@ -67,12 +68,14 @@ export class OutdatedCopy {
     };
   }
 
-  /** True if the members can commit, and this copy is not the only one outside their machine. */
+  /** True if the members can commit, and this is not the only copy outside their machine or datacenter. */
   #mayEvict(view: PlacementView, members: readonly ShardMember[]): boolean {
     const nodes = members.map((it) => it.node);
     if (nodes.length < Math.max(2, view.minCopies) || !spansDatacenters(view, nodes)) return false;
     if (this.#shard.copy.id === 0) return true; // Part of a snapshot restores nothing.
-    return spansMachines(view, nodes) || !spansMachines(view, [view.self, ...nodes]);
+    const withSelf = [view.self, ...nodes];
+    if (datacenterCount(view, nodes) === 1 && datacenterCount(view, withSelf) > 1) return false;
+    return spansMachines(view.ranked, nodes) || !spansMachines(view.ranked, withSelf);
   }
 
   /** Returns the members' recent reports, and asks for new ones when those are too old. */
@@ -85,10 +88,4 @@ export class OutdatedCopy {
     }
     return this.#inquiry.reports;
   }
-}
-
-/** Unlike placement, this knows machines before an upgrade is finalized too. */
-function spansMachines(view: PlacementView, nodes: readonly string[]): boolean {
-  const hosts = view.ranked.filter((it) => nodes.includes(it.node));
-  return hosts.some((it) => !sharesMachine(hosts[0], it));
 }

@@ -29,6 +29,8 @@ const restoreMs = 3000;
  * number to show, so one from before an accepted loss must not have any that is used afterwards.
  */
 const historyGap = 1_000_000_000;
+/** The first release whose hosts restart an abandoned shard while they are held down or drained. */
+const claimingRelease = 6;
 
 /** Plans the changes of a shard whose record is missing, unconfirmed or without copies. */
 export class ShardRecovery {
@@ -64,6 +66,7 @@ export class ShardRecovery {
     if (known !== undefined && known.version > (stored?.version ?? 0)) {
       return () => records.write(number, { ...known, restored: true }, signal);
     }
+    if (stored?.abandoned) return this.#claim(view, stored, isTick);
     if (view.stateOf(view.self) !== "up") return undefined;
     if (stored === undefined) {
       // Shard 0 fixes the number of shards.
@@ -73,7 +76,6 @@ export class ShardRecovery {
       const isDue = this.#isDue(view, waited("create") - delayMs, createStaggerMs);
       return isDue ? () => this.#restart(view) : undefined;
     }
-    if (stored.abandoned) return this.#claim(view, stored, isTick);
     if (records.isUnconfirmed(stored)) return this.#confirm(view, stored, isTick);
     const own = stored.members.find((it) => it.node === view.self);
     if (definition.ifLost !== "empty" || own?.copy === this.#shard.copy.id) return undefined;
@@ -109,8 +111,7 @@ export class ShardRecovery {
 
   /** Restarts an abandoned shard here, if no running host has a more recent copy. */
   #claim(view: PlacementView, stored: ShardRecord, isTick: boolean): PlacementChange | undefined {
-    const nodes = view.ranked.map((it) => it.node)
-      .filter((node) => ["up", "unknown"].includes(view.stateOf(node)));
+    const nodes = this.#claimants(view);
     const reports = this.#collect(view, stored, nodes, isTick);
     if (reports === undefined || reports.length === 0) return undefined;
     const best = reports.reduce((a, b) =>
@@ -118,6 +119,19 @@ export class ShardRecovery {
     );
     if (nodes[reports.indexOf(best)] !== view.self) return undefined;
     return () => this.#restart(view, best.copy !== 0);
+  }
+
+  /**
+   * Returns the hosts that may restart an abandoned shard; the first wins a tie. One that is held down
+   * or drained may have the latest copy, so it counts too, provided that it can hand the shard over.
+   */
+  #claimants(view: PlacementView): string[] {
+    const nodes = view.ranked.map((it) => it.node);
+    const staying = nodes.filter((it) => ["up", "unknown"].includes(view.stateOf(it)));
+    if (staying.length === 0) return [];
+    const departing = nodes.filter((it) => ["stopping", "leaving"].includes(view.stateOf(it)))
+      .filter((it) => it === view.self || (this.#context.releaseOf(it) ?? 0) >= claimingRelease);
+    return [...staying, ...departing];
   }
 
   /** Returns the reports of all these nodes, or undefined while some are missing. */

@@ -1,5 +1,6 @@
 // Placement while one host's free disk space is below its reserve.
 import assert from "node:assert/strict";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { scenario } from "../harness.ts";
 import { keepAppending, LogWorld, type WorldOptions } from "./fixture.ts";
 
@@ -67,13 +68,13 @@ scenario("a slow host returns if the shards cannot grow without it", once, async
 });
 
 /** The shards drop "z", whose disk is nearly full. */
-async function startWithFullHost(sim, options: WorldOptions): Promise<LogWorld> {
-  const world = await LogWorld.start(sim, "xyz", options);
+async function startWithFullHost(sim, options: WorldOptions, hosts = "xyz"): Promise<LogWorld> {
+  const world = await LogWorld.start(sim, hosts, options);
   await world.appendToAll();
   world.nodes.z.disk.freeBytes = 1e8;
   await world.appendToAll();
   await sim.run(2000);
-  assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
+  for (const it of await holders(world)) assert.match(it, /^[^z]{2}$/);
   return world;
 }
 
@@ -88,10 +89,35 @@ scenario("a nearly full host deletes its copies, and takes them again later", on
   await world.assertIntact();
 });
 
+const sharedMachine: WorldOptions = {
+  voters: "v",
+  placeOf: (it) => ({ machine: "xy".includes(it) ? "big" : it }),
+};
+
+scenario("a nearly full host stays if the others share a machine", once, async (sim) => {
+  const world = await LogWorld.start(sim, "xyz", sharedMachine);
+  const shortage = () => world.logs.get(world.primaries(0)[0]).primary(0).diskShortage();
+  world.nodes.z.disk.freeBytes = 1e8;
+  await world.appendToAll();
+  await sim.run(3000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
+  assert.match(shortage(), /below the reserve on "z"/);
+  await world.add("w");
+  await sim.run(8000);
+  assert.equal(shortage(), undefined);
+  for (const it of await holders(world)) assert.match(it, /^w[xy]+$/);
+});
+
 scenario("a nearly full host keeps the only copies outside a machine", once, async (sim) => {
-  const world = await startWithFullHost(sim, {
-    placeOf: (it) => ({ machine: it === "z" ? "small" : "big" }),
-  });
+  const world = await startWithFullHost(sim, sharedMachine, "xyzw");
+  world.nodes.w.crash();
+  await sim.run(50_000);
+  assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
+  assert.ok(world.values.get("z").every((it) => it.length > 0));
+});
+
+scenario("a nearly full host keeps the only copies outside a datacenter", once, async (sim) => {
+  const world = await startWithFullHost(sim, { placeOf: twoDatacenters.placeOf });
   await sim.run(70_000);
   assert.ok(world.values.get("z").every((it) => it.length > 0));
 });
@@ -107,3 +133,18 @@ scenario("a nearly full host with old records keeps the last copies", once, asyn
   await sim.run(50_000);
   assert.ok(world.values.get("z").every((it) => it.length > 0));
 });
+
+for (const state of ["nearly full", "drained"]) {
+  scenario(`an accepted loss resumes from the copies of a ${state} host`, once, async (sim) => {
+    const world = await startWithFullHost(sim, { voters: "v" });
+    if (state === "drained") await world.nodes.z.value.drain();
+    for (const name of "xy") world.nodes[name].crash();
+    for (const name of "xy") await world.wipe(name);
+    for (const name of "xy") await world.nodes[name].start();
+    await sim.run(5000);
+    assert.equal((await world.nodes.v.value.get(replicationLog).acceptLoss("numbers")).length, 4);
+    await sim.run(5000);
+    await world.assertIntact();
+    assert.deepEqual(new Set(await holders(world)), new Set(["xy"]));
+  });
+}

@@ -1,6 +1,6 @@
 /** Decides whether this node asks for shards of a log, or wants to be rid of them. */
 import { HoldDown } from "@mycnet/protocols/replication";
-import { isDiskShort } from "../disk_space.ts";
+import { hostsWithRoom, isDiskShort, isSecondMachine } from "../disk_space.ts";
 import type { OwnState } from "../own_status.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
@@ -44,7 +44,7 @@ export class Offer {
     const { self, config } = this.#log.dependencies;
     if (config.copies === 1) return; // No other host has the data.
     const nowMs = this.#log.host.now();
-    if (this.#isOutgrown(nowMs)) this.holdDown.handleFullDisk(nowMs);
+    if (this.#isOutgrown()) this.holdDown.handleFullDisk(nowMs);
     const before = this.holdDown.reason;
     const stateOf = (node: string) => this.#hosts.stateOf(node, nowMs);
     const others = () => this.#log.records.hosts.values().filter(({ node }) => node !== self.node);
@@ -72,17 +72,15 @@ export class Offer {
    * True if shards that go on growing on other hosts would fill this one's disk. During the hold-down
    * it deletes its copies, so it has room to take them again once they have shrunk.
    */
-  #isOutgrown(nowMs: number): boolean {
-    const { records, replicator, dependencies: { self, config, monitor } } = this.#log;
+  #isOutgrown(): boolean {
+    const { replicator, dependencies: { self, config, monitor } } = this.#log;
     if (!monitor.isOwnDiskNearlyFull || !isDiskShort(this.#log, self.node)) return false;
     const held = replicator.shards.filter((it) =>
       it.copy.id !== 0 || replicator.snapshots.isLoading(it)
     );
     if (held.every((it) => it.isEmpty)) return false;
-    const roomy = records.hosts.filter(({ node }) =>
-      !isDiskShort(this.#log, node) && this.#hosts.stateOf(node, nowMs) === "up"
-    );
-    return roomy.length >= Math.max(2, config.minCopies);
+    if (isSecondMachine(this.#log, this.#hosts, [self.node])) return false;
+    return hostsWithRoom(this.#log, this.#hosts).length >= Math.max(2, config.minCopies);
   }
 
   /** True if some shard could stop growing without this node's copy, which is worse than a slow one. */

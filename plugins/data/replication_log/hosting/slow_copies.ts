@@ -71,6 +71,12 @@ export function sharesMachine(a: ShardHost, b: ShardHost): boolean {
   return a.node === b.node || (a.machine !== undefined && a.machine === b.machine);
 }
 
+/** True if the nodes are on several machines. Unlike placement, it needs no finalized upgrade. */
+export function spansMachines(hosts: readonly ShardHost[], nodes: readonly string[]): boolean {
+  const named = hosts.filter((it) => nodes.includes(it.node));
+  return named.some((it) => !sharesMachine(named[0], it));
+}
+
 /**
  * Nodes on one machine compete for its cores and disks, so one may be fast at another's cost. A copy
  * in another datacenter is compared only with those behind the same WAN link.
