@@ -43,8 +43,8 @@ export interface Spores {
   /** Resolves when the persisted spores have been loaded into the table. */
   readonly loaded: Promise<void>;
   /**
-   * Resolves after this node's first exchange with its peers, or after a few seconds without one.
-   * Returns undefined from then on.
+   * Resolves after this node's first exchange with its peers, after a few seconds without a peer,
+   * or after a minute. Returns undefined from then on.
    */
   catchingUp?(): Promise<void> | undefined;
   /** Aborts when the table is closed. */

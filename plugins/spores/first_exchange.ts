@@ -1,11 +1,14 @@
 /** Lets reads wait for a starting node's first exchange, so that they do not miss existing values. */
 import { linkUp, type PeerLink } from "../../core/contracts/peers.ts";
+import { sporeChanged } from "../../core/contracts/spores.ts";
 import { type Host, raceTimeout, type Topic, topic } from "../../core/kernel/host.ts";
 
 /** The longest wait for a link, in ms. */
 const linkMs = 2000;
-/** The longest wait for an exchange that has begun, in ms. A node this old expects no first link. */
+/** The length of one wait for exchanges that have begun, in ms. A node this old expects no first link. */
 const exchangeMs = 5000;
+/** The most such waits in a row. */
+const maxWaits = 12;
 
 /** Emitted when a comparison with a peer has ended, or its link is lost. */
 export const exchangeEnded: Topic<{ readonly link: PeerLink; readonly isComplete: boolean }> =
@@ -19,6 +22,9 @@ export class FirstExchange implements Disposable {
   /** All of them count, because the fastest peer may be new too. */
   readonly #running = new Set<PeerLink>();
   #expectsLink = true;
+  #hasCompleted = false;
+  /** The number of changes to the table so far. */
+  #changes = 0;
   #waiting: Promise<void> | undefined;
 
   constructor(host: Host) {
@@ -30,11 +36,11 @@ export class FirstExchange implements Disposable {
     this.#stop.use(host.on(linkUp, (link) => {
       if (link.peer.type !== "hyphae") this.#running.add(link);
     }));
-    let hasCompleted = false;
+    this.#stop.use(host.on(sporeChanged, () => void this.#changes++));
     this.#stop.use(host.on(exchangeEnded, ({ link, isComplete }) => {
       this.#running.delete(link);
-      hasCompleted ||= isComplete && link.peer.type !== "hyphae";
-      if (hasCompleted && this.#running.size === 0) this[Symbol.dispose]();
+      this.#hasCompleted ||= isComplete && link.peer.type !== "hyphae";
+      if (this.#hasCompleted && this.#running.size === 0) this[Symbol.dispose]();
     }));
   }
 
@@ -53,7 +59,12 @@ export class FirstExchange implements Disposable {
   async #wait(): Promise<void> {
     const atMost = (ms: number) => raceTimeout(this.#host, ms, this.#done.promise, () => {});
     if (this.#expectsLink) await atMost(linkMs);
-    if (this.#running.size > 0) await atMost(exchangeMs);
+    for (let waits = 0; waits < maxWaits && this.#running.size > 0; waits++) {
+      const before = this.#changes;
+      await atMost(exchangeMs);
+      // One stalled peer must not hold up a node that has another's values.
+      if (this.#hasCompleted && this.#changes === before) break;
+    }
     this[Symbol.dispose]();
   }
 }

@@ -81,3 +81,15 @@ scenario("a default yields to a value after a start that blocks", once, async (s
   await sim.run(6000);
   assert.equal(await flags(b).update("x", (it = "on") => it), "off");
 });
+
+scenario("a default yields to a value that takes long to arrive", once, async (sim) => {
+  const a = await join(sim, "a");
+  for (let at = 0; at < 20; at++) {
+    await flags(a).set(`${at}`, `off${sim.random.bytes(7000).toBase64()}`);
+  }
+  sim.link("a", "b", { bytesPerSecond: 10_000 });
+  const b = await join(sim, "b");
+  const startMs = sim.now;
+  assert.match(await flags(b).update("19", (it = "on") => it), /^off/);
+  assert.ok(sim.now - startMs > 10_000);
+});
