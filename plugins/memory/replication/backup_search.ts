@@ -117,13 +117,15 @@ export class BackupSearch {
 
   /**
    * Offers the memory to the nodes, and calls `use` with those that accept until it succeeds.
+   * @param bytes the size for which a node must have room.
    * @returns why no node could be used, or undefined on success.
    */
   async offer(
     nodes: readonly string[],
     use?: (node: string) => Promise<void>,
+    bytes: number = this.#spec().bytes,
   ): Promise<string | undefined> {
-    const { name, kind, bytes } = this.#spec();
+    const { name, kind } = this.#spec();
     const { ask, self } = this.#dependencies;
     const refusals: string[] = [];
     for (let at = 0; at < nodes.length && !this.#signal.aborted; at += askedAtOnce) {

@@ -13,7 +13,7 @@ import type {
 import { inCleanContext } from "../../../core/kernel/async_context.ts";
 import { disposerOf } from "../../../core/kernel/callback.ts";
 import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
 import { parseByteSize } from "../../../core/kit/byte_size.ts";
 import { oneOf, option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
@@ -23,6 +23,7 @@ import { anySignal, untilAborted } from "../../../core/kit/timeout.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
 import type { OpenRegion } from "./region.ts";
 import type { Regions } from "./regions.ts";
+import { rolesChanged } from "./replica_manager.ts";
 
 /** The pauses between terms. After a failure, another standby has time to ask for the region. */
 const pauses = { initial: 500, cap: 5000, least: 0.5 };
@@ -153,15 +154,14 @@ class Standby implements HostedRegion {
   async #repeat(signal: AbortSignal): Promise<void> {
     const { host, name, open } = this.#setup;
     while (!signal.aborted) {
+      let isLost = false;
       try {
-        using _recovery = host.after(recoveredMs, () => {
-          this.#failures = 0;
-          this.#failure = undefined;
-        });
+        using _recovery = host.after(recoveredMs, () => this.#forgetFailures());
         await using region = await open(signal);
         if (!signal.aborted) await this.#serve(region);
       } catch (error) {
         if (signal.aborted) return;
+        isLost = this.#region === undefined && codeOf(error) === "memory_lost";
         this.#failures++;
         this.#failure = `cannot host region "${name}": ${textOf(error)}`;
         this.#log.say("warn", "Hosting a region failed; retrying.", {
@@ -171,8 +171,24 @@ class Standby implements HostedRegion {
       } finally {
         this.#region = undefined;
       }
-      await backOff(host, pauses, this.#failures, signal);
+      await this.#pause(isLost, signal);
     }
+  }
+
+  /** Waits for the next attempt. A new record, as after a load, ends a loss and its pause. */
+  async #pause(isLost: boolean, signal: AbortSignal): Promise<void> {
+    const { host, name } = this.#setup;
+    const replaced = new AbortController();
+    using _listener = host.on(rolesChanged, (changed) => {
+      if (isLost && changed === name) replaced.abort();
+    });
+    await backOff(host, pauses, this.#failures, anySignal(signal, replaced.signal));
+    if (replaced.signal.aborted) this.#forgetFailures();
+  }
+
+  #forgetFailures(): void {
+    this.#failures = 0;
+    this.#failure = undefined;
   }
 
   /** Serves one term. @throws the callback's error. */

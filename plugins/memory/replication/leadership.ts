@@ -27,7 +27,7 @@ import {
   type Replica,
 } from "../../../core/contracts/memory.ts";
 import { abortSafely } from "../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
 import { backOff } from "../../../core/kit/time.ts";
 import { Condition } from "../../../core/kit/timeout.ts";
@@ -42,6 +42,8 @@ import type { MemoryRecord } from "./records.ts";
 const searches = { initial: 250, cap: 5000, least: 0.5 };
 /** The backoff between attempts to move a backup off the primary's machine or rack. */
 const separations = { initial: 5000, cap: 30_000, least: 0.5 };
+/** The time that standbys get to ask for an idle memory after a takeover, in ms. */
+const standbyRequestMs = 250;
 /** The loss of a backup is planned if it asked for a replacement within this time, in ms. */
 const noticeMs = 10_000;
 /**
@@ -271,8 +273,8 @@ export class Leadership implements Primary {
     return !this.search.isFurther(this.backup, standby);
   }
 
-  /** Makes a standby the backup, until a better one is found. */
-  async recruitStandby(node: string): Promise<void> {
+  /** Makes a node the backup, until a better one is found. */
+  async recruitBackup(node: string): Promise<void> {
     await this.#recruit(node, () => this.backup !== node);
   }
 
@@ -293,7 +295,8 @@ export class Leadership implements Primary {
 
   /**
    * Enlarges both replicas, and then the record, so that no named replica is ever smaller than its
-   * record says. A backup that cannot grow is replaced.
+   * record says. A backup that fails or departs is dropped.
+   * @throws `overloaded`, and changes nothing, if a backup that stays has no room.
    */
   async grow(bytes: number, enlargeReplica: () => Promise<void>): Promise<void> {
     this.#isGrowing = true;
@@ -302,8 +305,8 @@ export class Leadership implements Primary {
       for (const feed of this.#feeds) if (!feed.mayBeNamed) feed.channel[Symbol.dispose]();
       await this.#state.until(() => !this.#isRecruiting, this.signal);
       await this.#released;
-      await enlargeReplica();
       await this.#growBackup(bytes);
+      await enlargeReplica();
       await this.#write((record) => record.bytes < bytes ? { ...record, bytes } : undefined);
       this.signal.throwIfAborted();
       this.#dependencies.host.log.info("Memory has grown.", { memory: this.#name, bytes });
@@ -322,6 +325,7 @@ export class Leadership implements Primary {
       const request = { do: "grow", name: this.#name, id: feed.id, bytes } as const;
       await ask(feed.node, request, feed.channel.signal);
     } catch (error) {
+      if (codeOf(error) === "overloaded" && !this.#isDeparting(feed)) throw error;
       host.log.warn("The backup of a memory cannot grow.", {
         memory: this.#name,
         reason: textOf(error),
@@ -470,7 +474,7 @@ export class Leadership implements Primary {
     this.#backup = undefined;
     this.search.suspect = feed.node;
     const { host } = this.#dependencies;
-    this.#isAloneByPlan = host.now() - (feed.noticeAtMs ?? -Infinity) < noticeMs;
+    this.#isAloneByPlan = this.#isDeparting(feed);
     host.log.warn("Memory lost its backup.", {
       memory: this.#name,
       reason: textOf(feed.channel.signal.reason),
@@ -479,7 +483,16 @@ export class Leadership implements Primary {
     this.#state.changed();
   }
 
+  #isDeparting(feed: Feed): boolean {
+    return this.#dependencies.host.now() - (feed.noticeAtMs ?? -Infinity) < noticeMs;
+  }
+
   async #maintainBackup(): Promise<never> {
+    // A standby's copy would otherwise wait for the whole copy to some other node.
+    const { replica, suspect } = this.#setup;
+    if (replica.idle && suspect !== undefined && this.#backup === undefined) {
+      await this.#dependencies.host.sleep(standbyRequestMs, this.signal);
+    }
     for (let failures = 0;;) {
       await this.#state.until(() => !this.hasRequiredBackup, this.signal);
       const recruit = (node: string) => this.#recruit(node, () => !this.hasRequiredBackup);

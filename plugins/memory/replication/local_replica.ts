@@ -231,7 +231,7 @@ export class LocalReplica {
     const isDue = host.now() - this.#standbyMs > waitsMs && !leadership.isRecruiting;
     if (waits && (isDue || leadership.backup === node)) this.#standbyMs = host.now();
     if (waits && isDue) {
-      leadership.recruitStandby(node)
+      leadership.recruitBackup(node)
         .catch((error) =>
           this.#log.debug("Failed to make a standby node the backup.", errorFields(error))
         )

@@ -223,9 +223,25 @@ export class Regions {
     return { primary, image: replica as RegionImage };
   }
 
+  /** A backup without room is replaced first, so that the region never depends on one copy. */
   async #grow(spec: MemorySpec, { primary, image }: Held, signal: AbortSignal): Promise<void> {
     await orAborted(this.#checkGrowth(spec), signal);
-    await orAborted(primary.grow(spec.bytes, () => image.enlarge(spec.bytes)), signal);
+    const grow = () => primary.grow(spec.bytes, () => image.enlarge(spec.bytes));
+    const growWith = async (node: string): Promise<void> => {
+      signal.throwIfAborted();
+      await primary.recruitBackup(node);
+      signal.throwIfAborted(); // After an abort, another caller may have opened the region.
+      await grow();
+    };
+    try {
+      await orAborted(grow(), signal);
+    } catch (error) {
+      if (codeOf(error) !== "overloaded") throw error;
+      const others = primary.search.candidates().filter((it) => it !== primary.backup);
+      const problem = await orAborted(primary.search.offer(others, growWith, spec.bytes), signal);
+      primary.signal.throwIfAborted();
+      if (problem !== undefined) throw error;
+    }
   }
 
   async #checkGrowth(spec: MemorySpec): Promise<void> {

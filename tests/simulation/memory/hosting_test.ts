@@ -111,6 +111,22 @@ scenario("a crash at any step of a growth loses nothing", once, async (sim) => {
   }
 });
 
+scenario("a region grows only with a backup that has room", once, async (sim) => {
+  const site = await Site.start(sim, "xyz", {}, { y: withNode({ memoryLimit: "192Mi" }) });
+  const grow = () => site.nodes.x.value.memory("orders", { bytes: 65 * bytes });
+  await (await site.write())[Symbol.asyncDispose]();
+  await sim.stop("z");
+  await assert.rejects(grow(), { code: "overloaded", message: /"y" has only/ });
+  assert.equal(await site.holders(), "xy");
+  await sim.restart("z");
+  await sim.run(3000);
+  site.slowCopy(8);
+  void grow();
+  await sim.run(2000);
+  sim.crash("x");
+  await site.assertIntact("y");
+});
+
 scenario("a backup goes where it fits, and returns to another rack", once, async (sim) => {
   const site = await Site.start(sim, "wxyz", {}, {
     w: withNode({ rack: "left" }),
@@ -128,6 +144,22 @@ scenario("a backup goes where it fits, and returns to another rack", once, async
   await sim.until(() => region.backup === "z", 40_000);
   await sim.run(6000);
   assert.equal(region.backup, "z");
+});
+
+scenario("a successor that does not host a region copies it only once", once, async (sim) => {
+  const site = await Site.start(sim, "wxyz", {}, {
+    x: withNode({ rack: "left" }),
+    y: withNode({ rack: "right" }),
+    z: withNode({ rack: "left", datacenter: "far" }), // So "y" would prefer "w".
+  });
+  await site.write();
+  const terms = host(site, "z");
+  await sim.run(1000);
+  assert.equal(await site.holders(), "xy");
+  for (const name of "wz") sim.link("y", name, { bytesPerSecond: bytes / 3 });
+  sim.crash("x");
+  await sim.until(() => terms.length > 0, 4000);
+  assert.ok(terms[0].bytes.every((it) => it === 7));
 });
 
 scenario("a save holds one commit, and only an intact file is loaded", once, async (sim) => {
@@ -183,7 +215,9 @@ scenario(
     const metric = [...a.get(families).all].find((it) => it.name === "mycnet_memory_lost");
     assert.deepEqual(metric.read(), [{ labels: { memory: "orders" }, value: 1 }]);
     await assert.rejects(site.save("a"), { code: "memory_lost" });
+    await sim.until(() => /cannot host/.test(reasons(site, "z")), 30_000);
     await site.load("w", file);
+    await sim.until(() => terms.length > 0 && !/cannot host/.test(reasons(site, "z")), 500);
     await sim.until(
       () => terms.length > 0 && !/orders/.test(reasons(site, "a") + reasons(site, "z")),
       20_000,
