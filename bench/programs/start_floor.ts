@@ -1,6 +1,5 @@
 /** What a client's start costs without running mycnet: Deno, zod, a listener and a TLS handshake. */
 import "node:crypto";
-import "node:fs";
 import { connect } from "node:tls";
 import { z } from "zod";
 
