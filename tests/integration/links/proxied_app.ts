@@ -2,14 +2,17 @@
 import { z } from "zod";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { peers } from "../../../core/contracts/peers.ts";
+import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { defineService, defineSession, type Node } from "../../../mod.ts";
 
 export interface Round {
   readonly at: number;
   /** The nodes that answered a call, this one included. */
   readonly answered: readonly string[];
-  /** Whether a store write and a session call succeeded. */
-  readonly wrote: boolean;
+  /** Why a store write or a session call failed. */
+  readonly failure: string | undefined;
+  /** The fewest in-sync copies of a shard. */
+  readonly copies: number;
   readonly voters: number;
   /** The hosts from which the accepted links come. */
   readonly sources: readonly string[];
@@ -37,13 +40,18 @@ async function round(node: Node): Promise<Round> {
     node.store("rounds", z.number()).set(node.id, at, { timeout }),
     node.session(tally, node.id).add(undefined, { timeout }),
   ]);
-  const wrote = await writes.then(() => true, () => false);
+  const failure = await writes.then(() => undefined, String);
+  const logs = failure ? [] : await node.get(replicationLog).status().catch(() => []);
+  const copies = logs.find((it) => it.name === tally.name)?.shards.map((it) =>
+    it.copies.filter(({ role }) => role === "primary" || role === "backup").length
+  );
   const status = await node.get(coordination).status({ timeout }).catch(() => undefined);
   const accepted = node.get(peers).links().filter((it) => it.info.direction === "accepted");
   return {
     at,
     answered: (await Promise.all(calls)).flat(),
-    wrote,
+    failure,
+    copies: Math.min(...copies ?? [0]),
     voters: status?.voters.length ?? 0,
     sources: [...new Set(accepted.map((it) => it.info.remoteAddress.replace(/:\d+$/, "")))],
     members: Object.fromEntries([

@@ -36,8 +36,9 @@ async function exercise(network: Namespaces, cluster: TestCluster, topology: Top
   const startProxies = async () => (await topology.startProxies()).map((it) => stack.use(it));
   const untilOnly = async (...up: string[]) => {
     const since = Date.now();
-    const isSettled = ({ answered, wrote, voters, members }: Round) =>
-      wrote && voters === 3 && `${answered}` === `${up}` &&
+    // The first node creates the shards alone, so it must not be killed before they have copies.
+    const isSettled = ({ answered, failure, copies, voters, members }: Round) =>
+      !failure && copies >= 2 && voters === 3 && `${answered}` === `${up}` &&
       ids.every((id) => (members[id] === "alive") === up.includes(id));
     await Promise.all(
       up.map((id) =>
