@@ -215,7 +215,7 @@ function unwrap(
       }
       return BigInt(inner);
     case "$date": {
-      const date = new Date(isoDate.test(inner) ? inner : NaN);
+      const date = new Date(isoDate.test(inner) && dayExists(inner) ? inner : NaN);
       return Number.isNaN(date.getTime()) ? refuse(at, "must be an ISO 8601 date") : date;
     }
     default:
@@ -283,4 +283,10 @@ export async function* readNdjson(
   };
   for await (const chunk of chunks) yield* take(decode(chunk));
   yield* take(`${decode()}\n`);
+}
+
+/** `Date` would take 30 February for a day in March. */
+function dayExists(date: string): boolean {
+  const [day] = date.split("T");
+  return new Date(day).getUTCDate() === Number(day.slice(-2));
 }
