@@ -11,8 +11,8 @@
 const minLimit = 2;
 const maxLimit = 1024;
 /**
- * Work may be delayed by its own duration, up to a quarter of its timeout, within these bounds, in ms.
- * Longer queues cost throughput, because the garbage collector must copy their partial results.
+ * Work may be delayed by its longest usual duration, up to a quarter of its timeout, within these
+ * bounds, in ms. Longer queues cost throughput: the garbage collector copies their partial results.
  */
 const minDelayMs = 25;
 const maxDelayMs = 200;
@@ -24,8 +24,11 @@ export class ConcurrencyLimit {
   #limit = maxLimit;
   #samples = 0;
   #meanMs = 0;
+  #deviationMs = 0;
   /** The mean duration without queueing. */
   #baseMs = Infinity;
+  /** How much those durations vary. */
+  #baseDeviationMs = 0;
 
   get value(): number {
     return Math.floor(this.#limit);
@@ -35,8 +38,13 @@ export class ConcurrencyLimit {
   recordSuccess(concurrency: number, tookMs: number, timeoutMs: number): void {
     this.#samples = Math.min(maxSamples, this.#samples + 1);
     this.#meanMs += (tookMs - this.#meanMs) / this.#samples;
-    this.#baseMs = concurrency <= minLimit ? this.#meanMs : Math.min(this.#baseMs, this.#meanMs);
-    const delayMs = Math.max(minDelayMs, Math.min(this.#baseMs, timeoutMs / 4, maxDelayMs));
+    this.#deviationMs += (Math.abs(tookMs - this.#meanMs) - this.#deviationMs) / this.#samples;
+    if (concurrency <= minLimit || this.#meanMs < this.#baseMs) {
+      this.#baseMs = this.#meanMs;
+      this.#baseDeviationMs = this.#deviationMs;
+    }
+    const longestMs = this.#baseMs + 4 * this.#baseDeviationMs;
+    const delayMs = Math.max(minDelayMs, Math.min(longestMs, timeoutMs / 4, maxDelayMs));
     const allowedMs = this.#baseMs + delayMs;
     const fitting = concurrency * allowedMs / tookMs;
     // One outlier must not leave the hosts idle. If all work is slow, each round halves the limit.

@@ -1,3 +1,4 @@
+import { score } from "@mycnet/protocols/balancing";
 import assert from "node:assert/strict";
 import { ConcurrencyLimit } from "./concurrency_limit.ts";
 import { maxWaiting, ownQuery, QueryAdmission } from "./query_admission.ts";
@@ -43,6 +44,17 @@ Deno.test("answers from near shards do not keep those from distant ones waiting"
     limit.recordSuccess(Math.min(20, limit.value), at % 5 === 0 ? 2 : 250, 500);
   }
   assert.ok(limit.value >= 20, `${limit.value}`);
+});
+
+Deno.test("a random mix of near and distant shards is not taken for queueing", () => {
+  const limit = new ConcurrencyLimit();
+  let admitted = 0;
+  for (let at = 0; at < 10_000; at++) {
+    const concurrency = Math.min(64, limit.value);
+    admitted += concurrency;
+    limit.recordSuccess(concurrency, score(at, 0) % 3 === 0 ? 2 : 80, 30_000);
+  }
+  assert.ok(admitted / 10_000 > 60, `${admitted}`);
 });
 
 Deno.test("a caller's waiting queries are bounded, and stalled ones free their slots", async () => {
