@@ -209,7 +209,10 @@ export async function deleteConfirmed(
 }
 
 function remove(context: Context, type: string, key: string): Promise<void> {
-  const what = `the session ${printableJson(key)} of "${type}" with its timers and events`;
+  const parts = context.options["erase-history"]
+    ? "timers, events and history"
+    : "timers and events";
+  const what = `the session ${printableJson(key)} of "${type}" with its ${parts}`;
   // Release 5 refuses the parameter.
   const query = { key, eraseHistory: context.options["erase-history"] || undefined };
   return deleteConfirmed(

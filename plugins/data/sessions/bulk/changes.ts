@@ -4,7 +4,7 @@ import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
 import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { BulkTally } from "../../../shared/shards/bulk_requests.ts";
 import { concurrentShards } from "../data/client.ts";
-import { deletedVersion, isSelected, type Selection } from "./selection.ts";
+import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 
 const maxAttempts = 50;
@@ -16,8 +16,7 @@ export interface BulkChange {
   readonly selection: Selection;
   readonly writer: BulkWriter;
   readonly tally: BulkTally;
-  /** Returns a function for each session that returns its state, or throws. */
-  decode(sessions: readonly ListedSession[]): Promise<(() => unknown)[]>;
+  readonly decode: DecodeStates;
   /** Returns the write for a session, or undefined if it needs none. */
   plan(key: string, state: unknown): PlannedWrite | undefined | Promise<PlannedWrite | undefined>;
 }

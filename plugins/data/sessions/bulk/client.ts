@@ -80,7 +80,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       validateStrictly("deleteMany", options, { ...rules, eraseHistory: option.boolean });
       const selection = selectionOf("deleteMany", definition, given);
       return runOperation(dependencies, definition, "delete", options, async (run) => {
-        const pages = pagesToDelete(run.shards, selection, options.eraseHistory ?? false);
+        const pages = pagesToDelete(run, selection, options.eraseHistory ?? false);
         for await (const { sessions } of pages) {
           await changePage({ ...run, selection, plan: (key) => ({ key }) }, sessions);
           run.showProgress();

@@ -149,9 +149,8 @@ async function deleteSome(
     plan: (key) => ({ key }),
   };
   const untilMs = host.now() + stepMs;
-  for await (
-    const { sessions, next } of pagesToDelete(shards, change.selection, eraseHistory, query.after)
-  ) {
+  const pages = pagesToDelete({ ...change, shards }, change.selection, eraseHistory, query.after);
+  for await (const { sessions, next } of pages) {
     await changePage(change, sessions);
     if (host.now() >= untilMs) return { ...change.tally.report(id), next };
   }

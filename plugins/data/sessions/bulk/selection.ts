@@ -7,7 +7,6 @@ import { partitionOf } from "../../../shared/shards/placement.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { listSessions } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
 import { pageInputOf } from "../indexes/client.ts";
 import { cursorOf } from "../indexes/conditions.ts";
 import { entriesOf } from "../indexes/entries.ts";
@@ -18,6 +17,9 @@ import type { IndexSpec } from "../indexes/spec.ts";
 
 /** The state version with which a page lists a deleted session. */
 export const deletedVersion = 0;
+
+/** Returns a function for each session that returns its state, or throws. */
+export type DecodeStates = (sessions: readonly ListedSession[]) => Promise<(() => unknown)[]>;
 
 /** A prefix, and the entries of an index if there is one. */
 export interface Selection {
@@ -57,7 +59,7 @@ export async function* selectedPages(
  * deleted before, one shard after the other.
  */
 export async function* pagesToDelete(
-  shards: TypeShards & IndexHosts,
+  { shards, decode }: { readonly shards: TypeShards & IndexHosts; readonly decode: DecodeStates },
   selection: Selection,
   eraseHistory: boolean,
   start = "",
@@ -82,7 +84,7 @@ export async function* pagesToDelete(
       shards.ask(shard, "deletedKeys", { prefix, after: it || first })
     );
     for await (const { sessions, next } of pages) {
-      const keys = await selectedKeys(shards, selection, sessions);
+      const keys = await selectedKeys(decode, selection, sessions);
       yield {
         sessions: keys.map((key) => [key, 0, 0, [], deletedVersion]),
         next: next === undefined ? `${shard + 1}/` : `${shard}/${next}`,
@@ -93,16 +95,21 @@ export async function* pagesToDelete(
 
 /** Returns the keys of the deleted sessions whose last state was in the selection. */
 async function selectedKeys(
-  hosts: IndexHosts,
+  decode: DecodeStates,
   selection: Selection,
   deleted: readonly KeyedState[],
 ): Promise<string[]> {
   if (selection.index === undefined) return deleted.map((it) => it.key);
   const listed = deleted.map((it): ListedSession => [it.key, 0, 0, [], it.stateVersion, it.state]);
-  // A state that cannot be migrated is judged as it is stored.
-  const converted = await inVersion(hosts, selection.index.spec.stateVersion, listed, () => {});
-  return converted.filter(({ 0: key, 5: state }) => isSelected(selection, key, decodeState(state!)))
-    .map(([key]) => key);
+  const states = await decode(listed);
+  return deleted.filter(({ key, state }, at) => {
+    try {
+      return isSelected(selection, key, states[at]());
+    } catch {
+      // A state that cannot be migrated is judged as it is stored.
+      return isSelected(selection, key, decodeState(state));
+    }
+  }).map((it) => it.key);
 }
 
 /** True if a session that was selected still is, with this state. */

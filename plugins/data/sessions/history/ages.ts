@@ -52,7 +52,8 @@ export class ChangeAges {
 
   /** The wall clock decides only within one gap, which spreads out the deletions of a mark. */
   hasExpired({ position, time }: Pick<RecordedChange, "position" | "time">): boolean {
-    const { type: { host }, settings: { retentionMs } } = this.#history;
+    const { type: { host }, settings: { retentionMs, dropped = 0 } } = this.#history;
+    if (position <= dropped) return true;
     const mark = this.#marks.find((it) => it.position >= position);
     if (mark === undefined) return false;
     const leftMs = mark.atMs + retentionMs - host.now();

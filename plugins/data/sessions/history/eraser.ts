@@ -75,7 +75,10 @@ export class Eraser {
       const [position, value] = row;
       const writes = [changeRow(position), headRow(key, position)].map(deletionOf);
       // An earlier erasure has removed the rest, possibly in this step.
-      if (viewChange(row).erases) return yield { writes };
+      if (viewChange(row).erases) {
+        yield { writes };
+        return;
+      }
       const previous = previousOf(row);
       if (this.#history.changeAt(previous) !== undefined) writes.push(writeHead(key, previous));
       yield { writes, readBytes: value.length };

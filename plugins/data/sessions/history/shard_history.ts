@@ -45,6 +45,8 @@ export interface HistorySettings {
   readonly id: string;
   /** The position up to which changes have expired. */
   readonly expired: number;
+  /** The position up to which changes were dropped. They count as expired. */
+  readonly dropped?: number | undefined;
 }
 
 /** Returns how long a type's code asks to keep changes, in ms, or 0. */
@@ -87,7 +89,7 @@ export class ShardHistory {
       this.#load();
     }
     term.keepsHistory = this.isKept || declaredRetentionMs(type) > 0;
-    term.hooks.add((change, cause) => this.#isInUse ? this.#record(change, cause) : change);
+    term.hooks.add((change, cause) => term.keepsHistory ? this.#record(change, cause) : change);
   }
 
   /** True if the shard has ever had a history. */
@@ -99,9 +101,9 @@ export class ShardHistory {
     return this.settings.retentionMs > 0;
   }
 
-  /** It stays true until a dropped history is deleted, since that may be kept again before. */
-  get #isInUse(): boolean {
-    return this.term.keepsHistory || this.#appended > this.settings.expired;
+  /** The position up to which changes have expired or were dropped. */
+  get start(): number {
+    return Math.max(this.settings.expired, this.settings.dropped ?? 0);
   }
 
   /** Names an unbroken sequence of changes. A loss, a restore or a drop starts another. */
@@ -119,7 +121,8 @@ export class ShardHistory {
   keep(retentionMs: number): void {
     if (retentionMs === this.settings.retentionMs) return;
     if (!this.exists) this.#load();
-    this.update({ retentionMs, id: this.isKept ? this.settings.id : this.type.host.id() });
+    if (this.isKept) this.update({ retentionMs });
+    else this.update({ retentionMs, id: this.type.host.id(), dropped: this.committed });
     this.term.keepsHistory = this.isKept;
     this.onGarbage?.();
   }
@@ -156,7 +159,7 @@ export class ShardHistory {
 
   /** Returns the change at a position, committed or not. */
   changeAt(position: number): HistoryRow | undefined {
-    if (position <= this.settings.expired) return undefined;
+    if (position <= this.start) return undefined;
     const value = this.term.peek(changeRow(position));
     return value && [position, value];
   }
@@ -175,10 +178,11 @@ export class ShardHistory {
 
   #record(change: PendingChange, cause: Cause | undefined): PendingChange {
     const isOfRestore = cause === undefined && this.term.restore.phase !== "open";
-    const recordedCause = isOfRestore || !this.term.keepsHistory ? undefined : cause ?? migration;
+    const recordedCause = isOfRestore ? undefined : cause ?? migration;
+    const earlier = this.#appended;
     const rows: Row[] = [];
     for (const row of change.rows) rows.push(...this.#writesFor(row, change.time, recordedCause));
-    if (rows.length === change.rows.length) return { ...change, rows };
+    if (this.#appended === earlier) return { ...change, rows };
     const position = this.#appended;
     const onCommit = (): void => {
       this.committed = position;
@@ -201,22 +205,22 @@ export class ShardHistory {
     if (key === undefined) return [row];
     const stored = this.term.peek(row.key);
     const previous = lastChangeOf(stored);
-    if (cause === undefined) return this.#linked(row, key, previous);
+    if (cause === undefined) return this.#linkRecord(row, key, previous);
     this.#startIfDeclared();
     const erases = cause.erased?.includes(key) ?? false;
     const before = erases ? undefined : stored && viewRecord(stored);
     const after = row.value && viewRecord(row.value);
     const isChange = erases || !isSameState(before, after);
-    if (!this.isKept || !isChange) return this.#linked(row, key, previous);
+    if (!this.isKept || !isChange) return this.#linkRecord(row, key, previous);
     const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
     this.#appended = position;
     const change = { position, time, key, cause, before, after, erases };
-    return [...this.#linked(row, key, position), ...writesOf(change, previous)];
+    return [...this.#linkRecord(row, key, position), ...writesOf(change, previous)];
   }
 
   /** Returns the writes that store or delete a record, and point to its last change. */
-  #linked(row: Row, key: string, position: number): Row[] {
-    if (position <= this.settings.expired) return [row];
+  #linkRecord(row: Row, key: string, position: number): Row[] {
+    if (position <= this.start) return [row];
     if (row.value === undefined) return [row, writeHead(key, position)];
     return [{ key: row.key, value: withLastChange(row.value, position, allocate), due: row.due }];
   }

@@ -22,7 +22,7 @@ const page = { changes: 2048, bytes: 1024 * 1024, sessions: 128 };
 const concurrentSessions = 32;
 /** How many changes of a session are searched for an earlier change of the same request. */
 const earlierChanges = 4096;
-/** The same for a bulk operation, which changes a key twice only if an import repeats it. */
+/** The same for an update, a deletion or an undo. Only an import may change a key repeatedly. */
 const earlierBulkChanges = 16;
 /** A session with more later changes counts as changed, even if they were all undone. */
 const laterChanges = 256;
@@ -37,7 +37,7 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
     const { type, term, history } = primary;
     await untilCurrent(primary);
     history.checkKept();
-    const from = Math.max(after, history.settings.expired);
+    const from = Math.max(after, history.start);
     await term.copy.prefetchRange(changeRow(from), page.changes);
     const { found, next } = await runQuery(
       `searches of the history of ${type.name}`,
@@ -112,7 +112,8 @@ function findChanges(
     const change = viewChange(row);
     last = change.position;
     if (!isTarget(change)) continue;
-    const isBulk = change.cause.kind === "operator" || change.cause.kind === "undo";
+    const { kind, name } = change.cause;
+    const isBulk = kind === "undo" || (kind === "operator" && name !== "import");
     const searched = isBulk ? earlierBulkChanges : earlierChanges;
     if (!changesBelow(primary, change.key, last).take(searched).some(isTarget)) {
       found.push(row);
