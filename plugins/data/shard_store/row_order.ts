@@ -65,9 +65,16 @@ export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
 /** Returns rows with distinct keys in order. */
 export function inKeyOrder<T extends Row>(rows: readonly T[]): T[] {
   if (!rows.some((it) => highUnit.test(it.key))) {
-    return rows.toSorted((a, b) => a.key < b.key ? -1 : 1);
+    // Some kinds of rows are written in order, which a sort exploits only if they are together.
+    const kinds = [...Map.groupBy(rows, (it) => it.key.charAt(0)).values()];
+    for (const kind of kinds) kind.sort(byKey);
+    return new Array<T>().concat(...kinds.sort((a, b) => byKey(a[0], b[0])));
   }
   return rows.map((row) => ({ order: sortable(row.key), row })).sort(byOrder).map((it) => it.row);
+}
+
+function byKey(a: Row, b: Row): number {
+  return a.key < b.key ? -1 : 1;
 }
 
 /** Compares items by their `order`, which is unique. */

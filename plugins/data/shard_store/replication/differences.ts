@@ -84,7 +84,6 @@ export function joinParts(base: Uint8Array, parts: readonly Part[]): Uint8Array 
 
 /** Copies the ends that two ranges share, and splits the rest at a sample that both contain. */
 export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
-  const searchable = Buffer.from(base.buffer, base.byteOffset, base.length);
   const parts: Part[] = [];
   let searches = 0;
   const compare = (start: number, end: number, from: number, to: number): void => {
@@ -106,7 +105,8 @@ export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
       const anchor = value.subarray(from + offset, from + offset + anchorBytes);
       // Data may repeat, so the search starts where insertions alone would have left the sample.
       const earliest = Math.max(0, offset - Math.max(0, to - from - (end - start)));
-      const found = searchable.subarray(start, end).indexOf(anchor, earliest);
+      const searched = Buffer.from(base.buffer, base.byteOffset + start, end - start);
+      const found = searched.indexOf(anchor, earliest);
       if (found >= 0) return [start + found, from + offset] as const;
     }
   };
