@@ -39,15 +39,19 @@ export async function benchHistory(options: BenchOptions): Promise<Report> {
   const { client: plain, voters: plainHosts, startWorker } = await startOurs(stack, program, {
     hasHistory: false,
   });
-  const { client, voters } = await startOurs(stack, program, { hasHistory: true });
+  const { client, voters, startWorker: startKeptScript } = await startOurs(stack, program, {
+    hasHistory: true,
+  });
   const script = await startWorker();
+  const keptScript = await startKeptScript();
   const load = { what: "update", inFlight: 256, ms: 1000 * options.seconds };
   const rateOf = (it: Program) => async (): Promise<number> =>
     (await it.ask<Round>("load", load)).perSecond;
   const rows: Row[] = [];
   const memories: Record<string, number>[] = [];
   for (const size of [Math.ceil(options.size / 10), options.size]) {
-    await voters[0].ask("bulk", { what: "import", size });
+    // Both clusters get the same work first, which decides their caches and their due merges.
+    for (const what of ["import", "update"]) await keptScript.ask("bulk", { what, size });
     for (const it of [client, plain]) await it.ask("use", size);
     await client.ask("consume");
     const imported = await script.ask<Pass>("bulk", { what: "import", size });

@@ -46,7 +46,8 @@ const update: Start = (done) => {
 function use(size: unknown): void {
   sessions = Number(size);
   totalSessions += sessions;
-  backlog += sessions;
+  // A new consumer lists each session once. Later it gets both the import and the bulk update.
+  backlog += totalSessions === sessions ? sessions : 2 * sessions;
 }
 
 /** Consumes all changes since the last call. Returns their rate, and this process's memory halfway. */
