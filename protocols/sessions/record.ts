@@ -95,6 +95,7 @@ export function recordRow(key: string): string {
 
 /** Returns the session that a row is the record of, or undefined for any other row. */
 export function sessionOfRow(row: string): string | undefined {
+  if (row === lastRow) return lastKey;
   return row.startsWith('"') ? JSON.parse(row) : undefined;
 }
 

@@ -16,9 +16,12 @@ export const endPosition: number = Number.MAX_SAFE_INTEGER;
 /** A position is at least the time of its change in these units. */
 export const positionsPerMs = 1024;
 
-/** A position is written as two halves in base 32, since small integers convert faster. */
-const halfLength = 6;
-const halfRange = 32 ** halfLength;
+/** A position is written as this many digits in base 32. The last two count within a millisecond. */
+const positionLength = 12;
+const lastDigits = Array.from(
+  { length: positionsPerMs },
+  (_, at) => at.toString(32).padStart(2, "0"),
+);
 /** What a change adds to a log entry besides its key and states, at most. */
 const overheadBytes = 1024;
 const noBytes = new Uint8Array();
@@ -51,14 +54,20 @@ type StoredChange = [
   previous: number,
 ];
 
+/** Converting a large number is slow, and most changes share their millisecond with the previous. */
+let converted = { ms: -1, digits: "" };
+
 function positionText(position: number): string {
-  const half = (it: number): string => (it | 0).toString(32).padStart(halfLength, "0");
-  return half(position / halfRange) + half(position % halfRange);
+  const ms = Math.floor(position / positionsPerMs);
+  if (ms !== converted.ms) {
+    converted = { ms, digits: ms.toString(32).padStart(positionLength - 2, "0") };
+  }
+  return converted.digits + lastDigits[position % positionsPerMs];
 }
 
 /** Returns the position at the end of a row's key. */
 export function positionOf({ key }: Row): number {
-  return parseInt(key.slice(-2 * halfLength), 32);
+  return parseInt(key.slice(-positionLength), 32);
 }
 
 /** Returns the key of a change's row. */
@@ -94,7 +103,7 @@ export function nextDeletedKey(
 ): string | undefined {
   const start = `h${rowPrefix(prefix)}`;
   const [row] = scan([after === "" ? start : headRow(after, endPosition), "h#"]);
-  return row?.key.startsWith(start) ? JSON.parse(row.key.slice(1, -2 * halfLength)) : undefined;
+  return row?.key.startsWith(start) ? JSON.parse(row.key.slice(1, -positionLength)) : undefined;
 }
 
 /** Returns the write that deletes a row. */
@@ -113,11 +122,16 @@ export function erasuresAfter(key: string, position: number): RowRange {
 
 /** Returns the session whose earlier changes a row of {@linkcode erasureRows} erases. */
 export function erasedKeyOf({ key }: Row): string {
-  return JSON.parse(key.slice(erasureRows[0].length, -2 * halfLength));
+  return JSON.parse(key.slice(erasureRows[0].length, -positionLength));
 }
 
-/** Returns the writes that store a change. */
-export function writesOf(change: RecordedChange, previous: number): Row[] {
+/** Returns the write that has a session's changes below a position erased. */
+export function writeErasure(key: string, position: number): Row {
+  return { key: erasureRow(key, position), value: noBytes, due: 0 };
+}
+
+/** Returns the write that stores a change. */
+export function writeChange(change: RecordedChange, previous: number): Row {
   const { position, time, key, cause, before, after, erases } = change;
   const state = after?.state ?? noBytes;
   const stored: StoredChange = [
@@ -134,11 +148,7 @@ export function writesOf(change: RecordedChange, previous: number): Row[] {
     before === undefined ? [] : partsOf(state, before.state),
     previous,
   ];
-  const rows: Row[] = [
-    { key: changeRow(position), value: copyOf(encodeShared(stored)), due: 0 },
-  ];
-  if (erases) rows.push({ key: erasureRow(key, position), value: noBytes, due: 0 });
-  return rows;
+  return { key: changeRow(position), value: copyOf(encodeShared(stored)), due: 0 };
 }
 
 /** Decodes a change without its previous state. The new one is a view of the row. */

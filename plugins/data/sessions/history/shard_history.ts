@@ -29,8 +29,9 @@ import {
   positionOf,
   positionsPerMs,
   settingsRow,
+  writeChange,
+  writeErasure,
   writeHead,
-  writesOf,
 } from "./rows.ts";
 
 /** Only a conversion of stored states changes them without naming a cause. */
@@ -181,7 +182,7 @@ export class ShardHistory {
     const recordedCause = isOfRestore ? undefined : cause ?? migration;
     const earlier = this.#appended;
     const rows: Row[] = [];
-    for (const row of change.rows) rows.push(...this.#writesFor(row, change.time, recordedCause));
+    for (const row of change.rows) this.#addWrites(rows, row, change.time, recordedCause);
     if (this.#appended === earlier) return { ...change, rows };
     const position = this.#appended;
     const onCommit = (): void => {
@@ -199,29 +200,34 @@ export class ShardHistory {
     return change;
   }
 
-  /** Returns the writes that replace one. @param cause undefined if it is not to be recorded. */
-  #writesFor(row: Row, time: number, cause: Cause | undefined): Row[] {
+  /** Adds the writes that replace one. @param cause undefined if it is not to be recorded. */
+  #addWrites(rows: Row[], row: Row, time: number, cause: Cause | undefined): void {
     const key = sessionOfRow(row.key);
-    if (key === undefined) return [row];
+    if (key === undefined) {
+      rows.push(row);
+      return;
+    }
     const stored = this.term.peek(row.key);
     const previous = lastChangeOf(stored);
-    if (cause === undefined) return this.#linkRecord(row, key, previous);
+    if (cause === undefined) return this.#addRecord(rows, row, key, previous);
     this.#startIfDeclared();
     const erases = cause.erased?.includes(key) ?? false;
     const before = erases ? undefined : stored && viewRecord(stored);
     const after = row.value && viewRecord(row.value);
     const isChange = erases || !isSameState(before, after);
-    if (!this.isKept || !isChange) return this.#linkRecord(row, key, previous);
+    if (!this.isKept || !isChange) return this.#addRecord(rows, row, key, previous);
     const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
     this.#appended = position;
-    const change = { position, time, key, cause, before, after, erases };
-    return [...this.#linkRecord(row, key, position), ...writesOf(change, previous)];
+    this.#addRecord(rows, row, key, position);
+    rows.push(writeChange({ position, time, key, cause, before, after, erases }, previous));
+    if (erases) rows.push(writeErasure(key, position));
   }
 
-  /** Returns the writes that store or delete a record, and point to its last change. */
-  #linkRecord(row: Row, key: string, position: number): Row[] {
-    if (position <= this.start) return [row];
-    if (row.value === undefined) return [row, writeHead(key, position)];
-    return [{ key: row.key, value: withLastChange(row.value, position, allocate), due: row.due }];
+  /** Adds the writes that store or delete a record, and point to its last change. */
+  #addRecord(rows: Row[], row: Row, key: string, position: number): void {
+    const { value, due } = row;
+    if (position <= this.start) rows.push(row);
+    else if (value === undefined) rows.push(row, writeHead(key, position));
+    else rows.push({ key: row.key, value: withLastChange(value, position, allocate), due });
   }
 }
