@@ -257,6 +257,8 @@ export class Context {
   heardMs = 0;
   /** When this node was last probed. */
   probedMs = 0;
+  /** Since when the local health score has been poor, if it is. */
+  poorHealthSinceMs: number | undefined;
   /** The moving average of how late the timer fires, in ms. */
   lagMs = 0;
   /** True if this node may have missed gossip, such as after a silence. Triggers a push/pull. */
@@ -330,11 +332,16 @@ export class Context {
 
   /** Changes the local health score. */
   adjustHealth(delta: number): void {
-    if (this.awareness.apply(delta) && this.listening) {
-      this.emit({ type: "health", score: this.awareness.score });
-    }
+    if (!this.awareness.apply(delta)) return;
+    const { score } = this.awareness;
+    if (score < poorHealthScore) this.poorHealthSinceMs = undefined;
+    else this.poorHealthSinceMs ??= this.nowMs;
+    if (this.listening) this.emit({ type: "health", score });
   }
 }
+
+/** The lowest local health score that counts as poor. */
+const poorHealthScore = 2;
 
 function noSlowdown(): number {
   return 1;

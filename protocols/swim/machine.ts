@@ -115,6 +115,11 @@ export class SwimMachine {
     return this.#c.awareness.score;
   }
 
+  /** Since when the local health score has been 2 or more, if it is. */
+  get poorHealthSinceMs(): number | undefined {
+    return this.#c.poorHealthSinceMs;
+  }
+
   /** When this node was last probed, or its start time if never. */
   get probedMs(): number {
     return this.#c.probedMs;

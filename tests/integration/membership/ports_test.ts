@@ -39,7 +39,6 @@ clusterTest("linked nodes become members of each other, whatever their ports", a
       () => node.membership!.members(),
       (members) => members.filter(({ state }) => state === "alive").length === ids.length,
     );
-    // A pause of this process raises the local health score until a few probes have succeeded.
     await waitFor(`${node.id} to be healthy`, () => node.health().reasons, (it) => it.length === 0);
   }
   const told = b.members().find(({ id }) => id === "c")!.gossipAddress;

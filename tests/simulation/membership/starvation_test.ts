@@ -160,3 +160,18 @@ scenario("a starved node notices a dead peer, and is quick again later", options
   assert.ok(took.unusedMs < 8000 && took.closedMs < 22_000, JSON.stringify(took));
   assert.ok(took.failedMs < 15_000, JSON.stringify(took));
 });
+
+scenario("a node is degraded by lasting slowness, and not by one pause", options, async (sim) => {
+  const [worker] = (await Cluster.start(sim, 1)).workers;
+  const isSlow = () => worker.value.health().reasons.some((it) => it.includes("is slow"));
+  worker.pause(2000);
+  for (let round = 0; round < 100; round++) {
+    await sim.run(200);
+    assert.ok(!isSlow(), `degraded in round ${round}`);
+  }
+  {
+    await using _overload = starve(sim, worker, 1500);
+    await sim.until(isSlow, 20_000);
+  }
+  await sim.until(() => !isSlow(), 120_000);
+});

@@ -135,6 +135,15 @@ export class Gossip implements Membership, MemberStates {
     return swim.liveCount > 1 && silentMs > unprobedPeriods * this.#dependencies.probeIntervalMs;
   }
 
+  /** True if the local health score has been poor for longer than one pause would explain. */
+  get isSlow(): boolean {
+    const { poorHealthSinceMs, liveCount } = this.layer.swim;
+    // Only answered probes lower the score, so it says nothing while there is nobody to probe.
+    if (poorHealthSinceMs === undefined || liveCount <= 1) return false;
+    const poorMs = this.#dependencies.host.now() - Math.max(this.#companyMs, poorHealthSinceMs);
+    return poorMs > recoveryPeriods * this.#dependencies.probeIntervalMs;
+  }
+
   /** True once this node was told to leave. */
   get leaving(): boolean {
     return this.#left !== undefined;
@@ -453,6 +462,12 @@ export class Gossip implements Membership, MemberStates {
  * of e^-30.
  */
 const unprobedPeriods = 30;
+
+/**
+ * Probe intervals in which the local health score recovers from one pause. A pause adds up to 4,
+ * and the three stretched probes that bring that down to 1 take 5 + 4 + 3 intervals.
+ */
+const recoveryPeriods = 15;
 /** Failures within this window may have a common cause. */
 const partitionWithinMs = 30_000;
 

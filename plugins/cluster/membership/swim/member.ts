@@ -334,7 +334,7 @@ function report(gossip: Gossip, joiner: Joiner): HealthReport {
   }
   const { trouble } = joiner;
   if (trouble !== undefined) return { status: "degraded", reason: trouble };
-  const { healthScore, liveCount, self: { address } } = gossip.layer.swim;
+  const { healthScore, self: { address } } = gossip.layer.swim;
   if (gossip.unreached) {
     return {
       status: "degraded",
@@ -343,8 +343,7 @@ function report(gossip: Gossip, joiner: Joiner): HealthReport {
         "UDP and TCP, or set node.advertiseAddress to a host that they can reach",
     };
   }
-  // Only answered probes lower the score, so it says nothing once there is nobody to probe.
-  if (healthScore < 2 || liveCount <= 1) return { status: "healthy" };
+  if (!gossip.isSlow) return { status: "healthy" };
   return {
     status: "degraded",
     reason:
