@@ -5,22 +5,27 @@
  * its admin address to a note file in its state folder. A crash leaves the file behind, so if there
  * are several, only nodes that respond count.
  */
-import { textOf } from "@mycnet/protocols/text";
 import {
   activeStateDir,
   adminNotePath,
   adminTokenPath,
   readNote,
 } from "../plugins/shared/http/token_files.ts";
-import { codeOf, type ErrorCode, errorCodes, MycnetError } from "../core/kernel/errors.ts";
-import type { Host } from "../core/kernel/host.ts";
+import {
+  codeOf,
+  type ErrorCode,
+  errorCodes,
+  errorReason,
+  type Host,
+  MycnetError,
+  onAbort,
+  textOf,
+  unquote,
+} from "../core/mod.ts";
 import { clusterPaths, entriesIn, readSecret } from "../plugins/shared/storage/state_files.ts";
 import { fetchWithSystemRoots } from "../plugins/shared/http/system_roots.ts";
 import type { CommandContext, OptionSpecs } from "./command.ts";
 import { stateFolder } from "./state_folder.ts";
-import { onAbort } from "../core/kit/timeout.ts";
-import { unquote } from "../core/kit/text_input.ts";
-import { errorReason } from "../core/kit/error_reason.ts";
 import type {
   AnyInput,
   ArgumentsOf,

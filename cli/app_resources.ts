@@ -6,7 +6,7 @@
  * closes them. The server may be inside a stack or a closure, ahead of a database that must still be
  * closed. So `Deno.serve` is wrapped, and the limit applies to servers only.
  */
-import type { Host } from "../core/kernel/host.ts";
+import type { Host } from "../core/mod.ts";
 import { resourceOf } from "./module.ts";
 
 /** The grace period for open connections, from the start of the node's shutdown, in ms. */

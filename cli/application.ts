@@ -1,8 +1,5 @@
 /** The application and the plugins that a user's own entry module passes by value. */
-import { isRecord } from "../core/kernel/plugins_config.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { isPlugin } from "../core/kernel/plugin.ts";
-import { unknownKey } from "../core/kernel/schema.ts";
+import { isPlugin, isRecord, MycnetError, unknownKey } from "../core/mod.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
 import type { App } from "./runtime.ts";
 

@@ -3,8 +3,7 @@
  * and usage errors are derived from that data.
  */
 import { parseArgs } from "node:util";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { didYouMean } from "../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../core/mod.ts";
 import type { Output } from "./output.ts";
 import type { CliIo } from "./io.ts";
 import type { CliRuntime } from "./runtime.ts";

@@ -1,13 +1,11 @@
 /** Edits the `mycnet` key of a deno.json, preserving comments, order and indentation. */
 import { applyEdits, modify, parse } from "jsonc-parser";
 import { dirname, join, resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../core/kernel/errors.ts";
+import { MycnetError, readText, textOf } from "../core/mod.ts";
 import { loadConfigFile } from "../core/node/config/file.ts";
 import type { CliIo } from "./io.ts";
 import { configOf } from "./state_folder.ts";
 import { ignoreNotFound } from "../plugins/shared/storage/state_files.ts";
-import { readText } from "../core/kit/text_input.ts";
 
 /** A configuration file, which need not exist yet. */
 export interface EditableConfig {

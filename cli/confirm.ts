@@ -1,6 +1,5 @@
 /** Asks the user to confirm a change. */
-import { MycnetError } from "../core/kernel/errors.ts";
-import { orAborted } from "../core/kit/timeout.ts";
+import { MycnetError, orAborted } from "../core/mod.ts";
 import type { CommandContext } from "./command.ts";
 import type { CliIo } from "./io.ts";
 import { printable } from "./output.ts";

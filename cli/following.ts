@@ -5,7 +5,7 @@
  * every second, because it may return with another port or token. A restarted node cannot resume an
  * earlier stream, so its whole history is requested, and duplicates are filtered out here.
  */
-import { codeOf, MycnetError } from "../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../core/mod.ts";
 import { AdminClient, type adminOptions } from "./admin_client.ts";
 import type { CommandContext } from "./command.ts";
 import { printable } from "./output.ts";

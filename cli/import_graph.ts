@@ -1,8 +1,7 @@
 /** Finds the files that a node imports, with `deno info`, so that `--watch` can ignore the others. */
 import { sep } from "node:path";
 import { fileURLToPath } from "node:url";
-import type { Host } from "../core/kernel/host.ts";
-import { decodeText, readTextSync } from "../core/kit/text_input.ts";
+import { decodeText, type Host, readTextSync } from "../core/mod.ts";
 import { optionValue } from "./project.ts";
 
 /** How long `deno info` may take, in ms. It may try to download a new dependency. */

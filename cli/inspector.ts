@@ -1,6 +1,5 @@
 /** `--inspect`: opens V8's inspector in the node's own process, and not in one that supervises it. */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../core/mod.ts";
 
 /** The options of `mycnet node` and `mycnet dev`. */
 export const inspectOptions = {

@@ -2,8 +2,7 @@
  * The command line's I/O: output, input, environment and signals. All commands use it, so that
  * tests can replace the terminal.
  */
-import { codeOf } from "../core/kernel/errors.ts";
-import { readEnvIfAllowed, readTextStream } from "../core/kit/text_input.ts";
+import { codeOf, readEnvIfAllowed, readTextStream } from "../core/mod.ts";
 
 /** An output stream. Writing never throws, because a pipe or terminal may close at any moment. */
 export interface CliWriter {

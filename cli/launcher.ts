@@ -6,7 +6,7 @@
  * - The launcher cannot pass on SIGKILL. Its death counts as SIGTERM, so that no orphan keeps the
  *   ports and the state folder.
  */
-import type { Host } from "../core/kernel/host.ts";
+import type { Host } from "../core/mod.ts";
 import type { CliIo, CliSignal } from "./io.ts";
 import { launcherVariable, signalCopyMs } from "./launcher_constants.ts";
 

@@ -11,8 +11,13 @@ import {
   getLogger,
   type LogRecord,
 } from "@logtape/logtape";
-import type { LogFields, LogLevel, LogSink } from "../core/kernel/host.ts";
-import { printable, printableStack } from "../core/kernel/printable.ts";
+import {
+  type LogFields,
+  type LogLevel,
+  type LogSink,
+  printable,
+  printableStack,
+} from "../core/mod.ts";
 import type { CliWriter } from "./io.ts";
 
 /** The format of log lines. */

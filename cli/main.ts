@@ -4,17 +4,22 @@
  */
 import { dirname, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { runtimeVersion } from "../core/contracts/node.ts";
 import {
   type BuiltIns,
   composeSchema,
+  createHost,
+  declaredPermissions,
+  type Entry,
+  importModule,
+  mergePermissions,
+  MycnetError,
+  type Permissions,
+  type Plugin,
   resolveDeclaration,
+  runtimeVersion,
+  untrappedNow,
   type UsedPlugin,
-} from "../core/kernel/plugins_config.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { declaredPermissions, type Entry, mergePermissions } from "../core/kernel/plan.ts";
-import type { Permissions, Plugin } from "../core/kernel/plugin.ts";
-import { createHost, importModule, untrappedNow } from "../core/kernel/real_host.ts";
+} from "../core/mod.ts";
 import { checkShape } from "../core/node/config/options.ts";
 import { findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";

@@ -7,9 +7,7 @@
  * abandons it, unless the command handles signals itself.
  * @module
  */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, errorCodes, MycnetError, partsOf } from "../core/kernel/errors.ts";
-import { didYouMean } from "../core/kernel/nearest.ts";
+import { codeOf, didYouMean, errorCodes, MycnetError, partsOf, textOf } from "../core/mod.ts";
 import { type Command, type Commands, parseLine } from "./command.ts";
 import { builtInCommands } from "./commands/mod.ts";
 import { commandHelp, programHelp } from "./help.ts";

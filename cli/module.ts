@@ -5,12 +5,9 @@
  * disposable, such as a database that draining calls still need, it is disposed of after the node
  * has stopped.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { basename, dirname, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { didYouMean } from "../core/kernel/nearest.ts";
-import { importModule } from "../core/kernel/real_host.ts";
+import { didYouMean, importModule, MycnetError, textOf } from "../core/mod.ts";
 import type { App } from "./runtime.ts";
 
 /** Lists the names in a folder. Returns none if it cannot be read. */

@@ -2,10 +2,16 @@
  * Prints lines, tables, JSON and errors. Colour is used only on a terminal, and not with NO_COLOR
  * (https://no-color.org).
  */
-import { textOf } from "@mycnet/protocols/text";
 import { styleText } from "node:util";
-import { codeOf, type ErrorCode, errorCodes, partsOf } from "../core/kernel/errors.ts";
-import { printable, printableJson } from "../core/kernel/printable.ts";
+import {
+  codeOf,
+  type ErrorCode,
+  errorCodes,
+  partsOf,
+  printable,
+  printableJson,
+  textOf,
+} from "../core/mod.ts";
 import type { CliIo, CliWriter } from "./io.ts";
 
 export { printable, printableJson };

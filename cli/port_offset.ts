@@ -3,9 +3,7 @@
  * ports, and has the first node as its seed.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
-import type { Entry } from "../core/kernel/plan.ts";
-import { isRecord } from "../core/kernel/plugins_config.ts";
-import { formatHostPort, isWildcard, parseHostPort } from "../core/kit/address.ts";
+import { type Entry, formatHostPort, isRecord, isWildcard, parseHostPort } from "../core/mod.ts";
 import { defaultLinkPort } from "../plugins/cluster/settings/plugin.ts";
 import { declaredNode } from "./state_folder.ts";
 

@@ -6,7 +6,7 @@ import { resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { CliIo } from "./io.ts";
 import { findProject, optionValue, unstableFlags } from "./project.ts";
-import { readTextSync } from "../core/kit/text_input.ts";
+import { readTextSync } from "../core/mod.ts";
 
 /** How this program was started. */
 export interface Invocation {

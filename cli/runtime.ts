@@ -1,7 +1,5 @@
 /** The command line's interface to the rest of the runtime, implemented in main.ts. */
-import type { NodeControl } from "../core/contracts/node.ts";
-import type { Connection } from "../core/contracts/transport.ts";
-import type { Host, LogLevel, LogSink } from "../core/kernel/host.ts";
+import type { Connection, Host, LogLevel, LogSink, NodeControl } from "../core/mod.ts";
 import type { Invocation } from "./program.ts";
 
 /** Options for starting a node. */

@@ -1,9 +1,7 @@
 /** Notices changes of a project's source files, for `mycnet node --watch`. */
-import { textOf } from "@mycnet/protocols/text";
 import { parse, type ParseError } from "jsonc-parser";
 import { basename, dirname, join, sep } from "node:path";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { readTextSync } from "../core/kit/text_input.ts";
+import { MycnetError, readTextSync, textOf } from "../core/mod.ts";
 
 const sourceFile = /^[^.].*\.[cm]?[jt]sx?$/;
 const denoConfig = /^deno\.jsonc?$/;

@@ -1,9 +1,8 @@
 /**
  * Starts the command line with the built-in plugins. mod.ts loads it when run rather than imported.
  */
-import type { Connection } from "../core/contracts/transport.ts";
+import { type Connection, exitOnOldDeno } from "../core/mod.ts";
 import { main } from "./main.ts";
-import { exitOnOldDeno } from "../core/kit/deno_version.ts";
 import { catalog } from "../plugins/mod.ts";
 import type { JoinDialOptions } from "../plugins/transports/tls/dial.ts";
 

@@ -11,10 +11,7 @@
  * - The child's standard input is a pipe that the parent never writes to. It closes even if the
  *   parent is killed, and the child then stops.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../core/kernel/errors.ts";
-import type { Host } from "../core/kernel/host.ts";
-import { backoffMs } from "../core/kit/time.ts";
+import { backoffMs, type Host, MycnetError, textOf } from "../core/mod.ts";
 import type { CliIo } from "./io.ts";
 import { exitCodes } from "./output.ts";
 

@@ -8,9 +8,7 @@
  */
 import { parse } from "jsonc-parser";
 import { dirname, join, resolve } from "node:path";
-import { MycnetError } from "../core/kernel/errors.ts";
-import type { Host } from "../core/kernel/host.ts";
-import { readTextSync } from "../core/kit/text_input.ts";
+import { type Host, MycnetError, readTextSync } from "../core/mod.ts";
 import { importedFiles } from "./import_graph.ts";
 import type { Invocation } from "./program.ts";
 import type { CliIo } from "./io.ts";

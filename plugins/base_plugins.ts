@@ -1,4 +1,6 @@
-/** The required plugins and the defaults of every node, as one import. */
+/** The standard plugins and the defaults of every node, as one import. */
+import "./preload/base.ts";
+
 export * as suspects from "./cluster/suspects/plugin.ts";
 export * as identity from "./cluster/identity/plugin.ts";
 export * as policy from "./cluster/identity/policy.ts";
@@ -22,3 +24,9 @@ export * as invitations from "./cluster/identity/invitations.ts";
 export * as httpGateway from "./communication/gateways/http.ts";
 export * as prometheus from "./operations/metrics/prometheus.ts";
 export * as tracing from "./operations/tracing/opentelemetry.ts";
+export * as locks from "./data/locks/plugin.ts";
+export * as cron from "./data/cron/plugin.ts";
+export * as stores from "./data/stores/plugin.ts";
+export * as rollingRestart from "./operations/admin/maintenance/rolling_restart_plugin.ts";
+export * as bulk from "./communication/bulk/transfer/plugin.ts";
+export * as files from "./communication/bulk/files.ts";

@@ -1,6 +1,6 @@
 /** Chooses the plugins, identity and seeds of the client node that `connect` starts. */
 import { resolve } from "node:path";
-import type { Host } from "../core/kernel/host.ts";
+import type { Host } from "../core/mod.ts";
 import type { ClientPlan } from "../core/node/catalog.ts";
 import { mergeConfig, type MycnetConfig } from "../core/node/config/options.ts";
 import { temporaryIdentity } from "./cluster/identity/temporary.ts";

@@ -1,7 +1,6 @@
 /** Which built-in plugins run when the configuration does not name them. */
 import { resolve } from "node:path";
-import { isRecord, type PluginsConfig } from "../core/kernel/plugins_config.ts";
-import type { Entry } from "../core/kernel/plan.ts";
+import { type Entry, isRecord, type PluginsConfig } from "../core/mod.ts";
 import type { MycnetConfig } from "../core/node/config/options.ts";
 import { hasKeys } from "./cluster/settings/plugin.ts";
 

@@ -6,8 +6,7 @@
  *
  * A new built-in plugin's name starts with `mycnet.`, because a user's plugin may have any other.
  */
-import type { BuiltIns } from "../core/kernel/plugins_config.ts";
-import { seedTlsRandom } from "../core/kernel/real_host.ts";
+import { type BuiltIns, seedTlsRandom } from "../core/mod.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
 import { contractAdapter } from "./adapters/adapter.ts";
 import { balancersOf, defaultsFor, standalone } from "./defaults.ts";
@@ -37,12 +36,11 @@ const optional: readonly string[] = [
 /** The plugins that every kind of node runs. */
 const standard: BuiltIns = {
   // First, so that they stop last.
-  "mycnet.locks": () => import("./data/locks/plugin.ts"),
-  "mycnet.cron": () => import("./data/cron/plugin.ts"),
-  "mycnet.stores": () => import("./data/stores/plugin.ts"),
+  "mycnet.locks": async () => (await base()).locks,
+  "mycnet.cron": async () => (await base()).cron,
+  "mycnet.stores": async () => (await base()).stores,
   "mycnet.suspects": async () => (await base()).suspects,
-  "mycnet.rolling-restart": () =>
-    import("./operations/admin/maintenance/rolling_restart_plugin.ts"),
+  "mycnet.rolling-restart": async () => (await base()).rollingRestart,
   "identity": async () => (await base()).identity,
   "policy": async () => (await base()).policy,
   "databases": async () => (await base()).databases,
@@ -56,7 +54,7 @@ const standard: BuiltIns = {
   "services": async () => (await base()).services,
   "upkeep": async () => (await base()).upkeep,
   "views": async () => (await base()).views,
-  "bulk": () => import("./communication/bulk/transfer/plugin.ts"),
+  "bulk": async () => (await base()).bulk,
 };
 
 /** Every built-in plugin, by name. */
@@ -101,7 +99,7 @@ export const builtIns: BuiltIns = {
   "memory-exchange": () => import("./memory/exchange.ts"),
   "replication": () => import("./memory/replication.ts"),
   "replication-log": async () => (await state()).replicationLog,
-  "files": () => import("./communication/bulk/files.ts"),
+  "files": async () => (await base()).files,
   "vm": () => import("./memory/machines/vm.ts"),
   "invitations": async () => (await base()).invitations,
   "kubernetes-join": () => import("./cluster/identity/kubernetes.ts"),

@@ -1,6 +1,5 @@
 /** Steps that run once before a node's plugins start, such as obtaining its keys. */
-import { isRecord } from "../core/kernel/plugins_config.ts";
-import type { Host } from "../core/kernel/host.ts";
+import { type Host, isRecord } from "../core/mod.ts";
 import type { MycnetConfig, NodeConfig } from "../core/node/config/options.ts";
 import type { JoinDial } from "./cluster/identity/join_conversation.ts";
 import type { PrepareStep } from "./shared/node/prepare_step.ts";

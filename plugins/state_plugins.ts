@@ -1,4 +1,6 @@
 /** Raft and the default plugins that are built on coordination, as one import. */
+import "./preload/state.ts";
+
 export * as file from "./cluster/storage/file.ts";
 export * as raft from "./cluster/coordination/raft.ts";
 export * as failovers from "./operations/failovers/plugin.ts";

@@ -6,8 +6,7 @@
  * take no virtual time.
  */
 import { DatabaseSync } from "node:sqlite";
-import { type Databases, databases } from "../core/contracts/store.ts";
-import type { Plugin } from "../core/kernel/plugin.ts";
+import { type Databases, databases, type Plugin } from "../core/mod.ts";
 import { defaultReserveBytes } from "../plugins/shared/storage/disk_reserve.ts";
 
 /** SQLite's default limit on the pages of a database. */

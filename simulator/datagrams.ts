@@ -6,17 +6,19 @@
  * returns, which exposes code that keeps the view instead of a copy.
  */
 import { crc32 } from "node:zlib";
-import { type Settings, settings } from "../core/contracts/node.ts";
 import {
   type Datagrams,
   datagrams,
+  maybe,
+  MycnetError,
+  type Plugin,
   type Port,
   type PortOptions,
+  type Settings,
+  settings,
   type Sockets,
   sockets,
-} from "../core/contracts/transport.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { maybe, type Plugin } from "../core/kernel/plugin.ts";
+} from "../core/mod.ts";
 import {
   type DatagramTarget,
   type Machine,

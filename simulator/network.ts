@@ -14,9 +14,7 @@
  *   small interfaces that the network and a crash need.
  */
 import type { Principal } from "@mycnet/protocols/identity";
-import type { Connection } from "../core/contracts/transport.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { bindMethods } from "../core/kit/bind_methods.ts";
+import { bindMethods, type Connection, MycnetError } from "../core/mod.ts";
 import { type Delay, medianOf, type Random, sample } from "./random.ts";
 import { floorTicks, type Loop, type Scheduler } from "./scheduler.ts";
 

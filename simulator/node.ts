@@ -6,22 +6,24 @@
  * they would after a kill or a power loss.
  */
 import {
+  bindMethods,
+  databases as databasesCapability,
   type Datagrams,
   datagrams as datagramsCapability,
+  type Entry,
+  type Host,
+  Kernel,
+  type KernelOptions,
+  type MinimalHost,
+  MycnetError,
+  type Plugin,
   sockets as socketsCapability,
-  type Transport,
-  transport as transportCapability,
-} from "../core/contracts/transport.ts";
-import {
-  databases as databasesCapability,
   type Store,
   store as storeCapability,
-} from "../core/contracts/store.ts";
-import type { Entry } from "../core/kernel/plan.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import type { Host, MinimalHost } from "../core/kernel/host.ts";
-import type { Plugin, WithOptional } from "../core/kernel/plugin.ts";
-import { bindMethods } from "../core/kit/bind_methods.ts";
+  type Transport,
+  transport as transportCapability,
+  type WithOptional,
+} from "../core/mod.ts";
 import { Node } from "../core/node/node.ts";
 import type { Machine, MachineClock, Network } from "./network.ts";
 import { bindNode, registerProcess, runOnLoop } from "./process.ts";
@@ -33,7 +35,6 @@ import type { Random } from "./random.ts";
 import { SimHost, type SimLogLine } from "./sim_host.ts";
 import type { Trace } from "./trace.ts";
 import { plainTransport, type SimTransportOptions, simulatedTransport } from "./transport.ts";
-import { Kernel, type KernelOptions } from "../core/kernel/kernel.ts";
 
 /** The minimum interface of a started node. */
 export interface Stoppable {

@@ -9,11 +9,11 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import {
   type AsyncContext,
   currentContext,
+  type Host,
   inCleanContext,
   inContext,
   overrideCleanContext,
-} from "../core/kernel/async_context.ts";
-import type { Host } from "../core/kernel/host.ts";
+} from "../core/mod.ts";
 import type { Node } from "../core/node/node.ts";
 import type { Random } from "./random.ts";
 

@@ -10,7 +10,7 @@
  * guarantees a period of at least 2^32, and about 2 ns a number. Names are hashed by differently
  * keyed lanes of FNV-1a, finished by murmur3's mixer. It is not cryptographically secure.
  */
-import { bindMethods } from "../core/kit/bind_methods.ts";
+import { bindMethods } from "../core/mod.ts";
 
 /** murmur3's finalizer: every input bit reaches every output bit. */
 function mix(value: number): number {

@@ -9,9 +9,7 @@
  * double, so `now + delay` never falls a rounding error short of a deadline that a state machine
  * computed.
  */
-import { MycnetError } from "../core/kernel/errors.ts";
-import type { Timer } from "../core/kernel/host.ts";
-import { bindMethods } from "../core/kit/bind_methods.ts";
+import { bindMethods, MycnetError, type Timer } from "../core/mod.ts";
 import { runOnLoop } from "./process.ts";
 
 const ticksPerMs = 1024;

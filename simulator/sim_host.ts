@@ -9,8 +9,8 @@
  * `barrier()` is an event at the current time, after all events that are already due. A turn of the
  * real event loop would let virtual time overtake the code that awaits it.
  */
-import { bindMethods } from "../core/kit/bind_methods.ts";
 import {
+  bindMethods,
   createLogger,
   errorFields,
   EventHub,
@@ -19,10 +19,10 @@ import {
   type Logger,
   type LogLevel,
   sleepOn,
+  StarvationMeter,
   type Timer,
   type Topic,
-} from "../core/kernel/host.ts";
-import { StarvationMeter } from "../core/kernel/starvation.ts";
+} from "../core/mod.ts";
 import type { MachineClock } from "./network.ts";
 import { runOnLoop } from "./process.ts";
 import type { Loop, Scheduler } from "./scheduler.ts";

@@ -7,8 +7,7 @@
  * I/O would break this, and are simulated or trapped. Remaining nondeterminism is found by running
  * twice and comparing the traces.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, type ErrorCode, MycnetError } from "../core/kernel/errors.ts";
+import { codeOf, type ErrorCode, MycnetError, textOf } from "../core/mod.ts";
 import { MachineClock } from "./network.ts";
 import { registerProcess, runOnLoop } from "./process.ts";
 import { Loop } from "./scheduler.ts";

@@ -5,9 +5,7 @@
  * response, events fire one at a time. Each is followed by a turn of the real event loop, so that
  * the work it started completes before virtual time advances. The driver is in simulate.ts.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { bindMethods } from "../core/kit/bind_methods.ts";
+import { bindMethods, MycnetError, textOf } from "../core/mod.ts";
 import { type LinkConditions, MachineClock, Network } from "./network.ts";
 import {
   type CrashOptions,

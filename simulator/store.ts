@@ -11,15 +11,16 @@
  *   later sync does not save them, as on Linux.
  */
 import {
+  bindMethods,
+  codeOf,
   type FilePart,
+  MycnetError,
+  type Plugin,
   type ReservedFile,
   type Store,
   store,
   storeLimits,
-} from "../core/contracts/store.ts";
-import { codeOf, MycnetError } from "../core/kernel/errors.ts";
-import type { Plugin } from "../core/kernel/plugin.ts";
-import { bindMethods } from "../core/kit/bind_methods.ts";
+} from "../core/mod.ts";
 import { SimDatabases } from "./databases.ts";
 import type { Random } from "./random.ts";
 import type { Loop, Scheduler } from "./scheduler.ts";

@@ -13,9 +13,12 @@
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { crc32 } from "node:zlib";
-import type { ConnectionHandlers, PeerAuthentication } from "../core/contracts/transport.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import type { Timer } from "../core/kernel/host.ts";
+import {
+  type ConnectionHandlers,
+  MycnetError,
+  type PeerAuthentication,
+  type Timer,
+} from "../core/mod.ts";
 import { type End, type Machine, type Network, parseAddress, type StreamFacts } from "./network.ts";
 import type { Loop } from "./scheduler.ts";
 

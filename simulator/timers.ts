@@ -1,6 +1,6 @@
 /** The timers behind `setTimeout` and its relatives in a simulation. */
 import { AsyncLocalStorage } from "node:async_hooks";
-import type { Timer } from "../core/kernel/host.ts";
+import type { Timer } from "../core/mod.ts";
 import type { SimProcess } from "./process.ts";
 
 /** The longest delay that the platform's timers take, in ms. */

@@ -6,12 +6,21 @@
  * instead of the configured host. There is no cryptography: the simulator passes each side's
  * identity to the other.
  */
-import { type Connection, type Transport, transport } from "../core/contracts/transport.ts";
-import { type Identity, identity } from "../core/contracts/identity.ts";
-import { type Settings, settings } from "../core/contracts/node.ts";
-import { MycnetError } from "../core/kernel/errors.ts";
-import { maybe, type Needs, type Plugin, type Scope } from "../core/kernel/plugin.ts";
-import type { ParsedConfig } from "../core/kernel/schema.ts";
+import {
+  type Connection,
+  type Identity,
+  identity,
+  maybe,
+  MycnetError,
+  type Needs,
+  type ParsedConfig,
+  type Plugin,
+  type Scope,
+  type Settings,
+  settings,
+  type Transport,
+  transport,
+} from "../core/mod.ts";
 import { backlog, dial } from "./stream.ts";
 import type { Loop } from "./scheduler.ts";
 import {

@@ -12,7 +12,7 @@
  * for itself.
  */
 import { setImmediate, setTimeout as realSetTimeout } from "node:timers";
-import { MycnetError } from "../core/kernel/errors.ts";
+import { MycnetError } from "../core/mod.ts";
 import { currentProcess, runAs, type SimProcess } from "./process.ts";
 import type { Random } from "./random.ts";
 import { maxDelayMs, TimerIds, toDelayMs, VirtualTimer } from "./timers.ts";

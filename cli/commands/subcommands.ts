@@ -1,6 +1,5 @@
 /** The common parts of `mycnet queues` and `mycnet workflows`. */
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { didYouMean } from "../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../../core/mod.ts";
 import {
   AdminClient,
   adminOptions,

@@ -3,10 +3,7 @@
  * folders are deleted, and it is restored into a cluster of another size.
  */
 import { z } from "zod";
-import { codeOf } from "../../core/kernel/errors.ts";
-import { forEachConcurrently } from "../../core/kit/concurrency.ts";
-import { defineSession } from "../../core/kit/define_session.ts";
-import { untilAborted } from "../../core/kit/timeout.ts";
+import { codeOf, defineSession, forEachConcurrently, untilAborted } from "../../core/mod.ts";
 import { download, upload } from "../commands/backup/transfer.ts";
 import { formatBytes } from "../commands/cp/progress.ts";
 import { DemoCluster, type DemoEnvironment, type Drill } from "./cluster.ts";

@@ -6,15 +6,13 @@ import type { NodeType } from "@mycnet/protocols/identity";
 import { join } from "node:path";
 import process from "node:process";
 import { adminTokenPath } from "../../plugins/shared/http/token_files.ts";
-import { type Host, raceTimeout } from "../../core/kernel/host.ts";
+import { Condition, type Host, raceTimeout, readEnv } from "../../core/mod.ts";
 import { readSecret } from "../../plugins/shared/storage/state_files.ts";
-import { Condition } from "../../core/kit/timeout.ts";
 import { initCluster } from "../../plugins/cluster/identity/authority.ts";
 import type { Node } from "../../core/node/node.ts";
 import { AdminClient } from "../admin_client.ts";
 import { Child, type Report } from "./children.ts";
 import { freePorts } from "./ports.ts";
-import { readEnv } from "../../core/kit/text_input.ts";
 
 /** One node of a demo. */
 export interface DemoNode {

@@ -5,9 +5,7 @@
  * ignores these signals, and exits when its standard input ends: Ctrl-C reaches every process of a
  * terminal, and a client that died of it could not account for its calls.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { errorFields } from "../../core/kernel/host.ts";
+import { errorFields, MycnetError, textOf } from "../../core/mod.ts";
 import type { NodeOptions } from "../../core/node/config/options.ts";
 import type { Node } from "../../core/node/node.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../command.ts";

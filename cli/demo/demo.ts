@@ -8,8 +8,7 @@
  *
  * With `--keep`, the victims are killed repeatedly, for viewers of the dashboard.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { orAborted } from "../../core/kit/timeout.ts";
+import { orAborted, textOf } from "../../core/mod.ts";
 import { dashboardAddress } from "../commands/monitoring/dashboard.ts";
 import { DemoCluster, type DemoEnvironment, type DemoNode } from "./cluster.ts";
 import { TimelineRecorder, type Verdict } from "./timeline.ts";

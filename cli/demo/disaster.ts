@@ -8,11 +8,8 @@
  */
 import { join } from "node:path";
 import { z } from "zod";
-import { coordination } from "../../core/contracts/coordination.ts";
-import { spores } from "../../core/contracts/spores.ts";
-import { store } from "../../core/contracts/store.ts";
+import { coordination, defineService, spores, store } from "../../core/mod.ts";
 import { clusterPaths, nodePaths } from "../../plugins/shared/storage/state_files.ts";
-import { defineService } from "../../core/kit/define_service.ts";
 import type { NetworkEntry } from "../../plugins/spores/kinds.ts";
 import { ofKind } from "../../plugins/spores/registry.ts";
 import { DemoCluster, type DemoEnvironment, type Drill } from "./cluster.ts";

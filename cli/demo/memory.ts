@@ -4,9 +4,7 @@
  *
  * The demo passes if the next primary finds every reported order intact, and no partial write.
  */
-import { coordination } from "../../core/contracts/coordination.ts";
-import type { Region } from "../../core/contracts/memory.ts";
-import { untilAborted } from "../../core/kit/timeout.ts";
+import { coordination, type Region, untilAborted } from "../../core/mod.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
 /** The state that a node reports. */

@@ -5,11 +5,7 @@
  * It passes if no call fails or runs twice, and an open stream loses no item.
  */
 import { z } from "zod";
-import type { PathInfo } from "../../core/contracts/peers.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { hostOf } from "../../core/kit/address.ts";
-import { defineService } from "../../core/kit/define_service.ts";
-import { untilAborted } from "../../core/kit/timeout.ts";
+import { defineService, type Host, hostOf, type PathInfo, untilAborted } from "../../core/mod.ts";
 import type { Node } from "../../core/node/node.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 

@@ -8,9 +8,7 @@
  * - after healing, all five follow one leader and no acknowledged increment is missing.
  */
 import { z } from "zod";
-import { coordination, type CoordinationStatus } from "../../core/contracts/coordination.ts";
-import { codeOf } from "../../core/kernel/errors.ts";
-import { untilAborted } from "../../core/kit/timeout.ts";
+import { codeOf, coordination, type CoordinationStatus, untilAborted } from "../../core/mod.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 
 /**

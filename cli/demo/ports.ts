@@ -5,7 +5,7 @@
  * the ephemeral range (from 32768 on Linux, from 49152 in RFC 6335), where no outgoing connection
  * can take them.
  */
-import { MycnetError } from "../../core/kernel/errors.ts";
+import { MycnetError } from "../../core/mod.ts";
 
 const firstPort = 20_000;
 const firstEphemeralPort = 32_768;

@@ -1,8 +1,6 @@
 /** `mycnet demo --queues`: a backlog is worked off while workers and the queue's host are killed. */
 import { z } from "zod";
-import { replicationLog } from "../../core/contracts/replication_log.ts";
-import { defineQueue } from "../../core/kit/define_queue.ts";
-import { untilAborted } from "../../core/kit/timeout.ts";
+import { defineQueue, replicationLog, untilAborted } from "../../core/mod.ts";
 import { queuesTypeName } from "../../plugins/shared/shards/internal_types.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 import { isRedundant } from "./sessions.ts";

@@ -5,10 +5,7 @@
  * The demo passes if every audit, a transaction that reads all accounts, finds the same total.
  */
 import { z } from "zod";
-import { coordination } from "../../core/contracts/coordination.ts";
-import { replicationLog } from "../../core/contracts/replication_log.ts";
-import { codeOf } from "../../core/kernel/errors.ts";
-import { defineSession } from "../../core/kit/define_session.ts";
+import { codeOf, coordination, defineSession, replicationLog } from "../../core/mod.ts";
 import type { Node } from "../../core/node/node.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 

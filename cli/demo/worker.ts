@@ -2,12 +2,9 @@
  * The demo's children: a server, and a client that calls continuously. Each is an ordinary node
  * that reports to its parent on standard output, and exits when its standard input ends.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { Host } from "../../core/kernel/host.ts";
-import { untilAborted } from "../../core/kit/timeout.ts";
+import { defineService, type Host, textOf, untilAborted } from "../../core/mod.ts";
 import type { Node } from "../../core/node/node.ts";
-import { defineService } from "../../core/kit/define_service.ts";
 import type { LinkReport, Report } from "./children.ts";
 
 /** Sends a report to the parent. Must not throw. */

@@ -5,12 +5,14 @@
  * passes if each order ends either booked and charged once, or refunded.
  */
 import { z } from "zod";
-import type { WorkflowRun } from "../../core/contracts/workflows.ts";
-import { codeOf } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { defineService } from "../../core/kit/define_service.ts";
-import { defineSession } from "../../core/kit/define_session.ts";
-import { defineWorkflow } from "../../core/kit/define_workflow.ts";
+import {
+  codeOf,
+  defineService,
+  defineSession,
+  defineWorkflow,
+  type Host,
+  type WorkflowRun,
+} from "../../core/mod.ts";
 import type { Node } from "../../core/node/node.ts";
 import { DemoCluster, type Drill } from "./cluster.ts";
 import { isRedundant } from "./sessions.ts";

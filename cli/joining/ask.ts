@@ -12,8 +12,7 @@ import {
   readGreeting,
   readReachAnswer,
 } from "@mycnet/protocols/joining";
-import { hasTrait } from "../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
+import { hasTrait, MycnetError } from "../../core/mod.ts";
 import { JoinConversation } from "../../plugins/cluster/identity/join_conversation.ts";
 import { authorityHash, parsePem } from "../../plugins/shared/certificates/credentials.ts";
 import type { CliRuntime } from "../runtime.ts";

@@ -6,9 +6,7 @@
  */
 import { networkInterfaces } from "node:os";
 import { joinLimits } from "@mycnet/protocols/joining";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { formatHostPort, listenAt, parseHostPort } from "../../core/kit/address.ts";
+import { formatHostPort, type Host, listenAt, MycnetError, parseHostPort } from "../../core/mod.ts";
 
 /** The default ports for links, gossip and the admin endpoint. */
 const defaultPorts = { links: 7000, gossip: 7946, admin: 7080 };

@@ -1,5 +1,5 @@
 /** The systemd unit of a node (systemd.service(5)). */
-import { MycnetError } from "../../core/kernel/errors.ts";
+import { MycnetError } from "../../core/mod.ts";
 import { credentialName } from "../../plugins/shared/storage/sealing.ts";
 
 /** The settings of a unit. */

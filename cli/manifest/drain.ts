@@ -1,5 +1,5 @@
 /** How long a deployment system must let a node stop. */
-import { parseDuration } from "../../core/kernel/config.ts";
+import { parseDuration } from "../../core/mod.ts";
 import { pluginConfig } from "./gateway.ts";
 
 /** The plugins whose `drainTimeout` a stopping node may wait for, 5 s each by default. */

@@ -1,6 +1,5 @@
 /** Reads the plugin settings that a manifest depends on from a project's configuration. */
-import { isRecord } from "../../core/kernel/plugins_config.ts";
-import { isLoopback, parseHostPort } from "../../core/kit/address.ts";
+import { isLoopback, isRecord, parseHostPort } from "../../core/mod.ts";
 
 /** A public gateway that listens beyond loopback. */
 export interface Gateway {

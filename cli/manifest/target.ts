@@ -1,6 +1,5 @@
 /** Options, types and validation shared by the targets of `mycnet manifest`. */
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { minMemoryLimitBytes, parseByteSize } from "../../core/kit/byte_size.ts";
+import { minMemoryLimitBytes, MycnetError, parseByteSize } from "../../core/mod.ts";
 import type { OptionValues } from "../command.ts";
 import type { Gateway } from "./gateway.ts";
 

@@ -1,5 +1,5 @@
 /** The plugin settings of a worker, whose state folder is deleted with its container. */
-import { isRecord } from "../../core/kernel/plugins_config.ts";
+import { isRecord } from "../../core/mod.ts";
 
 /** Keeps durable sessions off the worker. Configuring the plugin would enable it where it is off. */
 export function workerPlugins(project: unknown): object {

@@ -3,7 +3,7 @@ import { parse } from "jsonc-parser";
 import { existsSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
-import { runtimeVersion } from "../../core/contracts/node.ts";
+import { runtimeVersion } from "../../core/mod.ts";
 import { withKeys } from "../config_edit.ts";
 import type { Invocation } from "../program.ts";
 import { findProject } from "../project.ts";

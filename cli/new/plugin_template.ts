@@ -1,6 +1,5 @@
 /** The files of a new plugin package. */
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { didYouMean } from "../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../../core/mod.ts";
 import balancer from "./templates/balancer.ts" with { type: "text" };
 import discovery from "./templates/discovery.ts" with { type: "text" };
 import memoryExchange from "./templates/memory_exchange.ts" with { type: "text" };

@@ -2,10 +2,8 @@
 import { existsSync } from "node:fs";
 import { dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { jsonOr } from "../../core/kit/parsing.ts";
+import { jsonOr, MycnetError, readTextSync } from "../../core/mod.ts";
 import { ancestors, packageEntry } from "../project.ts";
-import { readTextSync } from "../../core/kit/text_input.ts";
 
 /** A source of the runtime. Paths are absolute. */
 export type Source =

@@ -1,10 +1,13 @@
 /** Clients of queues and workflows that outlive reloads, which replace the plugin behind them. */
-import type { QueueClient } from "../contracts/queues.ts";
-import type { RunClient, RunCollection } from "../contracts/workflows.ts";
-import { parseDuration } from "../kernel/config.ts";
-import { codeOf } from "../kernel/errors.ts";
-import type { Host } from "../kernel/host.ts";
-import { shortLived } from "../kit/short_lived.ts";
+import {
+  codeOf,
+  type Host,
+  parseDuration,
+  type QueueClient,
+  type RunClient,
+  type RunCollection,
+  shortLived,
+} from "../mod.ts";
 import type { Program } from "./program.ts";
 
 type WaitOptions = Parameters<RunClient["result"]>[0];

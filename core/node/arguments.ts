@@ -1,6 +1,5 @@
 /** Checks the positional arguments of a node's methods; option_rules.ts covers their options. */
-import type { Capability } from "../kernel/plugin.ts";
-import { invalidOption } from "../kit/options.ts";
+import { type Capability, invalidOption } from "../mod.ts";
 
 /** Checks an argument of `node.<verb>`. @throws `invalid_argument` unless `holds`. */
 export function checkArgument(holds: boolean, verb: string, problem: string): void {

@@ -1,15 +1,18 @@
 /** What `createNode` needs to know about the built-in plugins. Core imports none of them. */
 import type {
+  BuiltIns,
+  Capability,
+  ContractAdapter,
+  Entry,
+  Host,
+  Kernel,
+  Plugin,
+  PluginsConfig,
   ReadinessProbe,
   ServeOptions,
   ServiceDefinition,
   Serving,
-} from "../contracts/services.ts";
-import type { BuiltIns, PluginsConfig } from "../kernel/plugins_config.ts";
-import type { Host } from "../kernel/host.ts";
-import type { Kernel } from "../kernel/kernel.ts";
-import type { Entry } from "../kernel/plan.ts";
-import type { Capability, ContractAdapter, Plugin } from "../kernel/plugin.ts";
+} from "../mod.ts";
 import type { MycnetConfig, NodeConfig } from "./config/options.ts";
 import type { Program } from "./program.ts";
 

@@ -1,17 +1,20 @@
 /** `node.cluster`: joining, leaving, removing and restarting nodes. */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { nodeRemoval, type RemovalResult, type RemoveOptions } from "../contracts/identity.ts";
 import {
+  anySignal,
+  type Capability,
+  type Host,
+  MycnetError,
+  nodeRemoval,
+  peers,
+  type RemovalResult,
+  type RemoveOptions,
   type RollingRestartOptions,
   type RollingRestartResult,
   rollingRestarts,
-} from "../contracts/node.ts";
-import { peers } from "../contracts/peers.ts";
-import { MycnetError } from "../kernel/errors.ts";
-import type { Host } from "../kernel/host.ts";
-import type { Capability } from "../kernel/plugin.ts";
-import { validateOptions, validateStrictly } from "../kit/options.ts";
-import { anySignal } from "../kit/timeout.ts";
+  validateOptions,
+  validateStrictly,
+} from "../mod.ts";
 import * as rules from "./option_rules.ts";
 import type { Joiner, KnownNode } from "./program.ts";
 

@@ -5,11 +5,14 @@
  * node. Of the project's plugins it starts only those that it needs to reach the cluster.
  */
 import { dirname } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../kernel/errors.ts";
-import { type Host, raceTimeout } from "../kernel/host.ts";
-import { createHost } from "../kernel/real_host.ts";
-import { validateStrictly } from "../kit/options.ts";
+import {
+  createHost,
+  type Host,
+  MycnetError,
+  raceTimeout,
+  textOf,
+  validateStrictly,
+} from "../mod.ts";
 import type { PluginCatalog } from "./catalog.ts";
 import { findConfig } from "./config/file.ts";
 import { checkShape, type ConnectOptions, mergeConfig } from "./config/options.ts";

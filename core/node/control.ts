@@ -4,20 +4,25 @@
  * Health is the worst report of all plugins, and metrics of the same name are summed.
  */
 import { defined } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { type NodeControl, nodeControl, privatePaths } from "../contracts/node.ts";
 import {
+  definePlugin,
+  errorFields,
   type HealthReport,
   type HealthSource,
   healthSources,
   type HealthStatus,
+  live,
+  type LiveList,
   type MetricsSource,
   metricsSources,
+  type NodeControl,
+  nodeControl,
   type NodeHealth,
-} from "../contracts/telemetry.ts";
-import { errorFields } from "../kernel/host.ts";
-import { definePlugin, live, type LiveList, type Plugin } from "../kernel/plugin.ts";
+  type Plugin,
+  privatePaths,
+  textOf,
+} from "../mod.ts";
 import { adaptDeprecatedSlots, deprecatedSlots } from "./deprecated_slots.ts";
 import { restartCondition } from "./handover.ts";
 import { type Recorder, recorders } from "./recorder.ts";

@@ -7,21 +7,28 @@
  */
 import { dirname, resolve } from "node:path";
 import process from "node:process";
-import { runtimeVersion } from "../contracts/node.ts";
 import {
+  type BootReport,
+  codeOf,
+  completeHost,
+  createHost,
+  type Entry,
+  errorFields,
+  type Host,
+  importModule,
+  Kernel,
+  type LogSink,
   mergeDeclarations,
+  MycnetError,
   type PluginsConfig,
+  raceTimeout,
+  type ReloadOptions,
   resolveDeclaration,
-} from "../kernel/plugins_config.ts";
-import { codeOf, MycnetError } from "../kernel/errors.ts";
-import { completeHost, errorFields, type Host, type LogSink, raceTimeout } from "../kernel/host.ts";
-import { type BootReport, Kernel } from "../kernel/kernel.ts";
-import type { Entry } from "../kernel/plan.ts";
-import { createHost, importModule } from "../kernel/real_host.ts";
-import { SerialQueue } from "../kernel/serial_queue.ts";
-import type { ReloadOptions } from "../kernel/reload_guard.ts";
-import { unsupportedDeno } from "../kit/deno_version.ts";
-import { validateStrictly } from "../kit/options.ts";
+  runtimeVersion,
+  SerialQueue,
+  unsupportedDeno,
+  validateStrictly,
+} from "../mod.ts";
 import type { PluginCatalog } from "./catalog.ts";
 import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
 import { DisabledPlugins } from "./config/disabled_plugins.ts";

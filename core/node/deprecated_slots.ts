@@ -1,8 +1,14 @@
 /** Presents the deprecated slots for blockers and hooks as holders. */
-import { type Holder, holders } from "../contracts/holders.ts";
-import type { HandoverHook } from "../contracts/node.ts";
-import { MycnetError } from "../kernel/errors.ts";
-import { live, type Scope, type Slot, slot } from "../kernel/plugin.ts";
+import {
+  type HandoverHook,
+  type Holder,
+  holders,
+  live,
+  MycnetError,
+  type Scope,
+  type Slot,
+  slot,
+} from "../mod.ts";
 import { firstBlocker, inStage, restartCondition } from "./handover.ts";
 
 /**

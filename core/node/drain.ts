@@ -1,8 +1,14 @@
 /** Drains a node: moves its work to other nodes, and waits for the work in flight. */
-import { type Handover, type Holder, holders } from "../contracts/holders.ts";
-import { drained, stayHooks } from "../contracts/node.ts";
-import { type Host, raceTimeout } from "../kernel/host.ts";
-import type { Kernel } from "../kernel/kernel.ts";
+import {
+  drained,
+  type Handover,
+  type Holder,
+  holders,
+  type Host,
+  type Kernel,
+  raceTimeout,
+  stayHooks,
+} from "../mod.ts";
 import { type Stage, stageOf, tryHandOver } from "./handover.ts";
 import type { Program } from "./program.ts";
 

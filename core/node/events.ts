@@ -4,24 +4,29 @@
  * Each subscriber has its own bounded queue. A slow one loses the oldest events and gets a `lagged`
  * event.
  */
-import { quorumChanged } from "../contracts/coordination.ts";
-import { type FailoverRecord, failoverRecorded } from "../contracts/failover.ts";
-import { memberEvent } from "../contracts/membership.ts";
-import { memoryChanged, type MemoryEvent } from "../contracts/memory.ts";
+import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
+  BoundedQueue,
+  callRetried,
+  type FailoverRecord,
+  failoverRecorded,
+  historyContested,
+  type Host,
   linkDown,
   linkRefused,
   linkUp,
+  memberEvent,
+  memoryChanged,
+  type MemoryEvent,
   type NodeState,
   peerDown,
   peerHealth,
   peerUp,
-} from "../contracts/peers.ts";
-import { callRetried } from "../contracts/services.ts";
-import { historyContested, sporeRefused, sporesCaughtUp } from "../contracts/spores.ts";
-import type { Host } from "../kernel/host.ts";
-import type { NodeDescription } from "@mycnet/protocols/identity";
-import { BoundedQueue, type ReaderOptions } from "../kit/bounded_queue.ts";
+  quorumChanged,
+  type ReaderOptions,
+  sporeRefused,
+  sporesCaughtUp,
+} from "../mod.ts";
 
 /**
  * An event from `node.events()`. `at` is wall-clock time in milliseconds.

@@ -1,7 +1,13 @@
 /** Asks a node's holders what depends on it, and has them hand that over. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Absence, Handover, Holder, Holding } from "../contracts/holders.ts";
-import { type Host, raceTimeout } from "../kernel/host.ts";
+import {
+  type Absence,
+  type Handover,
+  type Holder,
+  type Holding,
+  type Host,
+  raceTimeout,
+  textOf,
+} from "../mod.ts";
 
 /** How long a node that leaves has to hand over its vote, in ms. */
 export const leaveHandoverMs = 5000;

@@ -1,5 +1,5 @@
 /** A bounded, numbered history of recent items, which readers follow by cursor. */
-import { FairShareQuota } from "../kit/fair_share_quota.ts";
+import { FairShareQuota } from "../mod.ts";
 
 /** The items after a cursor. */
 export interface HistoryPage<T> {

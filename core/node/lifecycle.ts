@@ -1,7 +1,5 @@
 /** The states of a node from boot to stop, and the order of the steps that stop it. */
-import { type Holder, holders } from "../contracts/holders.ts";
-import type { Host } from "../kernel/host.ts";
-import type { Kernel } from "../kernel/kernel.ts";
+import { type Holder, holders, type Host, type Kernel } from "../mod.ts";
 import { drainNode, runVoteStage } from "./drain.ts";
 import {
   describeHoldings,

@@ -6,98 +6,101 @@
  * lifecycle.ts drains and stops the node.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { admin } from "../contracts/admin.ts";
-import type { WithAuthorize } from "../contracts/authorize.ts";
-import { type Bulk, bulk } from "../contracts/bulk.ts";
-import { publicGateway } from "../contracts/gateway.ts";
-import { identity } from "../contracts/identity.ts";
-import { type Membership, membership } from "../contracts/membership.ts";
 import {
+  admin,
+  bindAndCacheMethods,
+  bindSession,
+  type BootReport,
+  type Bulk,
+  bulk,
+  type Candidacy,
+  type Capability,
+  type ChangeHandler,
+  type Client,
+  type ClientOptions,
+  type CronContext,
+  type CronJob,
+  type CronOptions,
+  type DrainOptions,
+  type ErrorSchemas,
+  type FollowOptions,
+  type GivenHandlers,
+  type HandlerLog,
+  type Handlers,
+  type Host,
   type HostedRegion,
   type HostRegionOptions,
+  type HostSessionOptions,
+  identity,
+  isWorkflow,
+  type JobHandler,
+  type JobInput,
+  type JobResult,
+  type Kernel,
+  type KeyedClient,
+  type Leadership,
   type LoadRegionOptions,
+  type Lock,
+  type LockOptions,
+  type Membership,
+  membership,
+  memberState,
+  memberStates,
+  type MethodName,
+  type Methods,
+  type Middleware,
+  type MissingHandler,
+  MycnetError,
+  nodeControl,
+  type NodeHealth,
+  parseDuration,
+  type Participant,
+  type PeerInfo,
+  peers,
+  type Presence,
+  publicGateway,
+  type QueueClient,
+  type QueueDefinition,
+  type ReaderOptions,
   type Region,
   type RegionCallback,
   type RegionOptions,
+  type ReloadOptions,
   replication,
+  type RunClient,
+  type RunCollection,
+  type RunningPlugin,
   type SavedRegion,
   type SaveRegionOptions,
-} from "../contracts/memory.ts";
-import type {
-  GivenHandlers,
-  MethodName,
-  MissingHandler,
-  SessionHandlerName,
-} from "../contracts/missing_handlers.ts";
-import { type DrainOptions, nodeControl, settings } from "../contracts/node.ts";
-import { memberState, memberStates, type PeerInfo, peers } from "../contracts/peers.ts";
-import {
-  type Client,
-  type ClientOptions,
-  type ErrorSchemas,
-  type HandlerLog,
-  type Handlers,
-  type Methods,
-  type Middleware,
+  type Schema,
+  type SchemaOutput,
   type ServeOptions,
   type ServiceDefinition,
   type ServiceRecord,
   type Services,
   services,
   type Serving,
-} from "../contracts/services.ts";
-import type { ChangeHandler, FollowOptions } from "../contracts/session_history.ts";
-import type {
-  HostSessionOptions,
-  SessionClient,
-  SessionDefinition,
-  SessionHandlers,
-  SessionJobs,
-  SessionRuns,
-  SessionsOf,
-} from "../contracts/sessions.ts";
-import type { NodeHealth } from "../contracts/telemetry.ts";
-import {
-  type Participant,
-  type TransactionBodyContext,
-  type TransactionOptions,
-  transactions,
-} from "../contracts/transactions.ts";
-import type { CronContext, CronJob, CronOptions } from "../contracts/cron.ts";
-import type { Candidacy, Leadership, Lock, LockOptions } from "../contracts/locks.ts";
-import type {
-  JobHandler,
-  JobInput,
-  JobResult,
-  QueueClient,
-  QueueDefinition,
-  WorkOptions,
-} from "../contracts/queues.ts";
-import type { Presence } from "../contracts/presence.ts";
-import {
+  type SessionClient,
+  type SessionDefinition,
+  type SessionHandlerName,
+  type SessionHandlers,
+  type SessionJobs,
+  type SessionRuns,
+  type SessionsOf,
+  settings,
   type SharedStore,
   type SharedStores,
   sharedStores,
   type StoreOptions,
-} from "../contracts/shared_stores.ts";
-import type {
-  RunClient,
-  RunCollection,
-  WorkflowBody,
-  WorkflowDefinition,
-} from "../contracts/workflows.ts";
-import { parseDuration } from "../kernel/config.ts";
-import { MycnetError } from "../kernel/errors.ts";
-import type { Host } from "../kernel/host.ts";
-import type { BootReport, Kernel, RunningPlugin } from "../kernel/kernel.ts";
-import type { Capability } from "../kernel/plugin.ts";
-import type { Schema, SchemaOutput } from "../kernel/schema.ts";
-import type { ReloadOptions } from "../kernel/reload_guard.ts";
-import type { ReaderOptions } from "../kit/bounded_queue.ts";
-import { bindSession, type KeyedClient } from "../kit/session_call.ts";
-import { bindAndCacheMethods } from "../kit/bind_methods.ts";
-import { isWorkflow } from "../kit/define_workflow.ts";
-import { validateOptions } from "../kit/options.ts";
+  type TransactionBodyContext,
+  type TransactionOptions,
+  transactions,
+  validateOptions,
+  type WithAuthorize,
+  type WorkflowBody,
+  type WorkflowDefinition,
+  type WorkOptions,
+} from "../mod.ts";
 import { checkArgument, checkToken } from "./arguments.ts";
 import type { PluginCatalog } from "./catalog.ts";
 import type { MycnetConfig } from "./config/options.ts";

@@ -1,25 +1,32 @@
 /** The validation rules for the options of `createNode` and of a node's methods. */
 import { priorities } from "@mycnet/protocols/frame";
 import { reliabilityLevels } from "@mycnet/protocols/negotiation";
-import type { BulkOptions } from "../contracts/bulk.ts";
-import type { RemoveOptions } from "../contracts/identity.ts";
-import type { CoalesceTimes, QueryOptions } from "../contracts/membership.ts";
-import type { RegionOptions } from "../contracts/memory.ts";
-import type { RequestOptions, SendOptions } from "../contracts/messenger.ts";
-import type { DrainOptions, RollingRestartOptions } from "../contracts/node.ts";
-import type {
-  CallOptions,
-  ClientOptions,
-  NamedCallOptions,
-  RouteOptions,
-  ServeOptions,
-} from "../contracts/services.ts";
-import type { CronOptions } from "../contracts/cron.ts";
-import type { LockOptions } from "../contracts/locks.ts";
-import type { ReaderOptions } from "../kit/bounded_queue.ts";
-import { nullable, oneOf, option, type OptionRule, type OptionRules } from "../kit/options.ts";
 import type { ConnectOptions, NodeOptions } from "./config/options.ts";
-import type { HostSessionOptions } from "../contracts/sessions.ts";
+import {
+  type BulkOptions,
+  type CallOptions,
+  type ClientOptions,
+  type CoalesceTimes,
+  type CronOptions,
+  type DrainOptions,
+  type HostSessionOptions,
+  type LockOptions,
+  type NamedCallOptions,
+  nullable,
+  oneOf,
+  option,
+  type OptionRule,
+  type OptionRules,
+  type QueryOptions,
+  type ReaderOptions,
+  type RegionOptions,
+  type RemoveOptions,
+  type RequestOptions,
+  type RollingRestartOptions,
+  type RouteOptions,
+  type SendOptions,
+  type ServeOptions,
+} from "../mod.ts";
 
 // Restated, because node.ts and program.ts import this file.
 type NodeServeOptions = ServeOptions & { readonly requires?: unknown };

@@ -1,6 +1,6 @@
 /** The memory of a real process, for `Host.memory`. */
 import process from "node:process";
-import type { ProcessMemory } from "../kernel/host.ts";
+import type { ProcessMemory } from "../mod.ts";
 
 type Collector = (options: object) => void;
 

@@ -5,29 +5,45 @@
  * that the running plugins refuse, such as a duplicate handler, is not kept. Calls and messages
  * made during a reload wait for its end, within their own timeouts.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { type Bulk, bulk } from "../contracts/bulk.ts";
-import { type Membership, membership } from "../contracts/membership.ts";
-import { type Messenger, messenger } from "../contracts/messenger.ts";
-import type { JoinOutcome } from "../contracts/node.ts";
-import { type Peers, peers } from "../contracts/peers.ts";
-import { type ClientOptions, type Services, services } from "../contracts/services.ts";
-import { metricsSources } from "../contracts/telemetry.ts";
-import { inCleanContext } from "../kernel/async_context.ts";
-import { type Disposer, disposerOf } from "../kernel/callback.ts";
-import { parseDuration } from "../kernel/config.ts";
-import { codeOf, MycnetError } from "../kernel/errors.ts";
-import type { Host } from "../kernel/host.ts";
-import type { Kernel } from "../kernel/kernel.ts";
-import { type Capability, capability, definePlugin, maybe, type Plugin } from "../kernel/plugin.ts";
-import { type ReloadGuard, reloadGuards } from "../kernel/reload_guard.ts";
-import { parseAddress } from "../kit/address.ts";
-import { CallError } from "../kit/failure.ts";
-import { withoutCallContext } from "../kit/call_context.ts";
-import { validateOptions } from "../kit/options.ts";
 import * as rules from "./option_rules.ts";
-import { type Locks, locks } from "../contracts/locks.ts";
+import {
+  type Bulk,
+  bulk,
+  CallError,
+  type Capability,
+  capability,
+  type ClientOptions,
+  codeOf,
+  definePlugin,
+  type Disposer,
+  disposerOf,
+  type Host,
+  inCleanContext,
+  type JoinOutcome,
+  type Kernel,
+  type Locks,
+  locks,
+  maybe,
+  type Membership,
+  membership,
+  type Messenger,
+  messenger,
+  metricsSources,
+  MycnetError,
+  parseAddress,
+  parseDuration,
+  type Peers,
+  peers,
+  type Plugin,
+  type ReloadGuard,
+  reloadGuards,
+  type Services,
+  services,
+  textOf,
+  validateOptions,
+  withoutCallContext,
+} from "../mod.ts";
 
 /** The capabilities that every node has. */
 export interface ProgramLayers {

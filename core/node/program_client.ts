@@ -1,9 +1,14 @@
 /** Service clients that a program can keep across reloads of its node. */
-import type { CallOptions, ServiceDefinition, Services } from "../contracts/services.ts";
-import { parseDuration } from "../kernel/config.ts";
-import { CancellableIterator, sourceOnDemand } from "../kit/item_source.ts";
-import type { KeyedClient } from "../kit/session_call.ts";
-import { defaultTimeoutMs } from "../kit/time.ts";
+import {
+  type CallOptions,
+  CancellableIterator,
+  defaultTimeoutMs,
+  type KeyedClient,
+  parseDuration,
+  type ServiceDefinition,
+  type Services,
+  sourceOnDemand,
+} from "../mod.ts";
 import type { Program, ProgramClientOptions, TakeOver } from "./program.ts";
 
 /** Creates a client that survives reloads. */

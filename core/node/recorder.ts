@@ -3,15 +3,24 @@
  * overrides. It is created before the first plugin and survives reloads.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
-import { textOf } from "@mycnet/protocols/text";
 import { isDeepStrictEqual } from "node:util";
-import type { ConfigView, LogLine } from "../contracts/views.ts";
-import { codeOf, MycnetError } from "../kernel/errors.ts";
-import { createLogger, type Host, type LogFields, type LogLevel } from "../kernel/host.ts";
-import { type Slot, slot } from "../kernel/plugin.ts";
-import { slowdownOf } from "../kernel/starvation.ts";
-import type { PendingChange } from "../kernel/reload_guard.ts";
-import { valueAt, withValue } from "../kernel/config.ts";
+import {
+  codeOf,
+  type ConfigView,
+  createLogger,
+  type Host,
+  type LogFields,
+  type LogLevel,
+  type LogLine,
+  MycnetError,
+  type PendingChange,
+  type Slot,
+  slot,
+  slowdownOf,
+  textOf,
+  valueAt,
+  withValue,
+} from "../mod.ts";
 import type { NodeEvent } from "./events.ts";
 import { History } from "./history.ts";
 

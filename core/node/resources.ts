@@ -8,8 +8,7 @@ import { descriptionLimits, type NodeCapacity } from "@mycnet/protocols/identity
 import { hashText } from "@mycnet/protocols/balancing";
 import { dirname, join } from "node:path";
 import process from "node:process";
-import { machineVariable } from "../kit/machine_variable.ts";
-import { readEnvIfGranted, readTextSync } from "../kit/text_input.ts";
+import { machineVariable, readEnvIfGranted, readTextSync } from "../mod.ts";
 
 /**
  * Returns what can be measured without a permission prompt.

@@ -1,5 +1,5 @@
 /** The phases of a node's start that wait for its application. */
-import { errorFields, type Host } from "../kernel/host.ts";
+import { errorFields, type Host } from "../mod.ts";
 
 /** Tracks `starting` and `booting` of `NodeControl`. Without an application, neither is ever set. */
 export class Startup {

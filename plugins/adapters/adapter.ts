@@ -3,12 +3,16 @@
  * see the current one. A complete provider is passed on untouched, and the defaults are loaded
  * only when a provider needs them.
  */
-import { type AdminRoutes, adminRoutes } from "../../core/contracts/admin.ts";
-import { type MemberStates, memberStates } from "../../core/contracts/peers.ts";
-import { transport } from "../../core/contracts/transport.ts";
-import type { Kernel } from "../../core/kernel/kernel.ts";
-import type { ContractAdapter } from "../../core/kernel/plugin.ts";
-import { withMembers } from "../../core/kernel/with_members.ts";
+import {
+  type AdminRoutes,
+  adminRoutes,
+  type ContractAdapter,
+  type Kernel,
+  type MemberStates,
+  memberStates,
+  transport,
+  withMembers,
+} from "../../core/mod.ts";
 import { insecureTransports } from "../shared/network/insecure_transports.ts";
 import { addedMembers, type ExtendedContract, renamedMethods } from "./added_members.ts";
 

@@ -1,15 +1,26 @@
 /** Defaults for the members that contracts gained after their first release. */
 import { Removals } from "@mycnet/protocols/removals";
-import type { Bulk, bulk } from "../../core/contracts/bulk.ts";
-import type { Coordination } from "../../core/contracts/coordination.ts";
-import type { Identity, identity } from "../../core/contracts/identity.ts";
-import type { Delivery, delivery, Messenger, messenger } from "../../core/contracts/messenger.ts";
-import type { NodeControl, nodeControl } from "../../core/contracts/node.ts";
-import type { Services, services } from "../../core/contracts/services.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Kernel } from "../../core/kernel/kernel.ts";
-import type { Needs, Provided, Scope } from "../../core/kernel/plugin.ts";
-import { withMembers } from "../../core/kernel/with_members.ts";
+import {
+  type Bulk,
+  type bulk,
+  type Coordination,
+  type Delivery,
+  type delivery,
+  type Identity,
+  type identity,
+  type Kernel,
+  type Messenger,
+  type messenger,
+  MycnetError,
+  type Needs,
+  type NodeControl,
+  type nodeControl,
+  type Provided,
+  type Scope,
+  type Services,
+  type services,
+  withMembers,
+} from "../../core/mod.ts";
 import type { ExtendedContract } from "./added_members.ts";
 import { completePeers } from "./peers.ts";
 import { withRanges } from "../shared/coordination/ranges.ts";

@@ -1,13 +1,20 @@
 /** Completes a provider of peers that has no link to its own node and reports no addresses. */
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import { identity } from "../../core/contracts/identity.ts";
-import { settings } from "../../core/contracts/node.ts";
-import type { HealthStatistics, MessageHandler, Peers, peers } from "../../core/contracts/peers.ts";
-import { transport } from "../../core/contracts/transport.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Kernel } from "../../core/kernel/kernel.ts";
-import type { Needs, Provided, Scope } from "../../core/kernel/plugin.ts";
-import { withMembers } from "../../core/kernel/with_members.ts";
+import {
+  type HealthStatistics,
+  identity,
+  type Kernel,
+  type MessageHandler,
+  MycnetError,
+  type Needs,
+  type Peers,
+  type peers,
+  type Provided,
+  type Scope,
+  settings,
+  transport,
+  withMembers,
+} from "../../core/mod.ts";
 import { type SelfLink, selfLink } from "../cluster/peers/self_link.ts";
 import { AddressAdvertiser, type LocalAddress } from "../cluster/peers/address_advertiser.ts";
 

@@ -5,10 +5,14 @@
  * bytes, which is how a journal writes, is an append and a sync. Any other write replaces the file
  * atomically. No disk space is reserved, and after a restart a file is only as long as its data.
  */
-import type { ReservedFile, Store, store } from "../../core/contracts/store.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Provided } from "../../core/kernel/plugin.ts";
-import { withMembers } from "../../core/kernel/with_members.ts";
+import {
+  MycnetError,
+  type Provided,
+  type ReservedFile,
+  type Store,
+  type store,
+  withMembers,
+} from "../../core/mod.ts";
 import { appendingStores } from "../shared/journal/tail.ts";
 
 type BasicStore = Provided<typeof store>;

@@ -2,9 +2,8 @@
  * The default balancer. A node's cost is the product of its in-flight requests, latency, load and
  * distance (`protocols/balancing/cost.ts`).
  */
-import type { Balancer } from "../../core/contracts/services.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { adaptiveExponents, costPlugin } from "../shared/calls/balancing.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
 
 /** The `adaptive` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({

@@ -2,9 +2,8 @@
  * A balancer for calls with large payloads: it ranks nodes by link bandwidth divided by latency.
  * Failures count as added latency, so an unreliable node gets fewer calls.
  */
-import type { Balancer } from "../../core/contracts/services.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { costPlugin } from "../shared/calls/balancing.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
 
 /** The `adaptive_bandwidth` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({

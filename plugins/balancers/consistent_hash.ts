@@ -8,9 +8,14 @@
 import { AffinityTable, cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { shareOf } from "@mycnet/protocols/health";
 import { z } from "zod";
-import { type Balancer, balancer, type Candidate } from "../../core/contracts/services.ts";
-import { metricsSources } from "../../core/contracts/telemetry.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+import {
+  type Balancer,
+  balancer,
+  type Candidate,
+  definePlugin,
+  metricsSources,
+  type Plugin,
+} from "../../core/mod.ts";
 import { HotSpots, perSubjectState, spillAbove } from "../shared/calls/balancing.ts";
 
 const leastConnections = { connections: 1, latency: 0, load: 0, distance: 0, bandwidth: 0 };

@@ -2,9 +2,8 @@
  * A balancer that estimates a request's duration as a node's latency times its in-flight requests
  * (peak EWMA, as in Finagle and Linkerd).
  */
-import type { Balancer } from "../../core/contracts/services.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { costPlugin } from "../shared/calls/balancing.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
 
 /** The `latency` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({

@@ -3,9 +3,8 @@
  * node. It suits identical servers with uneven requests, because requests accumulate on a slow
  * server.
  */
-import type { Balancer } from "../../core/contracts/services.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { costPlugin } from "../shared/calls/balancing.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
 
 /** The `least_connections` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({

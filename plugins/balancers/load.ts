@@ -3,9 +3,8 @@
  * from other clients. This node's in-flight requests count too, because the last report may be
  * stale.
  */
-import type { Balancer } from "../../core/contracts/services.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { costPlugin } from "../shared/calls/balancing.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
 
 /** The `load` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({

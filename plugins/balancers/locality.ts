@@ -3,9 +3,8 @@
  * rack is preferred until it has eight times as many requests in flight. Round-trip time decides
  * between equally distant nodes, and between nodes that have no configured location.
  */
-import type { Balancer } from "../../core/contracts/services.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { costPlugin } from "../shared/calls/balancing.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
 
 /** The `locality` balancer plugin. */
 const plugin: Plugin<Balancer> = costPlugin({

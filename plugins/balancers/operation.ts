@@ -3,9 +3,15 @@
  * an idle node, and a lookup goes to the node that has it cached.
  */
 import { z } from "zod";
-import { type Balancer, balancer, type Selection } from "../../core/contracts/services.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import {
+  type Balancer,
+  balancer,
+  definePlugin,
+  healthSources,
+  live,
+  type Plugin,
+  type Selection,
+} from "../../core/mod.ts";
 import { adaptiveExponents, byCost } from "../shared/calls/balancing.ts";
 
 /** The `operation` balancer plugin. */

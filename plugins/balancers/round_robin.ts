@@ -3,8 +3,7 @@
  * `protocols/balancing/round_robin.ts`.
  */
 import { shareOf } from "@mycnet/protocols/health";
-import type { Balancer } from "../../core/contracts/services.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { roundRobinPlugin } from "../shared/calls/balancing.ts";
 
 /** The `round_robin` balancer plugin. It has no options. */

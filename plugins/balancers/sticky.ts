@@ -8,10 +8,15 @@
  */
 import { cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { z } from "zod";
-import { type Balancer, balancer, type Candidate } from "../../core/contracts/services.ts";
-import { metricsSources } from "../../core/contracts/telemetry.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+import {
+  type Balancer,
+  balancer,
+  type Candidate,
+  definePlugin,
+  duration,
+  metricsSources,
+  type Plugin,
+} from "../../core/mod.ts";
 import { adaptiveExponents, HotSpots, spillAbove } from "../shared/calls/balancing.ts";
 import { LruCache } from "../shared/collections/lru_cache.ts";
 

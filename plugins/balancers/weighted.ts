@@ -3,8 +3,7 @@
  * configured in `plugins.services.weights`, because the other balancers use them too. If none are
  * configured, nodes are weighted by `node.capacity.cpus`.
  */
-import type { Balancer } from "../../core/contracts/services.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+import type { Balancer, Plugin } from "../../core/mod.ts";
 import { roundRobinPlugin } from "../shared/calls/balancing.ts";
 
 /** The `weighted` balancer plugin. It has no options. */

@@ -1,11 +1,18 @@
 /** Deprecated exports of `@mycnet/runtime/plugin`. */
-import type { TableChanges } from "../../core/contracts/coordination.ts";
-import type { PathStatus } from "../../core/contracts/memory.ts";
-import { type Maintenance, maintenance } from "../../core/contracts/node.ts";
-import type { HealthStatistics } from "../../core/contracts/peers.ts";
-import type { MethodStatistics } from "../../core/contracts/services.ts";
-import type { Capability, Needs, Providers, Slot } from "../../core/kernel/plugin.ts";
-import type { PluginsConfig, PluginsConfigOptions } from "../../core/kernel/plugins_config.ts";
+import {
+  type Capability,
+  type HealthStatistics,
+  type Maintenance,
+  maintenance,
+  type MethodStatistics,
+  type Needs,
+  type PathStatus,
+  type PluginsConfig,
+  type PluginsConfigOptions,
+  type Providers,
+  type Slot,
+  type TableChanges,
+} from "../../core/mod.ts";
 import { restartBlockers } from "../../core/node/deprecated_slots.ts";
 
 export {

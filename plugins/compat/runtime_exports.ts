@@ -1,7 +1,13 @@
 /** Deprecated exports of `@mycnet/runtime`. Most have moved to `@mycnet/runtime/plugin`. */
-import { type MinimalServices, type Services, services } from "../../core/contracts/services.ts";
-import type { Capability, Minimum, Plugin } from "../../core/kernel/plugin.ts";
-import type { Leadership } from "../../core/contracts/locks.ts";
+import {
+  type Capability,
+  type Leadership,
+  type MinimalServices,
+  type Minimum,
+  type Plugin,
+  type Services,
+  services,
+} from "../../core/mod.ts";
 // @ts-types="./opaque.d.ts"
 import builtInServices from "../communication/services/plugin.ts";
 

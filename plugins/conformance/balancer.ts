@@ -4,9 +4,9 @@ import {
   type Balancer,
   balancer,
   type Candidate,
+  type Plugin,
   type Selection,
-} from "../../core/contracts/services.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+} from "../../core/mod.ts";
 import { Random } from "../../simulator/random.ts";
 import { type ConformanceOptions, declareRules, type Rules } from "./suite.ts";
 

@@ -1,6 +1,6 @@
 /** The rules for one connection of a transport. */
 import assert from "node:assert/strict";
-import type { Connection } from "../../core/contracts/transport.ts";
+import type { Connection } from "../../core/mod.ts";
 import { assertSameBytes, echo, pattern, RecordingEnd } from "./connection_ends.ts";
 import type { Sandbox } from "./sandbox.ts";
 

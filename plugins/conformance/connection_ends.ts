@@ -1,6 +1,6 @@
 /** Readers, writers and test data for connections. */
 import assert from "node:assert/strict";
-import type { Connection } from "../../core/contracts/transport.ts";
+import type { Connection } from "../../core/mod.ts";
 
 /** Records what arrives at one end, and writes in turn. */
 export class RecordingEnd {

@@ -1,8 +1,12 @@
 /** The conformance suite of discovery plugins. */
 import assert from "node:assert/strict";
-import { type DiscoveredNode, type Discovery, discovery } from "../../core/contracts/discovery.ts";
-import { raceTimeout } from "../../core/kernel/host.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+import {
+  type DiscoveredNode,
+  type Discovery,
+  discovery,
+  type Plugin,
+  raceTimeout,
+} from "../../core/mod.ts";
 import type { Sandbox } from "./sandbox.ts";
 import {
   type ConformanceFixture,

@@ -5,8 +5,8 @@ import {
   memoryExchange,
   type PageChannel,
   type PageTarget,
-} from "../../core/contracts/memory.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+  type Plugin,
+} from "../../core/mod.ts";
 import type { Node } from "../../core/node/node.ts";
 import { assertSameBytes, pattern } from "./connection_ends.ts";
 import type { Sandbox } from "./sandbox.ts";

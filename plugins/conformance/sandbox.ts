@@ -1,13 +1,16 @@
 /** Starts the plugin instances and nodes of one conformance test, and stops them at its end. */
 import { join } from "node:path";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { identity } from "../../core/contracts/identity.ts";
-import type { Host, LogSink } from "../../core/kernel/host.ts";
-import { Kernel } from "../../core/kernel/kernel.ts";
-import type { Entry } from "../../core/kernel/plan.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
-import type { PluginsConfig } from "../../core/kernel/plugins_config.ts";
-import { createHost } from "../../core/kernel/real_host.ts";
+import {
+  createHost,
+  type Entry,
+  type Host,
+  identity,
+  Kernel,
+  type LogSink,
+  type Plugin,
+  type PluginsConfig,
+} from "../../core/mod.ts";
 import { createNodeWith } from "../../core/node/create_node.ts";
 import type { Node } from "../../core/node/node.ts";
 import { catalog } from "../mod.ts";

@@ -2,17 +2,17 @@
 import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
-import { coordination } from "../../core/contracts/coordination.ts";
-import { messenger } from "../../core/contracts/messenger.ts";
-import { peers } from "../../core/contracts/peers.ts";
-import { services } from "../../core/contracts/services.ts";
 import {
+  coordination,
   latentExchange,
+  messenger,
+  peers,
+  type Plugin,
+  services,
   type SporeExchange,
   sporeExchange,
   spores,
-} from "../../core/contracts/spores.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+} from "../../core/mod.ts";
 import type { Node } from "../../core/node/node.ts";
 import type { Sandbox } from "./sandbox.ts";
 import {

@@ -1,8 +1,13 @@
 /** Turns the rules of a plugin contract into tests. */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { type Capability, isPlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { option, validateStrictly } from "../../core/kit/options.ts";
+import {
+  type Capability,
+  isPlugin,
+  MycnetError,
+  option,
+  type Plugin,
+  textOf,
+  validateStrictly,
+} from "../../core/mod.ts";
 import { Sandbox } from "./sandbox.ts";
 
 /** The external resources of one conformance test. It is disposed of afterwards, if it can be. */

@@ -1,9 +1,14 @@
 /** The conformance suite of transports. */
 import assert from "node:assert/strict";
-import { textOf } from "@mycnet/protocols/text";
-import { type Connection, type Transport, transport } from "../../core/contracts/transport.ts";
-import { codeOf, partsOf } from "../../core/kernel/errors.ts";
-import type { Plugin } from "../../core/kernel/plugin.ts";
+import {
+  codeOf,
+  type Connection,
+  partsOf,
+  type Plugin,
+  textOf,
+  type Transport,
+  transport,
+} from "../../core/mod.ts";
 import { connectionRules } from "./connection.ts";
 import { assertSameBytes, echo, pattern, RecordingEnd } from "./connection_ends.ts";
 import { anyPort, type Instance, type InstanceOptions, type Sandbox } from "./sandbox.ts";

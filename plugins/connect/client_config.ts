@@ -1,5 +1,5 @@
 /** Derives the configuration of a script's client node from that of its project. */
-import { type DeclaredPlugin, isRecord } from "../../core/kernel/plugins_config.ts";
+import { type DeclaredPlugin, isRecord } from "../../core/mod.ts";
 import type { MycnetConfig } from "../../core/node/config/options.ts";
 import { temporaryLabel } from "../shared/node/temporary_clients.ts";
 

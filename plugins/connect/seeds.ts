@@ -1,7 +1,5 @@
 /** Finds the addresses at which a script reaches its project's nodes. */
-import type { Host } from "../../core/kernel/host.ts";
-import { isRecord } from "../../core/kernel/plugins_config.ts";
-import { withTimeout } from "../../core/kit/timeout.ts";
+import { type Host, isRecord, withTimeout } from "../../core/mod.ts";
 import type { MycnetConfig } from "../../core/node/config/options.ts";
 import { adminNotePath, adminTokenPath, readNote, readToken } from "../shared/http/token_files.ts";
 import { clusterPaths, entriesIn } from "../shared/storage/state_files.ts";

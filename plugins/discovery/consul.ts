@@ -9,14 +9,23 @@
  */
 import { resolve } from "node:path";
 import { z } from "zod";
-import { type DiscoveredNode, type Discovery, discovery } from "../../core/contracts/discovery.ts";
-import { privatePaths, settings } from "../../core/contracts/node.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { formatHostPort, parseAddress, parseHostPort } from "../../core/kit/address.ts";
+import {
+  codeOf,
+  definePlugin,
+  type DiscoveredNode,
+  type Discovery,
+  discovery,
+  duration,
+  formatHostPort,
+  healthSources,
+  type Host,
+  MycnetError,
+  parseAddress,
+  parseHostPort,
+  type Plugin,
+  privatePaths,
+  settings,
+} from "../../core/mod.ts";
 import {
   HttpClient,
   httpPermissions,

@@ -10,18 +10,24 @@
  * not know a name that the configured server knows.
  */
 import { type DnsRecord, isDnsName } from "@mycnet/protocols/dns";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { type Discovery, discovery } from "../../core/contracts/discovery.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { formatHostPort, type HostPort, parseHostPort } from "../../core/kit/address.ts";
+import {
+  definePlugin,
+  type Discovery,
+  discovery,
+  duration,
+  formatHostPort,
+  healthSources,
+  type Host,
+  type HostPort,
+  MycnetError,
+  parseHostPort,
+  type Plugin,
+  readText,
+  textOf,
+} from "../../core/mod.ts";
 import { type Entry, NodeSource } from "./node_source.ts";
 import { ask, parseResolvConf, searchDomains, type SystemResolver } from "./dns/resolver.ts";
-import { readText } from "../../core/kit/text_input.ts";
 
 const resolvConf = "/etc/resolv.conf";
 /** Maximum time between queries. Longer TTLs are capped. */

@@ -7,12 +7,17 @@
  * again.
  */
 import { z } from "zod";
-import { type Discovery, discovery } from "../../core/contracts/discovery.ts";
-import { settings } from "../../core/contracts/node.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+import {
+  definePlugin,
+  type Discovery,
+  discovery,
+  duration,
+  healthSources,
+  jsonOr,
+  MycnetError,
+  type Plugin,
+  settings,
+} from "../../core/mod.ts";
 import {
   connectEtcd,
   type EtcdEntry,
@@ -24,7 +29,6 @@ import {
   toEtcd,
 } from "../shared/etcd/client.ts";
 import { type Entry, NodeSource, readRegistration } from "./node_source.ts";
-import { jsonOr } from "../../core/kit/parsing.ts";
 
 const config = z.strictObject({
   ...etcdFields,

@@ -6,11 +6,16 @@
  * and makes the pod's zone the node's rack.
  */
 import { resolve } from "node:path";
-import { type Discovery, discovery } from "../../core/contracts/discovery.ts";
-import { privatePaths, settings } from "../../core/contracts/node.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { machineVariable } from "../../core/kit/machine_variable.ts";
+import {
+  definePlugin,
+  type Discovery,
+  discovery,
+  healthSources,
+  machineVariable,
+  type Plugin,
+  privatePaths,
+  settings,
+} from "../../core/mod.ts";
 import { KubeClient } from "../shared/kubernetes/client.ts";
 import { apiPermissions } from "../shared/kubernetes/config.ts";
 import { Informer } from "./kubernetes/informer.ts";

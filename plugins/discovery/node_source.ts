@@ -14,17 +14,21 @@
  * shuffles the list, so that nodes do not all connect to the same few first.
  */
 import { isNodeId } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { DiscoveredNode, Discovery } from "../../core/contracts/discovery.ts";
-import type { HealthReport } from "../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../core/kernel/host.ts";
-import { isFullAddress } from "../../core/kit/address.ts";
-import { bindMethods } from "../../core/kit/bind_methods.ts";
-import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
-import { backOff } from "../../core/kit/time.ts";
-import { Condition } from "../../core/kit/timeout.ts";
+import {
+  backOff,
+  bindMethods,
+  Condition,
+  type DiscoveredNode,
+  type Discovery,
+  type HealthReport,
+  type Host,
+  isFullAddress,
+  MycnetError,
+  RateLimitedLogger,
+  textOf,
+  type Timer,
+} from "../../core/mod.ts";
 
 /** The maximum number of nodes used from one source. */
 const maxNodes = 10_000;

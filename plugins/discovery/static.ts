@@ -6,10 +6,15 @@
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { type DiscoveredNode, type Discovery, discovery } from "../../core/contracts/discovery.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { addressField } from "../../core/kit/address.ts";
-import { Condition } from "../../core/kit/timeout.ts";
+import {
+  addressField,
+  Condition,
+  definePlugin,
+  type DiscoveredNode,
+  type Discovery,
+  discovery,
+  type Plugin,
+} from "../../core/mod.ts";
 
 const address = addressField().describe("The node's address: host:port or scheme://host:port.");
 

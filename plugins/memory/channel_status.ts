@@ -1,5 +1,5 @@
 /** Gives a channel's status the member `paths`. */
-import type { ChannelStatus } from "../../core/contracts/memory.ts";
+import type { ChannelStatus } from "../../core/mod.ts";
 
 /**
  * Returns a copy of `status` that has `paths` as an alias of `ways`. The alias is not enumerable,

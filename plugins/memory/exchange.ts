@@ -9,15 +9,21 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import { type MemoryExchange, memoryExchange } from "../../core/contracts/memory.ts";
-import { type PeerLink, peers } from "../../core/contracts/peers.ts";
-import { metricFamilies } from "../../core/contracts/telemetry.ts";
-import { transport } from "../../core/contracts/transport.ts";
-import { liveConfig } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { orAborted } from "../../core/kit/timeout.ts";
+import {
+  definePlugin,
+  live,
+  liveConfig,
+  type MemoryExchange,
+  memoryExchange,
+  metricFamilies,
+  MycnetError,
+  orAborted,
+  type PeerLink,
+  peers,
+  type Plugin,
+  textOf,
+  transport,
+} from "../../core/mod.ts";
 import { Bundle } from "./exchange/bundle.ts";
 import { Channel } from "./exchange/channel.ts";
 import { exchangeConfig } from "./exchange/config.ts";

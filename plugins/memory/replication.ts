@@ -17,18 +17,29 @@
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import { z } from "zod";
-import { adminRoutes } from "../../core/contracts/admin.ts";
-import { coordination } from "../../core/contracts/coordination.ts";
-import { holders } from "../../core/contracts/holders.ts";
-import { identity, nodeRemoval, policy, policyChanged } from "../../core/contracts/identity.ts";
-import { memoryExchange, type Replication, replication } from "../../core/contracts/memory.ts";
-import { messenger } from "../../core/contracts/messenger.ts";
-import { nodeControl, settings } from "../../core/contracts/node.ts";
-import { peers } from "../../core/contracts/peers.ts";
-import { healthSources, metricFamilies } from "../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../core/kernel/reload_guard.ts";
+import {
+  adminRoutes,
+  coordination,
+  definePlugin,
+  healthSources,
+  holders,
+  identity,
+  live,
+  memoryExchange,
+  messenger,
+  metricFamilies,
+  MycnetError,
+  nodeControl,
+  nodeRemoval,
+  peers,
+  type Plugin,
+  policy,
+  policyChanged,
+  reloadGuards,
+  type Replication,
+  replication,
+  settings,
+} from "../../core/mod.ts";
 import { auditLogs } from "../shared/node/audit.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";

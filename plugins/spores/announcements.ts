@@ -11,7 +11,7 @@
  * announcement usually arrives first, which cancels theirs.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
-import type { Host, Timer } from "../../core/kernel/host.ts";
+import type { Host, Timer } from "../../core/mod.ts";
 import { smallClusterNodes } from "../shared/node/cluster_size.ts";
 
 const delayPerLinkMs = 2;

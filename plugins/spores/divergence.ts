@@ -1,7 +1,11 @@
 /** Health checks for spores that cannot converge: a full table, a wrong clock, unequal policies. */
-import { sporeChanged, sporeRefused, type Spores } from "../../core/contracts/spores.ts";
-import type { HealthReport } from "../../core/contracts/telemetry.ts";
-import type { Host } from "../../core/kernel/host.ts";
+import {
+  type HealthReport,
+  type Host,
+  sporeChanged,
+  sporeRefused,
+  type Spores,
+} from "../../core/mod.ts";
 
 /** How long a refusal is reported. While its cause lasts, anti-entropy repeats it. */
 const refusalMs = 60_000;

@@ -1,7 +1,13 @@
 /** Lets reads wait for a starting node's first exchange, so that they do not miss existing values. */
-import { linkUp, type PeerLink } from "../../core/contracts/peers.ts";
-import { sporeChanged } from "../../core/contracts/spores.ts";
-import { type Host, raceTimeout, type Topic, topic } from "../../core/kernel/host.ts";
+import {
+  type Host,
+  linkUp,
+  type PeerLink,
+  raceTimeout,
+  sporeChanged,
+  type Topic,
+  topic,
+} from "../../core/mod.ts";
 
 /** The longest wait for a link, in ms. */
 const linkMs = 2000;

@@ -11,10 +11,15 @@ import { isNodeId } from "@mycnet/protocols/identity";
 import type { Spore, SporeKind, SporeQuota } from "@mycnet/protocols/spore";
 import { hash, X509Certificate } from "node:crypto";
 import { z } from "zod";
-import type { Identity, Policy } from "../../core/contracts/identity.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { boundedInt, stringUpTo, withoutCodegen } from "../../core/kernel/shared_schemas.ts";
-import { isFullAddress } from "../../core/kit/address.ts";
+import {
+  boundedInt,
+  type Host,
+  type Identity,
+  isFullAddress,
+  type Policy,
+  stringUpTo,
+  withoutCodegen,
+} from "../../core/mod.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
 import { readRecord } from "../shared/calls/service_record.ts";
 import { deletionMs, isPresencePage, tombstoneQuota } from "../shared/stores/latent_tables.ts";

@@ -7,23 +7,36 @@ import { type MessageFields, messageTypes, noFields } from "@mycnet/protocols/fr
 import type { NodeType } from "@mycnet/protocols/identity";
 import { type HeldSpore, SporeGossip, type SporeOutcome } from "@mycnet/protocols/spore";
 import { z } from "zod";
-import { holders } from "../../core/contracts/holders.ts";
-import { type Identity, identity, selfChanged } from "../../core/contracts/identity.ts";
-import { type NodeControl, nodeControl } from "../../core/contracts/node.ts";
 import {
   addressesChanged,
+  bindMethods,
+  boundedInt,
+  definePlugin,
+  duration,
+  holders,
+  type Host,
+  type Identity,
+  identity,
+  type LatentExchange,
+  latentExchange,
   linkDown,
   linkUp,
+  live,
+  maybe,
   memberState,
   memberStates,
+  MycnetError,
+  type NodeControl,
+  nodeControl,
+  orAborted,
   type PeerLink,
   type Peers,
   peers,
-} from "../../core/contracts/peers.ts";
-import type { ServiceRecord } from "../../core/contracts/services.ts";
-import {
-  type LatentExchange,
-  latentExchange,
+  type Plugin,
+  raceTimeout,
+  repeatEvery,
+  selfChanged,
+  type ServiceRecord,
   sporeChanged,
   sporeExchange,
   type SporeExchangeResult,
@@ -31,16 +44,9 @@ import {
   type Spores,
   spores,
   sporesCaughtUp,
-} from "../../core/contracts/spores.ts";
-import { transport } from "../../core/contracts/transport.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../core/kernel/host.ts";
-import { definePlugin, live, maybe, type Plugin } from "../../core/kernel/plugin.ts";
-import { boundedInt } from "../../core/kernel/shared_schemas.ts";
-import { bindMethods } from "../../core/kit/bind_methods.ts";
-import { repeatEvery } from "../../core/kit/time.ts";
-import { orAborted, withTimeout } from "../../core/kit/timeout.ts";
+  transport,
+  withTimeout,
+} from "../../core/mod.ts";
 import { isEnrolled } from "../shared/certificates/enrolled.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";

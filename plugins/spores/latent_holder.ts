@@ -1,11 +1,19 @@
 /** Makes sure that another node has this node's latent values before it goes. */
 import type { HeldSpore } from "@mycnet/protocols/spore";
-import { textOf } from "@mycnet/protocols/text";
-import type { Absence, Handover, Holder, Holding } from "../../core/contracts/holders.ts";
-import type { PeerLink, Peers } from "../../core/contracts/peers.ts";
-import { sporeChanged, type Spores } from "../../core/contracts/spores.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { anySignal, withTimeout } from "../../core/kit/timeout.ts";
+import {
+  type Absence,
+  anySignal,
+  type Handover,
+  type Holder,
+  type Holding,
+  type Host,
+  type PeerLink,
+  type Peers,
+  sporeChanged,
+  type Spores,
+  textOf,
+  withTimeout,
+} from "../../core/mod.ts";
 
 /** How long a stop or a drain waits for a peer to take the values, in ms. */
 const stopMs = 1000;

@@ -6,10 +6,7 @@
  * the snapshot, so the log is used only in a cluster that is known to be finalized.
  */
 import type { Spore } from "@mycnet/protocols/spore";
-import { textOf } from "@mycnet/protocols/text";
-import { sporeChanged } from "../../core/contracts/spores.ts";
-import type { Store } from "../../core/contracts/store.ts";
-import type { Host, Timer } from "../../core/kernel/host.ts";
+import { type Host, sporeChanged, type Store, textOf, type Timer } from "../../core/mod.ts";
 import type { Upgrade } from "../shared/node/cluster_format.ts";
 import { isFormatTooNew } from "../shared/storage/formats.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";

@@ -4,22 +4,27 @@
  */
 import { defaultSporeTableConfig as usual } from "@mycnet/protocols/spore";
 import { z } from "zod";
-import { adminRoutes } from "../../core/contracts/admin.ts";
-import { type Identity, identity, policy } from "../../core/contracts/identity.ts";
 import {
+  adminRoutes,
+  boundedInt,
+  definePlugin,
+  duration,
+  healthSources,
+  type Identity,
+  identity,
+  live,
+  metricsSources,
+  type Plugin,
+  policy,
   type SporeExchange,
   sporeExchange,
   type Spores,
   spores,
-} from "../../core/contracts/spores.ts";
-import { store } from "../../core/contracts/store.ts";
-import { healthSources, metricsSources } from "../../core/contracts/telemetry.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+  store,
+} from "../../core/mod.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { boundedInt } from "../../core/kernel/shared_schemas.ts";
 import { Divergence } from "./divergence.ts";
 import type { SporePersistence } from "./persistence.ts";
 import { NodeSpores } from "./spores.ts";

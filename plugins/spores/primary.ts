@@ -13,21 +13,20 @@ import { z } from "zod";
 import {
   type Coordination,
   coordination,
-  type TableChanges,
-} from "../../core/contracts/coordination.ts";
-import { identity } from "../../core/contracts/identity.ts";
-import {
+  definePlugin,
+  duration,
+  errorFields,
+  identity,
+  type Plugin,
+  SerialQueue,
   type SporeDraft,
   type SporeExchange,
   sporeExchange,
   type SporeExchangeResult,
   type Spores,
   spores,
-} from "../../core/contracts/spores.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { errorFields } from "../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { SerialQueue } from "../../core/kernel/serial_queue.ts";
+  type TableChanges,
+} from "../../core/mod.ts";
 import { hasher } from "./kinds.ts";
 import { contest, nodeDrafts, ownHistory, standAsWriter } from "./registry.ts";
 import { adoptionMs } from "./spores.ts";

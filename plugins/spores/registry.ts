@@ -8,12 +8,15 @@
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { type HeldSpore, type SporeTable, sporeTiers } from "@mycnet/protocols/spore";
-import type { Coordination } from "../../core/contracts/coordination.ts";
-import type { SporeDraft } from "../../core/contracts/spores.ts";
+import {
+  type Candidacy,
+  type Coordination,
+  type Leadership,
+  raceTimeout,
+  type SporeDraft,
+} from "../../core/mod.ts";
 import { joinElection } from "../shared/coordination/elections.ts";
-import type { Candidacy, Leadership } from "../../core/contracts/locks.ts";
 import type { LockSetup } from "../shared/coordination/locks.ts";
-import { raceTimeout } from "../../core/kernel/host.ts";
 import type { NetworkEntry, NodeEntry } from "./kinds.ts";
 
 /** A history of the cluster. */

@@ -8,11 +8,15 @@ import {
   sporeTiers,
   sporeValidation,
 } from "@mycnet/protocols/spore";
-import { textOf } from "@mycnet/protocols/text";
 import { inspect } from "node:util";
-import type { SporeExchange, SporeExchangeResult, Spores } from "../../core/contracts/spores.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { didYouMean } from "../../core/kernel/nearest.ts";
+import {
+  didYouMean,
+  MycnetError,
+  type SporeExchange,
+  type SporeExchangeResult,
+  type Spores,
+  textOf,
+} from "../../core/mod.ts";
 import type { NetworkEntry, NodeEntry } from "./kinds.ts";
 import { latestNodes, ofKind } from "./registry.ts";
 

@@ -9,34 +9,41 @@
  */
 import { encode } from "@mycnet/protocols/codec";
 import { maySignSpores, readSpore } from "@mycnet/protocols/spore";
-import { textOf } from "@mycnet/protocols/text";
 import { dirname, resolve } from "node:path";
 import { z } from "zod";
-import { type Coordination, coordination } from "../../core/contracts/coordination.ts";
-import { type Identity, identity } from "../../core/contracts/identity.ts";
-import { settings } from "../../core/contracts/node.ts";
-import { type Peers, peers } from "../../core/contracts/peers.ts";
 import {
+  anySignal,
+  backOff,
+  bindMethods,
+  Condition,
+  type Coordination,
+  coordination,
+  definePlugin,
+  duration,
+  type HealthReport,
+  healthSources,
   historyContested,
+  type Host,
+  type Identity,
+  identity,
   latentExchange,
+  maybe,
+  MycnetError,
+  type Peers,
+  peers,
+  type Plugin,
+  SerialQueue,
+  settings,
   type SporeExchange,
   sporeExchange,
   type SporeExchangeResult,
   sporeRefused,
   type Spores,
   spores,
-} from "../../core/contracts/spores.ts";
-import { type HealthReport, healthSources } from "../../core/contracts/telemetry.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { definePlugin, maybe, type Plugin } from "../../core/kernel/plugin.ts";
-import { SerialQueue } from "../../core/kernel/serial_queue.ts";
-import { bindMethods } from "../../core/kit/bind_methods.ts";
+  textOf,
+} from "../../core/mod.ts";
 import { HttpClient, httpPermissions, readSecret, tlsFields } from "../shared/http/client.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
-import { backOff } from "../../core/kit/time.ts";
-import { anySignal, Condition } from "../../core/kit/timeout.ts";
 import { hasher } from "./kinds.ts";
 import { contest, latestNodes, ownHistory, standAsWriter } from "./registry.ts";
 import { SeedFile } from "./seed/file.ts";

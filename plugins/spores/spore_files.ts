@@ -12,7 +12,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { readSpore, type Spore } from "@mycnet/protocols/spore";
-import type { Store } from "../../core/contracts/store.ts";
+import type { Store } from "../../core/mod.ts";
 import { checkFormat, versionInMagic } from "../shared/storage/formats.ts";
 import type { RecordCipher } from "../shared/storage/record_cipher.ts";
 import { hasher } from "./kinds.ts";

@@ -29,26 +29,24 @@ import {
   type SporeTime,
   type ValidSpore,
 } from "@mycnet/protocols/spore";
-import { textOf } from "@mycnet/protocols/text";
 import {
+  bindMethods,
+  type Host,
   type Identity,
+  MycnetError,
   nodesRemoved,
   type Policy,
   policyChanged,
   type Proof,
+  RateLimitedLogger,
   selfChanged,
-  type Verdict,
-} from "../../core/contracts/identity.ts";
-import {
   sporeChanged,
   type SporeDraft,
   sporeRefused,
   type Spores,
-} from "../../core/contracts/spores.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { bindMethods } from "../../core/kit/bind_methods.ts";
-import { RateLimitedLogger } from "../../core/kit/rate_limited_logger.ts";
+  textOf,
+  type Verdict,
+} from "../../core/mod.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
 import { FirstExchange } from "./first_exchange.ts";
 import { hasher, sporeKinds } from "./kinds.ts";

@@ -1,8 +1,7 @@
 /** Resolves the address of a port once, for the APIs that predate `Peers.literalAddress`. */
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { formatHostPort, isWildcard, parseHostPort } from "../../core/kit/address.ts";
+import { formatHostPort, isWildcard, MycnetError, parseHostPort } from "../../core/mod.ts";
 
 /**
  * Returns `host:port` with a literal IP address.

@@ -6,18 +6,20 @@
  * program.
  */
 import { z } from "zod";
-import { settings } from "../../core/contracts/node.ts";
 import {
   type Connection,
   type ConnectionHandlers,
+  definePlugin,
+  duration,
+  type Host,
+  MycnetError,
   type PeerAuthentication,
+  type Plugin,
+  settings,
+  type Timer,
   type Transport,
   transport,
-} from "../../core/contracts/transport.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
+} from "../../core/mod.ts";
 import { attempt } from "../shared/network/dialling.ts";
 import { insecureTransports } from "../shared/network/insecure_transports.ts";
 import { AcceptQueue } from "../shared/network/listening.ts";

@@ -7,19 +7,22 @@
  * link sends the reason.
  */
 import { z } from "zod";
-import { identity } from "../../core/contracts/identity.ts";
-import { settings } from "../../core/contracts/node.ts";
-import { type Transport, transport } from "../../core/contracts/transport.ts";
-import { duration, requiredDuration } from "../../core/kernel/config.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
 import {
   advertiseField,
   announcedAddress,
   bindField,
   bindingOf,
+  definePlugin,
+  duration,
+  identity,
+  MycnetError,
   parseHostPort,
-} from "../../core/kit/address.ts";
+  type Plugin,
+  requiredDuration,
+  settings,
+  type Transport,
+  transport,
+} from "../../core/mod.ts";
 import { resolveHostPort } from "../shared/network/dialling.ts";
 import { AcceptQueue, asListenError } from "../shared/network/listening.ts";
 import type { QuicContext } from "./quic/connection.ts";

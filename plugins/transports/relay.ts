@@ -12,27 +12,33 @@
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import { isNodeId, type NodeDescription } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { identity } from "../../core/contracts/identity.ts";
-import { settings } from "../../core/contracts/node.ts";
 import {
+  type Connection,
+  definePlugin,
+  FairShareQuota,
+  type Host,
+  identity,
   type IncomingExchange,
+  live,
   type MessageHandler,
+  metricsSources,
+  orAborted,
+  parseRelayed,
   type PeerLink,
   type Peers,
   peers,
-} from "../../core/contracts/peers.ts";
-import { metricsSources } from "../../core/contracts/telemetry.ts";
-import { type Connection, type Transport, transport } from "../../core/contracts/transport.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../core/kernel/reload_guard.ts";
-import { parseRelayed, relayAddress } from "../../core/kit/address.ts";
+  type Plugin,
+  relayAddress,
+  reloadGuards,
+  settings,
+  textOf,
+  type Transport,
+  transport,
+  withTimeout,
+} from "../../core/mod.ts";
 import { attempt } from "../shared/network/dialling.ts";
 import { AcceptQueue } from "../shared/network/listening.ts";
-import { FairShareQuota } from "../../core/kit/fair_share_quota.ts";
-import { orAborted, withTimeout } from "../../core/kit/timeout.ts";
 import { insecureTransports } from "../shared/network/insecure_transports.ts";
 import { Tunnel, type TunnelOptions } from "./relay/tunnel.ts";
 

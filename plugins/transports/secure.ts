@@ -1,16 +1,18 @@
 /** Makes a whole transport, with the nodes' mutual TLS, from any means of carrying bytes. */
-import type { Identity } from "../../core/contracts/identity.ts";
-import type { Settings } from "../../core/contracts/node.ts";
-import type { Connection, Transport } from "../../core/contracts/transport.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import type { Need, Scope } from "../../core/kernel/plugin.ts";
 import {
   announcedAddress,
   bindingOf,
+  type Connection,
   formatHostPort,
   holderOf,
+  type Identity,
+  MycnetError,
+  type Need,
   parseHostPort,
-} from "../../core/kit/address.ts";
+  type Scope,
+  type Settings,
+  type Transport,
+} from "../../core/mod.ts";
 import { attempt } from "../shared/network/dialling.ts";
 import {
   AcceptQueue,

@@ -5,11 +5,17 @@
  * port. With port 0 the system picks a UDP port, and the bind is retried if that TCP port is in
  * use.
  */
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
+import {
+  definePlugin,
+  emptyConfig,
+  healthSources,
+  live,
+  networkFault,
+  type Plugin,
+  type Sockets,
+  sockets,
+} from "../../core/mod.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { networkFault, type Sockets, sockets } from "../../core/contracts/transport.ts";
-import { emptyConfig } from "../../core/kernel/shared_schemas.ts";
 import type { SystemPort } from "./sockets/system_port.ts";
 
 const portModule = lazyModule(() => import("./sockets/system_port.ts"));

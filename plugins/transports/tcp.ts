@@ -6,21 +6,23 @@
  * accepted.
  */
 import { z } from "zod";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import { settings } from "../../core/contracts/node.ts";
-import { type Transport, transport } from "../../core/contracts/transport.ts";
-import { duration } from "../../core/kernel/config.ts";
-import { definePlugin, type Plugin } from "../../core/kernel/plugin.ts";
-import { asListenError } from "../shared/network/listening.ts";
 import {
   advertiseField,
   announcedAddress,
   bindField,
   bindingOf,
+  definePlugin,
+  duration,
+  healthSources,
   type HostPort,
   listenAt,
   parseHostPort,
-} from "../../core/kit/address.ts";
+  type Plugin,
+  settings,
+  type Transport,
+  transport,
+} from "../../core/mod.ts";
+import { asListenError } from "../shared/network/listening.ts";
 import { attempt, resolveHostPort } from "../shared/network/dialling.ts";
 import { TcpEndpoint } from "./tcp/endpoint.ts";
 

@@ -21,28 +21,30 @@
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import { z } from "zod";
-import { type Credentials, identity } from "../../core/contracts/identity.ts";
-import { settings } from "../../core/contracts/node.ts";
-import { healthSources } from "../../core/contracts/telemetry.ts";
-import {
-  type Connection,
-  joinAcceptors,
-  type Transport,
-  transport,
-} from "../../core/contracts/transport.ts";
-import { duration, requiredDuration } from "../../core/kernel/config.ts";
-import type { Host } from "../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin } from "../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../core/kernel/reload_guard.ts";
-import { nonEmptyString } from "../../core/kernel/shared_schemas.ts";
 import {
   advertiseField,
   announcedAddress,
   bindField,
   bindingOf,
+  type Connection,
+  type Credentials,
+  definePlugin,
+  duration,
+  healthSources,
+  type Host,
   type HostPort,
+  identity,
+  joinAcceptors,
+  live,
+  nonEmptyString,
   parseHostPort,
-} from "../../core/kit/address.ts";
+  type Plugin,
+  reloadGuards,
+  requiredDuration,
+  settings,
+  type Transport,
+  transport,
+} from "../../core/mod.ts";
 import { resolveHostPort } from "../shared/network/dialling.ts";
 import {
   AcceptBackoff,

@@ -1,9 +1,13 @@
 /** Repeats a test of workflows with one crash at a time, and compares the outcomes. */
 import { inspect, isDeepStrictEqual } from "node:util";
-import { textOf } from "@mycnet/protocols/text";
-import type { RunInfo } from "../../core/contracts/workflows.ts";
-import { MycnetError } from "../../core/kernel/errors.ts";
-import { invalidOption, option, validateStrictly } from "../../core/kit/options.ts";
+import {
+  invalidOption,
+  MycnetError,
+  option,
+  type RunInfo,
+  textOf,
+  validateStrictly,
+} from "../../core/mod.ts";
 import { isFinished, runLabel } from "../../plugins/data/workflows/records.ts";
 import { installProbe } from "../../plugins/data/workflows/run/probe.ts";
 import { simulate } from "../simulate.ts";

@@ -1,5 +1,5 @@
 /** Numbers the points at which a host of workflows can crash, and crashes it at one of them. */
-import type { WorkflowDefinition } from "../../core/contracts/workflows.ts";
+import type { WorkflowDefinition } from "../../core/mod.ts";
 import { isFinished, runLabel, type RunRecord } from "../../plugins/data/workflows/records.ts";
 import type { Probe } from "../../plugins/data/workflows/run/probe.ts";
 import type { Replay } from "../../plugins/data/workflows/run/replay.ts";

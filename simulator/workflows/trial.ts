@@ -1,6 +1,5 @@
 /** One simulation of a test of workflows: a host, a client, and a wall clock that skips waits. */
-import type { RunInfo } from "../../core/contracts/workflows.ts";
-import { parseDuration } from "../../core/kernel/config.ts";
+import { parseDuration, type RunInfo } from "../../core/mod.ts";
 import type { NodeOptions } from "../../core/node/config/options.ts";
 import type { Node } from "../../core/node/node.ts";
 import { isFinished } from "../../plugins/data/workflows/records.ts";

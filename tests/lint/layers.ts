@@ -2,6 +2,8 @@
  * The import rules. A file imports only from its own folder and from lower layers, so folders cannot
  * form a cycle. Tests are exempt, except those of protocols/, which are published with it.
  */
+import { withCoreParts } from "./core_module.ts";
+import { preloadFolder } from "./preloads.ts";
 import { resolveRelative, type ScannedFile } from "./scan.ts";
 import { type Finding, isTest } from "./tree.ts";
 
@@ -25,6 +27,7 @@ const layers: readonly Layer[] = [
   { name: "core/kernel", holds: /^core\/kernel\//, packages: ["zod"] },
   { name: "core/contracts", holds: /^core\/contracts\//, packages: [] },
   { name: "core/kit", holds: /^core\/kit\//, packages: ["*"] },
+  { name: "the core module", holds: /^core\/mod\.ts$/, packages: [] },
   { name: "core/node", holds: /^core\/node\//, packages: ["*"] },
   { name: "plugins/shared", holds: /^plugins\/shared\//, packages: ["*"] },
   { name: "the shard store", holds: /^plugins\/data\/shard_store\//, packages: ["*"] },
@@ -111,7 +114,8 @@ export function checkLayers(
 ): Finding[] {
   const findings: Finding[] = [];
   const byPath = new Map(files.map((it) => [it.path, it]));
-  for (const file of files) {
+  // The preload lists only repeat the imports of other files.
+  for (const file of withCoreParts(files).filter((it) => !it.path.startsWith(preloadFolder))) {
     const test = isTest(file.path);
     const layer = layerOf(file.path);
     for (const { specifier, line, typeOnly } of file.imports) {
@@ -247,7 +251,9 @@ export function checkCycles(files: readonly ScannedFile[], members: readonly Mem
 
 /** Checks that core/ runs no feature's protocol and keeps no state in the cluster or on disk. */
 export function checkCore(files: readonly ScannedFile[]): Finding[] {
-  const core = files.filter(({ path }) => /^core\/(?!contracts\/)/.test(path) && !isTest(path));
+  const core = withCoreParts(files).filter(({ path }) =>
+    /^core\/(?!contracts\/|mod\.ts)/.test(path) && !isTest(path)
+  );
   return core.flatMap(({ path, imports }) =>
     imports.filter(({ specifier = "", typeOnly }) =>
       specifier.startsWith("@mycnet/protocols")

@@ -2,11 +2,13 @@
  * All repository rules over a set of files, each as the sentence that must
  * hold. The workspace's own deno.json files are among the files.
  */
+import { checkCoreImports } from "./core_module.ts";
 import { checkFeatureNames } from "./feature_names.ts";
 import { checkFileReferences } from "./file_references.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import house, { directReaders, impure, longFunctions } from "./plugin.ts";
+import { checkPreloads } from "./preloads.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkWords } from "./text.ts";
 import { type Finding, isCode, lineAt, type SourceFile } from "./tree.ts";
@@ -36,6 +38,8 @@ export function repositoryRules(
     "a layer imports only lower layers, and no plugin imports another": () =>
       checkLayers(code, members, packages),
     "core implements no feature": () => checkCore(code),
+    "higher layers import core as one module": () => checkCoreImports(code),
+    "the preload lists name what their importers load": () => checkPreloads(code),
     "the layers beneath queues and workflows name neither": () => checkFeatureNames(files),
     "every imported name is exported": () => checkImportedNames(code, members),
     "nothing imports in a circle": () => checkCycles(code, members),

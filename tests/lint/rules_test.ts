@@ -1,10 +1,12 @@
 // Each rule of the house is shown a violation, planted in memory, and must see
 // it; and its nearest innocent neighbour, which it must leave alone.
 import assert from "node:assert/strict";
+import { checkCoreImports } from "./core_module.ts";
 import { checkFileReferences } from "./file_references.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import plugin, { maxFunctionLines } from "./plugin.ts";
+import { checkPreloads } from "./preloads.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkWords } from "./text.ts";
 import { type SourceFile } from "./tree.ts";
@@ -168,6 +170,48 @@ Deno.test("core neither runs a feature's protocol nor keeps its state", () => {
   sees(found({ "core/node/methods/coordination.ts": state, "core/node/a_test.ts": state }));
   sees(found({ "core/kit/a.ts": 'import { X } from "@mycnet/protocols/raft";' }), /raft/);
   sees(found({ "core/kit/a.ts": 'import type { X } from "@mycnet/protocols/raft";' }));
+});
+
+Deno.test("core's parts are imported as one module, and keep their rules", () => {
+  const core = {
+    "core/mod.ts": "",
+    "core/contracts/sessions.ts": "export const sessions = 1;",
+    "core/contracts/store.ts": "export const store = 1;",
+  };
+  const found = (check, path, text) =>
+    check(plant({ ...core, [path]: text }).map(scan), members, packages).map((it) => it.message);
+  const direct = 'import { store } from "../core/contracts/store.ts";';
+  sees(found(checkCoreImports, "cli/a.ts", direct), /core\/mod\.ts/);
+  sees(found(checkCoreImports, "cli/a_test.ts", direct));
+  sees(found(checkCore, "core/node/a.ts", 'import { store } from "../mod.ts";'), /to a plugin/);
+  sees(found(checkLayers, "core/kit/a.ts", 'import { store } from "../mod.ts";'), /higher layer/);
+  const inStore = (name) =>
+    found(
+      checkLayers,
+      "plugins/data/shard_store/a.ts",
+      `import { ${name} } from "../../../core/mod.ts";`,
+    );
+  sees(inStore("sessions"), /knows only rows/);
+  sees(inStore("store"));
+});
+
+Deno.test("a preload list has exactly the indirect imports", () => {
+  const found = (list) =>
+    checkPreloads(
+      plant({
+        "mod.ts": 'import "./plugins/preload/entry.ts"; import "./plugins/a.ts";',
+        "plugins/a.ts": 'import "./b.ts"; import type { C } from "./c.ts"; import("./c.ts");',
+        "plugins/b.ts": 'import "zod";',
+        "plugins/c.ts": "",
+        "plugins/preload/entry.ts": list,
+      }).map(scan),
+    ).map((it) => it.message);
+  sees(found('import "../b.ts"; import "zod";'));
+  sees(
+    found('import "../c.ts"; import "zod";'),
+    /add import "..\/b.ts"/,
+    /remove import "..\/c.ts"/,
+  );
 });
 
 Deno.test("a comment may name only files that exist", () => {

@@ -1,6 +1,6 @@
 /** `mycnet backup`. */
 import { defined } from "@mycnet/protocols/codec";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { backupFile, readBlocks } from "../../../plugins/shared/backup/file.ts";
 import { isS3Url } from "../../../plugins/shared/backup/s3/location.ts";
 import { summarize } from "../../../plugins/shared/backup/summary.ts";

@@ -1,8 +1,7 @@
 /** Backups in S3, as the commands name them: an object ends in `.backup`, and all else is a prefix. */
 import { existsSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { formatIssues } from "../../../core/kit/parsing.ts";
+import { formatIssues, MycnetError } from "../../../core/mod.ts";
 import { magic } from "../../../plugins/shared/backup/file.ts";
 import { backupExtension, backupName } from "../../../plugins/shared/backup/names.ts";
 import { S3Client } from "../../../plugins/shared/backup/s3/client.ts";

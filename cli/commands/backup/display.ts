@@ -1,5 +1,5 @@
 /** The progress bar and the summary of a backup or restore. */
-import type { BackupSummary } from "../../../core/contracts/backups.ts";
+import type { BackupSummary } from "../../../core/mod.ts";
 import { timeJson } from "../../../plugins/shared/backup/json.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";

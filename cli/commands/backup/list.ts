@@ -1,7 +1,6 @@
 /** Finds the backups in a folder or under a prefix, for `mycnet backup list`. */
 import { join, resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 import { backupExtension, timeInName } from "../../../plugins/shared/backup/names.ts";
 import { listObjects } from "../../../plugins/shared/backup/s3/listing.ts";
 import {

@@ -1,6 +1,5 @@
 /** `mycnet restore`. */
-import type { RestoredData, RestoreReport } from "../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type RestoredData, type RestoreReport } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";

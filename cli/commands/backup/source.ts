@@ -1,7 +1,6 @@
 /** Reads the backup that the user has named. */
 import { resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 import { downloadObject } from "../../../plugins/shared/backup/s3/download.ts";
 import { isS3Url, parseS3Url } from "../../../plugins/shared/backup/s3/location.ts";
 import type { adminOptions } from "../../admin_client.ts";

@@ -1,6 +1,6 @@
 /** Writes a backup or a saved region on this machine. */
 import { resolve } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import type { FileType } from "../../../plugins/shared/backup/file.ts";
 import { saveFile } from "../../../plugins/shared/backup/save.ts";
 import type { CliIo } from "../../io.ts";

@@ -1,11 +1,11 @@
 /** Downloads a backup from a node's admin endpoint, and uploads one to be restored. */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  BackupOptions,
-  RestoreOptions,
-  RestoreReport,
-} from "../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  type BackupOptions,
+  MycnetError,
+  type RestoreOptions,
+  type RestoreReport,
+  textOf,
+} from "../../../core/mod.ts";
 import { readParts } from "../../../plugins/shared/backup/file.ts";
 import { type AdminClient, explainMissingRoute } from "../../admin_client.ts";
 import { bodyOf } from "../../sized_body.ts";

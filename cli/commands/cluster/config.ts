@@ -1,14 +1,16 @@
 /** `mycnet config`: reads, changes and compares the configuration of running nodes. */
-import { textOf } from "@mycnet/protocols/text";
-import type { ConfigView } from "../../../core/contracts/views.ts";
-import { isRecord } from "../../../core/kernel/plugins_config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import {
+  type ConfigView,
+  didYouMean,
+  isRecord,
+  jsonOr,
+  MycnetError,
+  textOf,
+} from "../../../core/mod.ts";
 import { differences, keysOverlap } from "../../../core/node/recorder.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
-import { jsonOr } from "../../../core/kit/parsing.ts";
 import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts";
 
 const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-node]"];

@@ -1,10 +1,15 @@
 /**
  * The gossip commands: members (including Serf agents), round-trip times, events, queries and keys.
  */
-import type { KeyringReply, Member } from "../../../core/contracts/membership.ts";
-import type { NodeState } from "../../../core/contracts/peers.ts";
-import { type ErrorCode, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import {
+  didYouMean,
+  type ErrorCode,
+  errorCodes,
+  type KeyringReply,
+  type Member,
+  MycnetError,
+  type NodeState,
+} from "../../../core/mod.ts";
 import { AdminClient, adminOptions, readEvents } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, keyValue } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";

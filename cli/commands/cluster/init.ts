@@ -5,8 +5,7 @@
 import { dirname, relative, resolve } from "node:path";
 import { nodeTypes } from "@mycnet/protocols/identity";
 import type { NodeType } from "@mycnet/protocols/identity";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import { clusterPaths, ignoreFolder } from "../../../plugins/shared/storage/state_files.ts";
 import { hasKeys, hostId } from "../../../plugins/cluster/settings/plugin.ts";
 import {

@@ -1,9 +1,7 @@
 /** `mycnet invite`: creates, lists and revokes join tokens on a running node. */
 import { nodeTypes } from "@mycnet/protocols/identity";
 import { parseToken } from "@mycnet/protocols/joining";
-import type { Invitation } from "../../../core/contracts/identity.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { isLoopback, parseHostPort } from "../../../core/kit/address.ts";
+import { type Invitation, isLoopback, MycnetError, parseHostPort } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";

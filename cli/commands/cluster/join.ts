@@ -7,12 +7,16 @@
  */
 import { isNodeId, type Principal } from "@mycnet/protocols/identity";
 import { type JoinToken, parseToken } from "@mycnet/protocols/joining";
-import { textOf } from "@mycnet/protocols/text";
 import { dirname, join as joinPath, relative, resolve } from "node:path";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
+import {
+  backoffMs,
+  formatHostPort,
+  MycnetError,
+  parseDuration,
+  parseHostPort,
+  textOf,
+  unquote,
+} from "../../../core/mod.ts";
 import { type JoiningFolder, openJoiningFolder } from "../../../plugins/cluster/identity/joined.ts";
 import { hostId } from "../../../plugins/cluster/settings/plugin.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
@@ -40,7 +44,6 @@ import { moduleSpecifier, refuseSecondApp } from "../../module.ts";
 import { withOwnClone } from "../../new/link.ts";
 import { printable } from "../../output.ts";
 import { declaredNode, stateDirOf } from "../../state_folder.ts";
-import { unquote } from "../../../core/kit/text_input.ts";
 
 const specs = {
   id: {

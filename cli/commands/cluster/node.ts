@@ -13,15 +13,21 @@
  *   promise behind would end the process, and all other calls, each time it is called.
  */
 import { resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { createLogger, errorFields, type Host, type LogLevel } from "../../../core/kernel/host.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { parseAddress, parseHostPort } from "../../../core/kit/address.ts";
+import {
+  createLogger,
+  didYouMean,
+  errorFields,
+  type Host,
+  type LogLevel,
+  MycnetError,
+  parseAddress,
+  parseDuration,
+  parseHostPort,
+  RateLimitedLogger,
+  textOf,
+} from "../../../core/mod.ts";
 import { AppResources } from "../../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../../logging.ts";
 import { loadApp, moduleSpecifier } from "../../module.ts";
 import { exitCodes, type Output } from "../../output.ts";

@@ -1,7 +1,7 @@
 /**
  * `mycnet spores`: shows a node's spores (signed replicated records) and explains their conflicts.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import type { SporesView } from "../../../plugins/spores/routes.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";

@@ -1,12 +1,14 @@
 /** `mycnet coordination` and `mycnet cron`: the cluster's Raft group and its cron jobs. */
-import type { CoordinationStatus } from "../../../core/contracts/coordination.ts";
-import type { CronRun } from "../../../core/contracts/cron.ts";
+import {
+  type CoordinationStatus,
+  type CronRun,
+  didYouMean,
+  MycnetError,
+} from "../../../core/mod.ts";
 import { isManual } from "../../../plugins/shared/coordination/cron_requests.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { resolve } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
 import { isKeyMissing } from "../../../plugins/shared/storage/record_cipher.ts";
 import { privateMode, writeFileAtomic } from "../../../plugins/shared/storage/state_files.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";

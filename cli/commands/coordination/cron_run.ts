@@ -1,7 +1,5 @@
 /** `mycnet cron run`: starts a job now and reports how the run ended. */
-import type { CronRun } from "../../../core/contracts/cron.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type CronRun, MycnetError, parseDuration } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import type { CommandContext, OptionSpecs } from "../../command.ts";
 import { exitCodes, printable, printableJson } from "../../output.ts";

@@ -1,10 +1,8 @@
 /** `mycnet store`: reads and changes shared stores through a running node. */
-import { textOf } from "@mycnet/protocols/text";
 import { parseJson } from "../../../plugins/shared/http/json_values.ts";
 import { maxPageRecords } from "../../../plugins/data/stores/routes/messages.ts";
 import type { JsonRecord } from "../../../plugins/shared/views/store_views.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError, textOf } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import {
   type Command,

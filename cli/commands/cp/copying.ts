@@ -1,11 +1,7 @@
 /** Types and helpers shared by uploads and downloads. */
-import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join } from "node:path";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
+import { backoffMs, codeOf, hasTrait, type Host, MycnetError, textOf } from "../../../core/mod.ts";
 import type { AdminClient } from "../../admin_client.ts";
 
 /** Receives the progress of a copy. */

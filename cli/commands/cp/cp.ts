@@ -1,5 +1,5 @@
 /** `mycnet cp`: copies a file or folder to or from a node, through a node's admin endpoint. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, printable } from "../../output.ts";

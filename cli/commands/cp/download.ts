@@ -6,9 +6,8 @@
  * starts over. The partial file is renamed to the destination only if its SHA-256 matches the
  * node's.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { basename, join } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 import { ignoreNotFound } from "../../../plugins/shared/storage/state_files.ts";
 import {
   type CopiedTree,

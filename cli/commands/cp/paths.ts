@@ -2,7 +2,7 @@
  * Parses the source and destination of a copy: a local path, standard input or a path on a node.
  */
 import { basename, resolve } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { isNodeId } from "@mycnet/protocols/identity";
 
 /** A file or folder of a node. */

@@ -1,6 +1,5 @@
 /** The progress line and summary of a copy. Progress is shown only on a terminal. */
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { codeOf, type Host } from "../../../core/mod.ts";
 import { exitCodeOf, exitCodes, type Output, printable } from "../../output.ts";
 import type { CliIo } from "../../io.ts";
 import type { CopiedTree, Progress } from "./copying.ts";

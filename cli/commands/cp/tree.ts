@@ -6,8 +6,7 @@
  * are bound by latency. A failure is counted and the walk continues. The copy aborts only if an
  * entry has used up its retries on a transient error and a probe of the node fails too.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
 import {
   type CopiedTree,
   type CopyContext,

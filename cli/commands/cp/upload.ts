@@ -10,10 +10,9 @@
  * a killed command resumes when it is run again. Standard input can be read only once: it resumes
  * after an interruption, but not after the command has exited.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError, textOf } from "../../../core/mod.ts";
 import { lstatIfExists } from "../../../plugins/shared/storage/state_files.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import {

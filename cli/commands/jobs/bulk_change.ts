@@ -1,7 +1,5 @@
 /** Changes many jobs or runs: counts them, asks for confirmation, and shows the progress. */
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError, parseDuration } from "../../../core/mod.ts";
 import { isoTime } from "../../../plugins/shared/http/bulk_routes.ts";
 import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";

@@ -1,6 +1,5 @@
 /** `mycnet queues`: shows job queues, and manages their jobs. */
-import type { JobInfo, QueueStatus } from "../../../core/contracts/queues.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type JobInfo, MycnetError, type QueueStatus } from "../../../core/mod.ts";
 import { bulkStates, jobStates } from "../../../plugins/data/queues/wire.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { confirm } from "../../confirm.ts";

@@ -1,6 +1,10 @@
 /** `mycnet workflows`: shows workflows, and manages their runs. */
-import type { RunSummary, StepInfo, StepProgress } from "../../../core/contracts/workflows.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  MycnetError,
+  type RunSummary,
+  type StepInfo,
+  type StepProgress,
+} from "../../../core/mod.ts";
 import type { RunPage } from "../../../plugins/shared/views/workflow_views.ts";
 import { bulkStates } from "../../../plugins/data/workflows/bulk_wire.ts";
 import { runStates } from "../../../plugins/data/workflows/records.ts";

@@ -1,5 +1,5 @@
 /** `mycnet drain`: makes a node refuse new work and finish its work in flight. */
-import type { NodeReport } from "../../../core/contracts/node.ts";
+import type { NodeReport } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { printable } from "../../output.ts";

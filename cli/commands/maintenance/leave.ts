@@ -1,13 +1,16 @@
 /** `mycnet leave`: takes a node out of the cluster without losing the quorum or shards. */
-import { textOf } from "@mycnet/protocols/text";
-import type { NodeReport } from "../../../core/contracts/node.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  codeOf,
+  errorReason,
+  hasTrait,
+  MycnetError,
+  type NodeReport,
+  textOf,
+} from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { printable } from "../../output.ts";
 import { pollIntervalMs } from "./drain.ts";
-import { errorReason } from "../../../core/kit/error_reason.ts";
 
 /** How long the node has to drain and stop after its handover, in ms. */
 const stopMs = 120_000;

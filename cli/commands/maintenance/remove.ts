@@ -1,7 +1,6 @@
 /** `mycnet remove`: bans a node from the cluster permanently. */
 import type { RemovedNode } from "@mycnet/protocols/removals";
-import type { RemovalPlan } from "../../../core/contracts/identity.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type RemovalPlan } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";

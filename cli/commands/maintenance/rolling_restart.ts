@@ -3,8 +3,7 @@
  * connected node restarts or is killed.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
-import type { NodeReport, RollingRestartProgress } from "../../../core/contracts/node.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
+import { type NodeReport, parseDuration, type RollingRestartProgress } from "../../../core/mod.ts";
 import {
   mayBeRetired,
   type RestartChannel,

@@ -1,6 +1,5 @@
 /** `mycnet upgrade`: shows which nodes still need an upgrade, and finalizes it. */
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { codeOf, didYouMean, MycnetError } from "../../../core/mod.ts";
 import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";

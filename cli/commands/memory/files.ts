@@ -1,6 +1,5 @@
 /** `mycnet memory save` and `load`. */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 import { readParts } from "../../../plugins/shared/backup/file.ts";
 import { regionFile } from "../../../plugins/shared/backup/region_file.ts";
 import type { AdminClient, adminOptions } from "../../admin_client.ts";

@@ -1,7 +1,5 @@
 /** `mycnet memory`: shows, fails over, saves, loads and removes replicated memory regions. */
-import type { MemoryStatus } from "../../../core/contracts/memory.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, type MemoryStatus, MycnetError } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";

@@ -1,8 +1,12 @@
 /** `mycnet vm`: virtual machines that fail over to a backup node. */
 import { resolve } from "node:path";
-import type { VmOptions, VmStatus } from "../../../core/contracts/vm.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import {
+  codeOf,
+  didYouMean,
+  MycnetError,
+  type VmOptions,
+  type VmStatus,
+} from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";

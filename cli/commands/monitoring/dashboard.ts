@@ -1,5 +1,5 @@
 /** `mycnet dashboard`: prints a single-use sign-in URL for the dashboard. */
-import type { AdminScope } from "../../../core/contracts/admin.ts";
+import type { AdminScope } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 

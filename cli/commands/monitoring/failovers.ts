@@ -1,7 +1,7 @@
 /**
  * `mycnet failovers`: shows the work that failed nodes held, its new owners and the takeover times.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import type {
   FailoverStatus,
   FailoversView,

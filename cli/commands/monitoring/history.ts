@@ -1,10 +1,14 @@
 /** `mycnet events` and `mycnet logs`: print past and live entries of all nodes, one a line. */
-import type { ClusterEvent, LogLine } from "../../../core/contracts/views.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { printableStack } from "../../../core/kernel/printable.ts";
+import {
+  type ClusterEvent,
+  didYouMean,
+  type LogLine,
+  MycnetError,
+  printableStack,
+  requestIdHeader,
+  requestIdPattern,
+} from "../../../core/mod.ts";
 import type { NodeEvent } from "../../../core/node/events.ts";
-import { requestIdHeader, requestIdPattern } from "../../../core/kit/request_id.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { Bookmarks, following } from "../../following.ts";

@@ -3,11 +3,13 @@
  */
 import type { NodeCapacity } from "@mycnet/protocols/identity";
 import type { StallSummary } from "../../../plugins/shared/node/loop_stalls.ts";
-import type { NodeReport } from "../../../core/contracts/node.ts";
-import type { PeerInfo } from "../../../core/contracts/peers.ts";
-import type { MethodDescription } from "../../../core/contracts/services.ts";
-import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
+import {
+  codeOf,
+  type HealthStatus,
+  type MethodDescription,
+  type NodeReport,
+  type PeerInfo,
+} from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";

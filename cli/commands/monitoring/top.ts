@@ -1,5 +1,5 @@
 /** `mycnet top`: a live overview of the cluster, with problems first. */
-import type { ClusterNode, ClusterView, MethodView } from "../../../core/contracts/views.ts";
+import type { ClusterNode, ClusterView, MethodView } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { following } from "../../following.ts";

@@ -2,7 +2,7 @@
  * `mycnet completions`: generates a shell completion script from the command table. The script
  * contains every word, so completion starts no process.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { allOptions, type Command, defineCommand, exitCodes } from "../../command.ts";
 
 type Table = readonly (readonly [name: string, command: Command])[];

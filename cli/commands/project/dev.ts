@@ -4,7 +4,7 @@
  * The nodes are a cluster of their own, in a subfolder of the state folder. Added to the project's
  * cluster they would become Raft voters, and its single node would have no quorum without them.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { initCluster } from "../../../plugins/cluster/identity/authority.ts";
 import {
   clusterPaths,

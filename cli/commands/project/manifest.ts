@@ -1,6 +1,5 @@
 /** `mycnet manifest`: prints what a deployment system needs to run the project's image. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { gatewayOf } from "../../manifest/gateway.ts";
 import { countOf, imageOf, manifestOptions, matching, type Target } from "../../manifest/target.ts";

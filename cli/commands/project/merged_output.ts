@@ -1,7 +1,6 @@
 /** Prints the output of the nodes of `mycnet dev` line by line, and their addresses once all run. */
 import { stripVTControlCharacters } from "node:util";
-import { raceTimeout } from "../../../core/kernel/host.ts";
-import { jsonFields } from "../../../core/kit/parsing.ts";
+import { jsonFields, raceTimeout } from "../../../core/mod.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { adminTokenPath, readToken } from "../../../plugins/shared/http/token_files.ts";
 import type { CommandContext, OptionSpecs } from "../../command.ts";

@@ -1,15 +1,13 @@
 /** `mycnet new`: creates a project that is ready to run. */
-import { textOf } from "@mycnet/protocols/text";
 import { cp } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, readText, textOf } from "../../../core/mod.ts";
 import { builtIns } from "../../../plugins/mod.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { linkPath } from "../../new/link.ts";
 import { pluginFiles, pluginTemplate } from "../../new/plugin_template.ts";
 import { namedSource, ownSource, type Source } from "../../new/source.ts";
 import { type Dependency, projectFiles } from "../../new/template.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 
 const options = {
   plugin: {

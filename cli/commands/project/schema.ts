@@ -1,7 +1,5 @@
 /** `mycnet schema`: prints the configuration schema, or the permissions that a node needs. */
-import { durationPattern } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, durationPattern, MycnetError } from "../../../core/mod.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { moduleSpecifier } from "../../module.ts";
 import { exitCodes } from "../../output.ts";

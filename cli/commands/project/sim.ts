@@ -1,10 +1,13 @@
 /** `mycnet sim`: runs a simulation scenario with many seeds. */
-import { textOf } from "@mycnet/protocols/text";
-import { isRecord } from "../../../core/kernel/plugins_config.ts";
-import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { importModule } from "../../../core/kernel/real_host.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import {
+  didYouMean,
+  importModule,
+  isRecord,
+  MycnetError,
+  orAborted,
+  partsOf,
+  textOf,
+} from "../../../core/mod.ts";
 import type { Script, SimulateOptions } from "../../../simulator/simulate.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import type { CliIo } from "../../io.ts";

@@ -1,5 +1,5 @@
 /** `mycnet authorize`: the names whose servers need an `authorize` function. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, type Output } from "../../output.ts";

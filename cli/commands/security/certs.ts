@@ -4,8 +4,7 @@
  */
 import { resolve } from "node:path";
 import { type Principal } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError, readText, textOf } from "../../../core/mod.ts";
 import {
   clusterPaths,
   entriesIn,
@@ -28,7 +27,6 @@ import { type Command, type CommandContext, defineCommand } from "../../command.
 import { type Cell, exitCodes } from "../../output.ts";
 import { stateFolder } from "../../state_folder.ts";
 import { formatTimeSpan } from "../../time_span.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 
 type Context = CommandContext<typeof adminOptions>;
 

@@ -5,9 +5,7 @@
  * safe to commit: 256 random bits cannot be guessed from it.
  */
 import { makeToken, tokenHashOf } from "../../../plugins/shared/http/token_files.ts";
-import { isRecord } from "../../../core/kernel/plugins_config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, isRecord, MycnetError } from "../../../core/mod.ts";
 import {
   type Command,
   type CommandContext,

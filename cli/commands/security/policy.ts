@@ -8,8 +8,7 @@ import {
   sendClasses,
   usualRules,
 } from "@mycnet/protocols/policy";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import { policyConfig } from "../../../plugins/cluster/identity/policy.ts";
 import { type Command, defineCommand, exitCodes, tagsIn } from "../../command.ts";
 import { configOf } from "../../state_folder.ts";

@@ -1,13 +1,15 @@
 /** `mycnet call`: calls a service method through a running node's gateway. */
-import { textOf } from "@mycnet/protocols/text";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  defaultTimeoutMs,
+  MycnetError,
+  parseDuration,
+  parseJsonInput,
+  textOf,
+} from "../../../core/mod.ts";
 import { AdminClient, adminOptions, errorOf, readEvents } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, keyValue } from "../../command.ts";
 import { type CliIo, readStdin } from "../../io.ts";
 import { exitCodes, printableJson } from "../../output.ts";
-import { parseJsonInput } from "../../../core/kit/json_input.ts";
-import { defaultTimeoutMs } from "../../../core/kit/time.ts";
 
 const options = {
   ...adminOptions,

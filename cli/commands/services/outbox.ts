@@ -1,6 +1,5 @@
 /** `mycnet outbox`: pending guaranteed messages and the dead letter queue. */
-import type { RetriedLetter } from "../../../core/contracts/messenger.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type RetriedLetter } from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, type Output, printable } from "../../output.ts";

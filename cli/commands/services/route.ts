@@ -1,11 +1,11 @@
 /** `mycnet route`: shows, explains and changes how a node routes calls to a service. */
-import type {
-  RouteCandidate,
-  RouteExplanation,
-  RouteRule,
-} from "../../../core/contracts/services.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import {
+  didYouMean,
+  MycnetError,
+  type RouteCandidate,
+  type RouteExplanation,
+  type RouteRule,
+} from "../../../core/mod.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, keyValue } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";

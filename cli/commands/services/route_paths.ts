@@ -1,5 +1,5 @@
 /** `mycnet route --paths`: the network paths to a peer, and why each is or is not in use. */
-import type { PathInfo } from "../../../core/contracts/peers.ts";
+import type { PathInfo } from "../../../core/mod.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import { type Cell, exitCodes, type Output, printable } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";

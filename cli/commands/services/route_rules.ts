@@ -1,11 +1,14 @@
 /** The part of `mycnet route` that lists, sets and explains routing rules. */
 import { destinationLabel, fallbackOf, totalPercent } from "@mycnet/protocols/balancing";
-import { textOf } from "@mycnet/protocols/text";
 import { resolve } from "node:path";
-import type { ListedRule, RuleExplanation } from "../../../core/contracts/services.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { parseJsonInput } from "../../../core/kit/json_input.ts";
-import { readText } from "../../../core/kit/text_input.ts";
+import {
+  type ListedRule,
+  MycnetError,
+  parseJsonInput,
+  readText,
+  type RuleExplanation,
+  textOf,
+} from "../../../core/mod.ts";
 import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts";
 import { AdminClient } from "../../admin_client.ts";
 import { keyValue } from "../../command.ts";

@@ -1,5 +1,5 @@
 /** Reads the conditions of `mycnet sessions query`, such as `owner=ada` and `rank:gte=3`. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { printable, printableJson } from "../../output.ts";
 
 /** One argument of a query. */

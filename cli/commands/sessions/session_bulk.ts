@@ -1,9 +1,12 @@
 /** The subcommands of `mycnet sessions` that export, import and delete many sessions. */
 import { resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import type { SessionBulkReport } from "../../../core/contracts/session_bulk.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { readLines, type TextLine } from "../../../core/kit/text_lines.ts";
+import {
+  MycnetError,
+  readLines,
+  type SessionBulkReport,
+  type TextLine,
+  textOf,
+} from "../../../core/mod.ts";
 import { BulkTally, type WriteOutcome } from "../../../plugins/shared/shards/bulk_requests.ts";
 import { DryImport } from "../../../plugins/shared/shards/dry_import.ts";
 import { eachPage } from "../../../plugins/shared/shards/paging.ts";

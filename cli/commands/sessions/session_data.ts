@@ -1,5 +1,5 @@
 /** The subcommands of `mycnet sessions` that list, show and delete the sessions of a type. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import type { SessionPage, TimerJson } from "../../../plugins/shared/backup/json.ts";
 import {
   AdminClient,

@@ -1,6 +1,5 @@
 /** The subcommands of `mycnet sessions` that show and undo changes, and manage their consumers. */
-import type { UndoReport } from "../../../core/contracts/session_history.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type UndoReport } from "../../../core/mod.ts";
 import type { ResultOf } from "../../../plugins/admin_api.ts";
 import { runUndo, type UndoStep } from "../../../plugins/shared/views/undo_views.ts";
 import type { CommandContext } from "../../command.ts";

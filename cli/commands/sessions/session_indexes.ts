@@ -1,6 +1,5 @@
 /** The subcommands of `mycnet sessions` that show, query, check, rebuild and drop indexes. */
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { indexLimits } from "../../../core/contracts/session_indexes.ts";
+import { codeOf, indexLimits, MycnetError } from "../../../core/mod.ts";
 import type { ClusterLog } from "../../../plugins/shared/views/failover_views.ts";
 import type {
   IndexCheckView,

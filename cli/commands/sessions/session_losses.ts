@@ -1,6 +1,5 @@
 /** Shows what shards have lost, for `mycnet sessions accept-loss` and `mycnet sessions losses`. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, textOf } from "../../../core/mod.ts";
 import type { ShardLoss } from "../../../plugins/shared/backup/shard_requests.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import { type Output, printable } from "../../output.ts";

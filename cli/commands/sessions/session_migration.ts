@@ -1,5 +1,5 @@
 /** `mycnet sessions migrate`. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import {
   addCounts,
   emptyCounts,

@@ -1,7 +1,5 @@
 /** `mycnet sessions`: the shards of session types and other replication logs. */
-import type { ShardStatus } from "../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError, type ShardStatus } from "../../../core/mod.ts";
 import type { ClusterLog, ClusterSessions } from "../../../plugins/shared/views/failover_views.ts";
 import type { IndexView } from "../../../plugins/shared/views/index_views.ts";
 import { AdminClient } from "../../admin_client.ts";

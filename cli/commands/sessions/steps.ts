@@ -1,7 +1,5 @@
 /** Carries a command of many requests through a restart of the node that it asks. */
-import { textOf } from "@mycnet/protocols/text";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import { backOff, hasTrait, textOf } from "../../../core/mod.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
 

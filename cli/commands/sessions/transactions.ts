@@ -1,6 +1,5 @@
 /** `mycnet transactions`: lists unfinished transactions, and resolves those in doubt. */
-import type { PendingTransaction } from "../../../core/contracts/transactions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type PendingTransaction } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingPlugin } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output } from "../../output.ts";

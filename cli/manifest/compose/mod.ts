@@ -4,7 +4,7 @@
  * Compose interpolates `$` in every value. None occurs here, and the checks of `--image` and
  * `--name` admit none.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { memoryEnvironment } from "../../memory_flags.ts";
 import { stopSecondsOf } from "../drain.ts";
 import type { Gateway } from "../gateway.ts";

@@ -1,5 +1,5 @@
 /** One installation on Kubernetes: its checked options, and the names and labels of its objects. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import {
   countOf,
   imageOf,

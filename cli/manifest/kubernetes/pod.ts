@@ -1,5 +1,5 @@
 /** The pods of all workloads, and the configuration overlay that they run with. */
-import { machineVariable } from "../../../core/kit/machine_variable.ts";
+import { machineVariable } from "../../../core/mod.ts";
 import { zoneVariable } from "../../../plugins/discovery/kubernetes/config.ts";
 import { memoryEnvironment } from "../../memory_flags.ts";
 import { stopSecondsOf } from "../drain.ts";

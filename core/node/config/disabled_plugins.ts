@@ -2,9 +2,7 @@
  * Warns of a `false` in `mycnet.plugins` that disables nothing, because no plugin has that name.
  * Earlier releases accepted it, so it is not refused.
  */
-import type { Logger } from "../../kernel/host.ts";
-import { nearest } from "../../kernel/nearest.ts";
-import { isRecord } from "../../kernel/plugins_config.ts";
+import { isRecord, type Logger, nearest } from "../../mod.ts";
 import type { PluginCatalog } from "../catalog.ts";
 import type { MycnetConfig } from "./options.ts";
 

@@ -8,16 +8,21 @@
  *
  * `MYCNET_CONFIG_OVERLAY` names a second file, which a deployment applies over the project's.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { isRecord } from "../../kernel/plugins_config.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { Host, Timer } from "../../kernel/host.ts";
-import { FileWatch } from "../../kit/file_watch.ts";
-import { jsonOr } from "../../kit/parsing.ts";
-import { checkNesting } from "../../kit/json_input.ts";
-import { readEnvIfAllowed, readEnvIfGranted, readText } from "../../kit/text_input.ts";
+import {
+  checkNesting,
+  FileWatch,
+  type Host,
+  isRecord,
+  jsonOr,
+  MycnetError,
+  readEnvIfAllowed,
+  readEnvIfGranted,
+  readText,
+  textOf,
+  type Timer,
+} from "../../mod.ts";
 
 /** A configuration file as read. */
 export interface ConfigFile {

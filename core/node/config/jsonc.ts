@@ -3,7 +3,7 @@
  * files are plain JSON.
  */
 import { parse, type ParseError, printParseErrorCode, visit } from "jsonc-parser";
-import { MycnetError } from "../../kernel/errors.ts";
+import { MycnetError } from "../../mod.ts";
 
 /** Line and column, from 1, of an offset. */
 function position(text: string, offset: number): string {

@@ -5,12 +5,17 @@
  * instance.
  */
 import type { NodeCapacity, NodeType } from "@mycnet/protocols/identity";
-import { type DeclaredPlugin, isRecord } from "../../kernel/plugins_config.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { LogLevel, LogSink, MinimalHost } from "../../kernel/host.ts";
-import type { BootReport } from "../../kernel/kernel.ts";
-import type { Entry } from "../../kernel/plan.ts";
-import { unknownKey } from "../../kernel/schema.ts";
+import {
+  type BootReport,
+  type DeclaredPlugin,
+  type Entry,
+  isRecord,
+  type LogLevel,
+  type LogSink,
+  type MinimalHost,
+  MycnetError,
+  unknownKey,
+} from "../../mod.ts";
 
 /** The `mycnet.node` section of the configuration. Durations are `"5s"` or milliseconds. */
 export interface NodeConfig {

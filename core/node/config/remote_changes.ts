@@ -10,12 +10,14 @@
  * - Authenticators are never changed, and no plugin is replaced by another.
  */
 import { isDeepStrictEqual } from "node:util";
-import { authenticator } from "../../contracts/identity.ts";
-import { balancer } from "../../contracts/services.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { Entry } from "../../kernel/plan.ts";
-import type { Permissions } from "../../kernel/plugin.ts";
-import { isRecord } from "../../kernel/plugins_config.ts";
+import {
+  authenticator,
+  balancer,
+  type Entry,
+  isRecord,
+  MycnetError,
+  type Permissions,
+} from "../../mod.ts";
 import { changedOutside, remoteFieldsOf } from "./remote_fields.ts";
 
 const machinePermissions = ["read", "write", "env", "run", "ffi"] as const;

@@ -6,8 +6,7 @@
  * as one added later, can be set only in the node's own configuration.
  */
 import { isDeepStrictEqual } from "node:util";
-import { isRecord } from "../../kernel/plugins_config.ts";
-import type { Plugin } from "../../kernel/plugin.ts";
+import { isRecord, type Plugin } from "../../mod.ts";
 
 /** A listed path, split into its keys. */
 export type FieldPattern = readonly string[];

@@ -1,10 +1,6 @@
 /** Configuration keys of earlier releases that have moved to another plugin. */
 import { z } from "zod";
-import { requiredDuration } from "../../kernel/config.ts";
-import { isRecord } from "../../kernel/plugins_config.ts";
-import type { Logger } from "../../kernel/host.ts";
-import type { Entry } from "../../kernel/plan.ts";
-import { boundedInt } from "../../kernel/shared_schemas.ts";
+import { boundedInt, type Entry, isRecord, type Logger, requiredDuration } from "../../mod.ts";
 
 /** Where a key of `plugins.services` went. A number outside the successor's range is clamped. */
 const successors = {

@@ -6,13 +6,18 @@
  */
 import { CodecError, decodeViews, encode } from "@mycnet/protocols/codec";
 import { resolveMessageType } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import type { MessageContext, NamedHandler } from "../../contracts/messenger.ts";
-import type { AnySchema } from "../../contracts/services.ts";
-import { asPromise } from "../../kernel/callback.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { SchemaInput, SchemaOutput } from "../../kernel/schema.ts";
-import { formatIssues, parseValue } from "../../kit/parsing.ts";
+import {
+  type AnySchema,
+  asPromise,
+  formatIssues,
+  type MessageContext,
+  MycnetError,
+  type NamedHandler,
+  parseValue,
+  type SchemaInput,
+  type SchemaOutput,
+  textOf,
+} from "../../mod.ts";
 
 /** A message type, created by {@linkcode defineMessage} or predefined in {@linkcode messages}. */
 export interface MessageDefinition<

@@ -9,21 +9,6 @@
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import {
-  type MessageContext,
-  type Messenger,
-  messenger,
-  type NamedHandler,
-  type Reply,
-  type RequestOptions,
-  type SendOptions,
-} from "../../contracts/messenger.ts";
-import { withFencing } from "../../kit/fenced_handler.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { Host } from "../../kernel/host.ts";
-import { BoundedQueue, type ReaderOptions } from "../../kit/bounded_queue.ts";
-import { bindAndCacheMethods, bindMethods } from "../../kit/bind_methods.ts";
-import { validateOptions } from "../../kit/options.ts";
 import * as rules from "../option_rules.ts";
 import type { Program } from "../program.ts";
 import {
@@ -37,7 +22,24 @@ import {
   type RequestDefinition,
   toBytes,
 } from "./define.ts";
-import { defaultTimeoutMs } from "../../kit/time.ts";
+import {
+  bindAndCacheMethods,
+  bindMethods,
+  BoundedQueue,
+  defaultTimeoutMs,
+  type Host,
+  type MessageContext,
+  type Messenger,
+  messenger,
+  MycnetError,
+  type NamedHandler,
+  type ReaderOptions,
+  type Reply,
+  type RequestOptions,
+  type SendOptions,
+  validateOptions,
+  withFencing,
+} from "../../mod.ts";
 
 /** The result of a broadcast: how many nodes it reached, and which ones failed. */
 export type BroadcastResult = Awaited<ReturnType<Messenger["broadcast"]>>;

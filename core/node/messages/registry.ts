@@ -11,8 +11,7 @@
 import { z } from "zod";
 import { messageAliases, type Priority } from "@mycnet/protocols/frame";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
-import type { Schema } from "../../kernel/schema.ts";
-import { boundedNumber, nonEmptyString, stringUpTo } from "../../kernel/shared_schemas.ts";
+import { boundedNumber, nonEmptyString, type Schema, stringUpTo } from "../../mod.ts";
 import type { MessageDefinition } from "./define.ts";
 
 /** The largest field of bytes, so that a message fits a frame of the default size. */

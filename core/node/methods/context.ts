@@ -1,7 +1,5 @@
 /** What the implementations of `Node`'s methods share. */
-import { MycnetError } from "../../kernel/errors.ts";
-import type { Kernel } from "../../kernel/kernel.ts";
-import type { Capability } from "../../kernel/plugin.ts";
+import { type Capability, type Kernel, MycnetError } from "../../mod.ts";
 import { CurrentPlugin } from "../across_reloads.ts";
 import type { PluginCatalog, ServingContext } from "../catalog.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";

@@ -1,30 +1,33 @@
 /** The methods of `Node` that rest on a coordination plugin: locks, elections, cron and stores. */
-import { type Coordination, coordination, tableUsed } from "../../contracts/coordination.ts";
-import { cron, type CronContext, type CronJob, type CronOptions } from "../../contracts/cron.ts";
+import { checkArgument } from "../arguments.ts";
+import * as rules from "../option_rules.ts";
+import { type MethodContext, requireEnabled } from "./context.ts";
 import {
   type Candidacy,
+  type Capability,
   type Contender,
+  type Coordination,
+  coordination,
+  cron,
+  type CronContext,
+  type CronJob,
+  type CronOptions,
+  type HandlerLog,
   type Leadership,
   type Lock,
   type LockOptions,
   locks,
-} from "../../contracts/locks.ts";
-import type { Presence } from "../../contracts/presence.ts";
-import {
+  MycnetError,
+  type Presence,
+  type Schema,
   type SharedStores,
   sharedStores,
+  spores,
   type StoreOptions,
   type StoreOwner,
-} from "../../contracts/shared_stores.ts";
-import { spores } from "../../contracts/spores.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import type { Capability } from "../../kernel/plugin.ts";
-import type { Schema } from "../../kernel/schema.ts";
-import { validateStrictly } from "../../kit/options.ts";
-import { checkArgument } from "../arguments.ts";
-import * as rules from "../option_rules.ts";
-import { type MethodContext, requireEnabled } from "./context.ts";
-import type { HandlerLog } from "../../contracts/services.ts";
+  tableUsed,
+  validateStrictly,
+} from "../../mod.ts";
 
 /** Implements `node.lock`. */
 export function acquireLock(

@@ -1,5 +1,7 @@
 /** The methods of `Node` that add and run jobs. */
 import {
+  checkQueue,
+  type HandlerLog,
   type JobHandler,
   type JobInput,
   type JobResult,
@@ -7,10 +9,9 @@ import {
   type QueueDefinition,
   type Queues,
   queues,
+  type Serving,
   type WorkOptions,
-} from "../../contracts/queues.ts";
-import type { HandlerLog, Serving } from "../../contracts/services.ts";
-import { checkQueue } from "../../kit/define_queue.ts";
+} from "../../mod.ts";
 import { programQueue } from "../across_reloads.ts";
 import { currentPlugin, type MethodContext, requirePlugin } from "./context.ts";
 

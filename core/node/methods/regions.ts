@@ -1,6 +1,5 @@
 /** The methods of `Node` for replicated memory. Their plugin validates the arguments. */
-import { type HostedRegion, type Replication, replication } from "../../contracts/memory.ts";
-import { MycnetError } from "../../kernel/errors.ts";
+import { type HostedRegion, MycnetError, type Replication, replication } from "../../mod.ts";
 import type { MethodContext } from "./context.ts";
 
 type Methods = Required<Replication>;

@@ -1,18 +1,19 @@
 /** The methods of `Node` that serve and call services. */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Client,
-  ClientOptions,
-  ErrorSchemas,
-  Methods,
-  ServeOptions,
-  ServiceDefinition,
-  Serving,
-} from "../../contracts/services.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import { isSessionType } from "../../kit/define_service.ts";
-import { isWorkflow } from "../../kit/define_workflow.ts";
-import { validateOptions, validateStrictly } from "../../kit/options.ts";
+import {
+  type Client,
+  type ClientOptions,
+  type ErrorSchemas,
+  isSessionType,
+  isWorkflow,
+  type Methods,
+  MycnetError,
+  type ServeOptions,
+  type ServiceDefinition,
+  type Serving,
+  textOf,
+  validateOptions,
+  validateStrictly,
+} from "../../mod.ts";
 import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";

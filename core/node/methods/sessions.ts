@@ -1,24 +1,26 @@
 /** The methods of `Node` that host, call and list sessions. */
-import { replicationLog } from "../../contracts/replication_log.ts";
-import type { Serving } from "../../contracts/services.ts";
-import type { SessionBulk } from "../../contracts/session_bulk.ts";
-import type {
-  ChangeHandler,
-  FollowOptions,
-  SessionHistory,
-} from "../../contracts/session_history.ts";
 import {
+  type ChangeHandler,
+  checkSessionType,
+  type FollowOptions,
   type HostSessionOptions,
   type IndexQuery,
+  invalidOption,
+  type KeyedClient,
+  MycnetError,
+  option,
+  partitionProblem,
+  replicationLog,
+  type Serving,
+  type SessionBulk,
   type SessionCollection,
   type SessionDefinition,
+  type SessionHistory,
   type Sessions,
   sessions,
   type SessionsOf,
-} from "../../contracts/sessions.ts";
-import { MycnetError } from "../../kernel/errors.ts";
-import { invalidOption, option, validateStrictly } from "../../kit/options.ts";
-import { checkSessionType, type KeyedClient, partitionProblem } from "../../kit/session_call.ts";
+  validateStrictly,
+} from "../../mod.ts";
 import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";

@@ -1,14 +1,14 @@
 /** The methods of `Node` that host workflows, and start and list their runs. */
-import type { Serving } from "../../contracts/services.ts";
-import type { HostSessionOptions } from "../../contracts/sessions.ts";
 import {
+  checkWorkflow,
+  type HostSessionOptions,
   type RunClient,
   type RunCollection,
+  type Serving,
   type WorkflowDefinition,
   type Workflows,
   workflows,
-} from "../../contracts/workflows.ts";
-import { checkWorkflow } from "../../kit/define_workflow.ts";
+} from "../../mod.ts";
 import { programRun, programRuns } from "../across_reloads.ts";
 import { checkArgument } from "../arguments.ts";
 import { currentPlugin, type MethodContext, requirePlugin } from "./context.ts";

@@ -12,7 +12,7 @@
  * a budget that is too small to move the 99th percentile. One that turns out fast is refunded.
  */
 import { cheaperOfTwo } from "@mycnet/protocols/balancing";
-import type { AttemptOutcome, Candidate } from "../../../core/contracts/services.ts";
+import type { AttemptOutcome, Candidate } from "../../../core/mod.ts";
 import { adaptiveExponents } from "../../shared/calls/balancing.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { LatencyModel, sizeFeature, toLog, toMs } from "./model.ts";

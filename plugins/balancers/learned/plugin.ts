@@ -4,8 +4,13 @@
  */
 import { cheaperOfTwo } from "@mycnet/protocols/balancing";
 import { z } from "zod";
-import { type Balancer, balancer, type Selection } from "../../../core/contracts/services.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import {
+  type Balancer,
+  balancer,
+  definePlugin,
+  type Plugin,
+  type Selection,
+} from "../../../core/mod.ts";
 import { adaptiveExponents } from "../../shared/calls/balancing.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { LearnedChooser } from "./chooser.ts";

@@ -14,31 +14,39 @@
  */
 import { type Transaction, transactionFault } from "@mycnet/protocols/coordination";
 import { z } from "zod";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import {
+  adminRoutes,
+  anySignal,
+  codeOf,
   type CommitResult,
   type Coordination,
   coordination,
   type CoordinationOptions,
   type CoordinationStatus,
+  definePlugin,
+  duration,
+  forEachConcurrently,
+  hasTrait,
+  healthSources,
+  type Host,
   type Lease,
+  MycnetError,
+  orAborted,
+  parseDuration,
+  type Plugin,
+  requiredDuration,
+  settings,
   type TableChanges,
   type TableComparison,
   type TableQuery,
   type TableRange,
   type TableView,
-} from "../../../core/contracts/coordination.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { healthSources } from "../../../core/contracts/telemetry.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
+  withTimeout,
+} from "../../../core/mod.ts";
 import { sweepExpiredKeys } from "./expiry_sweeper.ts";
 import { LocalLease } from "./lease.ts";
 import { coordinationRoutes } from "./routes.ts";
 import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
-import { duration, parseDuration, requiredDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
 import {
   connectEtcd,
   type EtcdClient,
@@ -50,8 +58,6 @@ import {
 } from "../../shared/etcd/client.ts";
 import { encodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { isFinal, isNoSpace } from "../../shared/etcd/errors.ts";
-import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
-import { anySignal, orAborted, withTimeout } from "../../../core/kit/timeout.ts";
 import { Compactor, SpaceMonitor } from "./etcd/maintenance.ts";
 import { EtcdRevisions, raiseDelay, raisesTable } from "./etcd/revisions.ts";
 import { EtcdTables } from "./etcd/tables.ts";

@@ -1,8 +1,14 @@
 /** Deletes the keys whose time to live has passed. One elected node does it for the cluster. */
-import type { Coordination, TableEntry } from "../../../core/contracts/coordination.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { backOff, type Deadline, Deadlines } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  type Coordination,
+  type Deadline,
+  Deadlines,
+  errorFields,
+  type Host,
+  RateLimitedLogger,
+  type TableEntry,
+} from "../../../core/mod.ts";
 import { joinElection } from "../../shared/coordination/elections.ts";
 import {
   decodeExpiry,

@@ -1,10 +1,13 @@
 /** The holder's view of a lease. It expires by the local clock, independently of the Raft group. */
 import { leaseEndMs } from "@mycnet/protocols/coordination";
-import type { Lease } from "../../../core/contracts/coordination.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { LazyTimer } from "../../../core/kit/time.ts";
+import {
+  abortSafely,
+  errorFields,
+  type Host,
+  LazyTimer,
+  type Lease,
+  MycnetError,
+} from "../../../core/mod.ts";
 
 /** A lease held by this node, whose expiry is tracked by the local clock. */
 export class LocalLease implements Lease {

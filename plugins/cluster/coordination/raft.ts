@@ -7,16 +7,24 @@
  * majority of the voters has it on disk, so only the majority side of a partition makes progress.
  */
 import { z } from "zod";
-import { definePlugin, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { type Coordination, coordination } from "../../../core/contracts/coordination.ts";
-import { identity, policy } from "../../../core/contracts/identity.ts";
-import { messenger } from "../../../core/contracts/messenger.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { peers } from "../../../core/contracts/peers.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { store } from "../../../core/contracts/store.ts";
-import { duration, liveConfig } from "../../../core/kernel/config.ts";
+import {
+  adminRoutes,
+  type Coordination,
+  coordination,
+  definePlugin,
+  duration,
+  identity,
+  liveConfig,
+  maybe,
+  messenger,
+  peers,
+  type Plugin,
+  policy,
+  type Scope,
+  services,
+  settings,
+  store,
+} from "../../../core/mod.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";

@@ -1,11 +1,10 @@
 /** The admin routes that every coordination engine has: its status and its cron jobs. */
 import { z } from "zod";
 import { json } from "../../shared/http/problem.ts";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
+import type { Coordination, Scope } from "../../../core/mod.ts";
 import { cronRecords } from "../../shared/coordination/cron_records.ts";
 import { awaitRun, startRun } from "../../shared/coordination/manual_runs.ts";
 import { RequestLimit } from "../../shared/http/request_limit.ts";
-import type { Scope } from "../../../core/kernel/plugin.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 
 const path = "/api/v1/coordination";

@@ -6,8 +6,7 @@
  * every denial is counted but a flood adds few lines. A full file is rotated to `audit.log.1`,
  * replacing the previous one.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import { type Host, textOf, type Timer } from "../../../core/mod.ts";
 import type { AuditEntry } from "../../shared/node/audit.ts";
 import { privateMode } from "../../shared/storage/state_files.ts";
 

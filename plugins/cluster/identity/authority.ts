@@ -19,8 +19,7 @@ import {
   type Principal,
 } from "@mycnet/protocols/identity";
 import { claimOf } from "@mycnet/protocols/claims";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { jsonFields } from "../../../core/kit/parsing.ts";
+import { jsonFields, MycnetError } from "../../../core/mod.ts";
 import type { IssuingHost } from "./certificates.ts";
 import {
   claimIn,

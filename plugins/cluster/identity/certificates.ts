@@ -25,7 +25,7 @@ import {
   X509CertificateGenerator,
 } from "@peculiar/x509";
 import { isIP } from "node:net";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 import { formatSpiffeId, parseSpiffeId, type Principal } from "@mycnet/protocols/identity";
 import {
   claimUnit,

@@ -2,9 +2,14 @@
 import { formatSpiffeId, type NodeDescription } from "@mycnet/protocols/identity";
 import type { Removals } from "@mycnet/protocols/removals";
 import { sign as signEd25519, verify as verifyEd25519 } from "node:crypto";
-import type { Credentials, Identity, Proof, Verdict } from "../../../core/contracts/identity.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
+import {
+  bindMethods,
+  type Credentials,
+  type Host,
+  type Identity,
+  type Proof,
+  type Verdict,
+} from "../../../core/mod.ts";
 import { cachingChainCheck } from "../../shared/certificates/chain.ts";
 import type { CredentialWatcher } from "../../shared/certificates/watcher.ts";
 import type { LocalDescription } from "./self.ts";

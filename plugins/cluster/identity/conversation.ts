@@ -5,8 +5,7 @@
  * violates the protocol and is disconnected.
  */
 import { FrameReader, messageTypes } from "@mycnet/protocols/frame";
-import type { Connection } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type Connection, MycnetError } from "../../../core/mod.ts";
 
 /** Sends and receives frames in turns over one connection. Disposing it destroys the connection. */
 export class Conversation implements Disposable {

@@ -1,6 +1,6 @@
 /** Refuses a state folder that a newer release wrote, before anything in it is changed. */
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
-import { jsonFields } from "../../../core/kit/parsing.ts";
+import { jsonFields } from "../../../core/mod.ts";
 import {
   checkSecretFormat,
   clusterPaths,

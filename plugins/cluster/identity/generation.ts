@@ -9,8 +9,7 @@
  * A full or read-only disk does not prevent a start. A failed write is retried until it succeeds,
  * because the next run must exceed this generation.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import { type Host, textOf, type Timer } from "../../../core/mod.ts";
 import {
   overwriteInPlace,
   privateMode,

@@ -6,8 +6,7 @@
  */
 import type { Principal } from "@mycnet/protocols/identity";
 import { createPrivateKey } from "node:crypto";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, parseDuration, readText } from "../../../core/mod.ts";
 import {
   clusterPaths,
   type NodePaths,
@@ -28,7 +27,6 @@ import {
 } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import { publicKeyOf } from "./keys.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 
 /** The default lifetime of the server certificates that running nodes issue. */
 export const usualNodeLife = "90d";

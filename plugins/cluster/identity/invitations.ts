@@ -10,11 +10,16 @@ import { idProblem, isNodeId, type NodeType, nodeTypes } from "@mycnet/protocols
 import { formatToken, tokenLimits } from "@mycnet/protocols/joining/token";
 import type { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { json } from "../../shared/http/problem.ts";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import {
+  adminRoutes,
+  bindMethods,
   type Credentials,
+  databases,
+  definePlugin,
+  emptyConfig,
+  gossipKeys,
+  healthSources,
+  type Host,
   type Identity,
   identity,
   type Invitation,
@@ -23,19 +28,20 @@ import {
   invitations,
   type Issuer,
   issuer,
-} from "../../../core/contracts/identity.ts";
-import { gossipKeys } from "../../../core/contracts/membership.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { memberState, memberStates, type Peers, peers } from "../../../core/contracts/peers.ts";
-import { databases } from "../../../core/contracts/store.ts";
-import { healthSources } from "../../../core/contracts/telemetry.ts";
-import { joinAcceptors } from "../../../core/contracts/transport.ts";
-import { requiredDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { emptyConfig, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
-import { parseHostPort } from "../../../core/kit/address.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
+  joinAcceptors,
+  live,
+  memberState,
+  memberStates,
+  MycnetError,
+  parseHostPort,
+  type Peers,
+  peers,
+  type Plugin,
+  requiredDuration,
+  settings,
+  stringUpTo,
+} from "../../../core/mod.ts";
+import { json } from "../../shared/http/problem.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { nodePaths, readTextIfExists } from "../../shared/storage/state_files.ts";
 import { checkChain, tagsProblem } from "../../shared/certificates/chain.ts";

@@ -10,16 +10,20 @@ import {
   readAnswer,
   readGreeting,
 } from "@mycnet/protocols/joining";
-import { textOf } from "@mycnet/protocols/text";
 import { createPrivateKey, sign, type X509Certificate } from "node:crypto";
-import type { Connection } from "../../../core/contracts/transport.ts";
-import { type ErrorCode, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Connection,
+  type ErrorCode,
+  errorCodes,
+  type Host,
+  MycnetError,
+  onAbort,
+  textOf,
+} from "../../../core/mod.ts";
 import { checkChain } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import { Conversation } from "./conversation.ts";
 import { publicKeyOf } from "./keys.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
 
 /** The server to join through, and the limits of the attempt. */
 export interface JoinTarget {

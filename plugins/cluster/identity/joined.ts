@@ -15,9 +15,7 @@ import { join } from "node:path";
 import { isNodeId, isNodeType, type Principal } from "@mycnet/protocols/identity";
 import type { JoinGrant, JoinToken } from "@mycnet/protocols/joining";
 import { Removals } from "@mycnet/protocols/removals";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { jsonFields } from "../../../core/kit/parsing.ts";
+import { type Host, jsonFields, MycnetError } from "../../../core/mod.ts";
 import {
   clusterPaths,
   entriesIn,

@@ -5,7 +5,7 @@
  * afterwards. On a sclerotium it certifies other pods, maintains the Secret and the ConfigMap, and
  * forgets departed pods. A worker never calls the API server from here.
  */
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { definePlugin, type Plugin } from "../../../core/mod.ts";
 import { apiPermissions } from "../../shared/kubernetes/config.ts";
 import { enrolment, enrolmentNeeds, serveEnrolment } from "./enrolment/service.ts";
 import { apiNamespace, JoinApi } from "./kubernetes/api.ts";

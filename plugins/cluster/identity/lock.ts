@@ -8,9 +8,7 @@
  * peers plugin detects those duplicates (plugins/cluster/peers/table.ts).
  */
 import { dirname } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError, textOf } from "../../../core/mod.ts";
 import { privateMode } from "../../shared/storage/state_files.ts";
 
 /**

@@ -14,23 +14,31 @@
  */
 import { formatSpiffeId, type NodeDescription, samePrincipal } from "@mycnet/protocols/identity";
 import { Removals } from "@mycnet/protocols/removals";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import {
+  bindMethods,
+  codeOf,
+  definePlugin,
+  errorCodes,
+  type HealthReport,
+  healthSources,
+  type Host,
   type Identity,
   identity,
+  MycnetError,
+  nonEmptyString,
+  type Plugin,
   type Proof,
+  readText,
+  reloadGuards,
+  sameExcept,
+  type Scope,
+  type Settings,
+  settings,
+  settingsChanged,
+  textOf,
   type Verdict,
-} from "../../../core/contracts/identity.ts";
-import { type Settings, settings, settingsChanged } from "../../../core/contracts/node.ts";
-import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
-import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { sameExcept } from "../../../core/kernel/config.ts";
-import { nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
+} from "../../../core/mod.ts";
 import {
   clusterPaths,
   isUsableFolder,
@@ -58,7 +66,6 @@ import {
   watchCredentials,
 } from "../../shared/certificates/watcher.ts";
 import { credentialFields, credentialHider } from "../../shared/certificates/private_files.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 
 // Plugins receive an instance, and may destructure its methods.
 bindMethods(Removals);

@@ -28,16 +28,25 @@ import {
   usualRules,
 } from "@mycnet/protocols/policy";
 import { z } from "zod";
-import { identity, type Policy, policy, policyChanged } from "../../../core/contracts/identity.ts";
-import { healthSources, metricsSources } from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { boundedInt, nonEmptyString, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
+import {
+  boundedInt,
+  definePlugin,
+  healthSources,
+  type Host,
+  identity,
+  metricsSources,
+  MycnetError,
+  nonEmptyString,
+  type Plugin,
+  type Policy,
+  policy,
+  policyChanged,
+  serviceName,
+  stringUpTo,
+} from "../../../core/mod.ts";
 import { nodePathsIn } from "../../shared/storage/state_files.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { AuditLog } from "./audit.ts";
-import { serviceName } from "../../../core/kit/define_service.ts";
 
 const maxItems = 1000;
 const any = z.literal("*");

@@ -26,37 +26,48 @@ import {
   Removals,
   type RemovedNode,
 } from "@mycnet/protocols/removals";
-import { textOf } from "@mycnet/protocols/text";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
 import {
+  adminRoutes,
+  bindMethods,
+  boundedInt,
+  definePlugin,
+  didYouMean,
+  emptyConfig,
+  type GossipKeys,
+  gossipKeys,
+  type HealthReport,
+  healthSources,
+  type Holder,
+  holders,
+  type Host,
   type Identity,
   identity,
   type Issuer,
   issuer,
+  linkDown,
+  linkUp,
+  live,
+  type Messenger,
+  messenger,
+  MycnetError,
   type NodeRemoval,
   nodeRemoval,
   nodesRemoved,
+  type Peers,
+  peers,
+  type Plugin,
+  RateLimitedLogger,
   refusedAsRemoved,
   type RemovalPlan,
   type RemovalResult,
   type RemoveOptions,
-} from "../../../core/contracts/identity.ts";
-import { type GossipKeys, gossipKeys } from "../../../core/contracts/membership.ts";
-import { type Messenger, messenger } from "../../../core/contracts/messenger.ts";
-import { type Holder, holders } from "../../../core/contracts/holders.ts";
-import { linkDown, linkUp, type Peers, peers } from "../../../core/contracts/peers.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { spores } from "../../../core/contracts/spores.ts";
-import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { boundedInt, emptyConfig, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+  services,
+  spores,
+  stringUpTo,
+  textOf,
+} from "../../../core/mod.ts";
 import { nodePathsIn } from "../../shared/storage/state_files.ts";
 import { fingerprint, namesIn } from "../../shared/certificates/chain.ts";
 import { releaseNode, removalHandoverMs } from "../../../core/node/handover.ts";

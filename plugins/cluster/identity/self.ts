@@ -12,10 +12,13 @@
  * successor.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { selfChanged } from "../../../core/contracts/identity.ts";
-import { runtimeVersion, type Settings } from "../../../core/contracts/node.ts";
-import { linkUp } from "../../../core/contracts/peers.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Host,
+  linkUp,
+  runtimeVersion,
+  selfChanged,
+  type Settings,
+} from "../../../core/mod.ts";
 import { generationLimit } from "./generation.ts";
 
 /**

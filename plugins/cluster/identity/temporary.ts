@@ -6,12 +6,17 @@
  */
 import { Removals } from "@mycnet/protocols/removals";
 import { z } from "zod";
-import { type Identity, identity } from "../../../core/contracts/identity.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import {
+  codeOf,
+  definePlugin,
+  type Host,
+  type Identity,
+  identity,
+  MycnetError,
+  parseDuration,
+  type Plugin,
+  settings,
+} from "../../../core/mod.ts";
 import { readClusterId } from "./authority.ts";
 import { issueNode, type SigningAuthority } from "./certificates.ts";
 import { readIntermediate, usualNodeLife } from "./intermediate.ts";

@@ -4,8 +4,7 @@
  * It works like `kubernetes-join`, with files in place of the API server (volume/source.ts). No
  * platform says when a container is gone, so a worker is forgotten after it has been down for a while.
  */
-import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
+import { definePlugin, type Host, type Plugin } from "../../../core/mod.ts";
 import type { Roster } from "./enrolment/roster.ts";
 import { enrolment, enrolmentNeeds, serveEnrolment } from "./enrolment/service.ts";
 import { volumeConfig } from "./volume/config.ts";

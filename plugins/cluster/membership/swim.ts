@@ -18,15 +18,25 @@
  * stopping node leaves gracefully, within a timeout. A restart of only the plugin, after a
  * configuration change, does not leave and goes unnoticed.
  */
-import { discovery } from "../../../core/contracts/discovery.ts";
-import { identity } from "../../../core/contracts/identity.ts";
-import { gossipTags, type Membership, membership } from "../../../core/contracts/membership.ts";
-import { nodeControl, settings } from "../../../core/contracts/node.ts";
-import { peers } from "../../../core/contracts/peers.ts";
-import { store } from "../../../core/contracts/store.ts";
-import { sockets, transport } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+import {
+  definePlugin,
+  discovery,
+  gossipTags,
+  identity,
+  live,
+  maybe,
+  type Membership,
+  membership,
+  MycnetError,
+  nodeControl,
+  peers,
+  type Plugin,
+  type Scope,
+  settings,
+  sockets,
+  store,
+  transport,
+} from "../../../core/mod.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { swimConfig, type SwimPluginConfig } from "./swim/config.ts";
 

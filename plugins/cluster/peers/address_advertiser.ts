@@ -18,18 +18,19 @@
 import { isIP } from "node:net";
 import { lookup } from "node:dns/promises";
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import { addressesChanged } from "../../../core/contracts/peers.ts";
-import type { Transport } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
 import {
+  addressesChanged,
   formatHostPort,
+  type Host,
   hostOf,
   isWildcard,
+  MycnetError,
   parseAddress,
   parseHostPort,
-} from "../../../core/kit/address.ts";
+  textOf,
+  type Timer,
+  type Transport,
+} from "../../../core/mod.ts";
 
 /** An address of this machine, as `Deno.networkInterfaces` gives it. */
 export interface LocalAddress {

@@ -8,10 +8,13 @@
  *
  * No address is trusted. Only the handshake establishes which node answered.
  */
-import type { PeerHint } from "../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
-import { parseAddress, rank } from "../../../core/kit/address.ts";
+import {
+  FairShareQuota,
+  MycnetError,
+  parseAddress,
+  type PeerHint,
+  rank,
+} from "../../../core/mod.ts";
 
 /** The maximum number of addresses used from one hint or hello. */
 const maxAddresses = 16;

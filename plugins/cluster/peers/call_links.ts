@@ -10,8 +10,7 @@
  */
 import type { Refusal } from "@mycnet/protocols/link";
 import type { Hello } from "@mycnet/protocols/negotiation";
-import { textOf } from "@mycnet/protocols/text";
-import type { Connection } from "../../../core/contracts/transport.ts";
+import { type Connection, textOf } from "../../../core/mod.ts";
 import type { NodePeersSetup } from "./config.ts";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";

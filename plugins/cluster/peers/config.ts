@@ -5,12 +5,20 @@ import type { LinkLimits } from "@mycnet/protocols/link";
 import type { Removals } from "@mycnet/protocols/removals";
 import type { LinkCapabilities, ProfileOverrides } from "@mycnet/protocols/negotiation";
 import { z } from "zod";
-import type { Authenticator, Identity, Policy } from "../../../core/contracts/identity.ts";
-import type { NodeState } from "../../../core/contracts/peers.ts";
-import type { Connection, NetworkFault, Transport } from "../../../core/contracts/transport.ts";
-import { duration, requiredDuration } from "../../../core/kernel/config.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { boundedInt, boundedNumber } from "../../../core/kernel/shared_schemas.ts";
+import {
+  type Authenticator,
+  boundedInt,
+  boundedNumber,
+  type Connection,
+  duration,
+  type Host,
+  type Identity,
+  type NetworkFault,
+  type NodeState,
+  type Policy,
+  requiredDuration,
+  type Transport,
+} from "../../../core/mod.ts";
 import type { Batch } from "./links/writer.ts";
 import { pathsConfig } from "./paths/config.ts";
 import type { LocalAddress } from "./address_advertiser.ts";

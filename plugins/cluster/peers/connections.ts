@@ -25,16 +25,19 @@ import type { CertifiedName, Removals } from "@mycnet/protocols/removals";
 import { createHash } from "node:crypto";
 import {
   type Authenticator,
+  type Connection,
+  errorFields,
+  hasIp,
+  holderOf,
+  type Host,
   type Identity,
+  type MessageHandler,
+  MycnetError,
+  type NetworkFault,
   nodesRemoved,
   type Policy,
-} from "../../../core/contracts/identity.ts";
-import { settingsChanged } from "../../../core/contracts/node.ts";
-import type { MessageHandler } from "../../../core/contracts/peers.ts";
-import type { Connection, NetworkFault } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { hasIp, holderOf } from "../../../core/kit/address.ts";
+  settingsChanged,
+} from "../../../core/mod.ts";
 import { HandshakeTimeout } from "../../shared/network/handshake_timeout.ts";
 import { InputBudget } from "../../shared/network/input_budget.ts";
 import {

@@ -9,12 +9,20 @@
  * still waits: it is short, and an unused link is closed when idle.
  */
 import type { LinkCloseReason } from "@mycnet/protocols/link";
-import { dialUnanswered, linkRefused } from "../../../core/contracts/peers.ts";
-import type { Connection, Transport } from "../../../core/contracts/transport.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../core/kernel/starvation.ts";
-import { hasIp, hostOf, parseAddress, transportsFor } from "../../../core/kit/address.ts";
+import {
+  codeOf,
+  type Connection,
+  dialUnanswered,
+  hasIp,
+  type Host,
+  hostOf,
+  linkRefused,
+  MycnetError,
+  parseAddress,
+  slowdownOf,
+  type Transport,
+  transportsFor,
+} from "../../../core/mod.ts";
 import { firstOf } from "../../shared/network/first_of.ts";
 import { SlowHandshakeError, slowHandshakeFactor } from "../../shared/network/handshake_timeout.ts";
 import type { Link } from "./links/link.ts";

@@ -1,9 +1,13 @@
 /** The traffic and health metrics of a node's links. */
 import type { TypeCounters } from "@mycnet/protocols/link";
-import type { HealthStatistics, PeerInfo } from "../../../core/contracts/peers.ts";
-import type { MetricFamily, MetricSample } from "../../../core/contracts/telemetry.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../core/kernel/starvation.ts";
+import {
+  type HealthStatistics,
+  type Host,
+  type MetricFamily,
+  type MetricSample,
+  type PeerInfo,
+  slowdownOf,
+} from "../../../core/mod.ts";
 import type { LatencyMeter } from "../../shared/network/latency.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 

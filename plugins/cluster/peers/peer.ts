@@ -3,16 +3,16 @@ import { BandwidthMeter, HealthTracker } from "@mycnet/protocols/health";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { PathStrategy } from "@mycnet/protocols/paths";
 import type { CertifiedName } from "@mycnet/protocols/removals";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  HealthStatistics,
-  LinkUse,
-  NodeState,
-  PeerHint,
-  PeerInfo,
-} from "../../../core/contracts/peers.ts";
-import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type HealthStatistics,
+  type HealthStatus,
+  type Host,
+  type LinkUse,
+  type NodeState,
+  type PeerHint,
+  type PeerInfo,
+  textOf,
+} from "../../../core/mod.ts";
 import { burstSize, type Link } from "./links/link.ts";
 import type { PeerHealthLimits, PoolConfig } from "./config.ts";
 

@@ -1,7 +1,7 @@
 /**
  * A read-only view of the known nodes, which combines the peer table, address hints and membership.
  */
-import type { HealthStatistics, NodeState, PeerInfo } from "../../../core/contracts/peers.ts";
+import type { HealthStatistics, NodeState, PeerInfo } from "../../../core/mod.ts";
 import type { AddressBook } from "./book.ts";
 import type { NodePeersSetup } from "./config.ts";
 import type { Paths } from "./paths/paths.ts";

@@ -18,26 +18,28 @@
  */
 import type { LinkCloseReason } from "@mycnet/protocols/link";
 import { Removals } from "@mycnet/protocols/removals";
-import type {
-  HealthStatistics,
-  LinkUse,
-  MessageHandler,
-  PeerHint,
-  PeerInfo,
-  PeerLink,
-  Peers,
-  PrivateLink,
-} from "../../../core/contracts/peers.ts";
-import { refusedAsRemoved } from "../../../core/contracts/identity.ts";
-import type { HealthReport } from "../../../core/contracts/telemetry.ts";
-import type { Connection } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { slowdownOf } from "../../../core/kernel/starvation.ts";
-import { raceTimeout } from "../../../core/kernel/host.ts";
-import { isAddress, parseAddress } from "../../../core/kit/address.ts";
-import { bindAndCacheMethods } from "../../../core/kit/bind_methods.ts";
-import { backoffMs, repeatEvery } from "../../../core/kit/time.ts";
+import {
+  backoffMs,
+  bindAndCacheMethods,
+  type Connection,
+  didYouMean,
+  type HealthReport,
+  type HealthStatistics,
+  isAddress,
+  type LinkUse,
+  type MessageHandler,
+  MycnetError,
+  parseAddress,
+  type PeerHint,
+  type PeerInfo,
+  type PeerLink,
+  type Peers,
+  type PrivateLink,
+  raceTimeout,
+  refusedAsRemoved,
+  repeatEvery,
+  slowdownOf,
+} from "../../../core/mod.ts";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
 import { AddressBook } from "./book.ts";

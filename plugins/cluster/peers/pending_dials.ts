@@ -5,11 +5,16 @@
  * callers for one target share the dial, and each has its own timeout. A dial to a node id also
  * ends if that node dials in first. Seeds are redialled indefinitely ({@linkcode SeedReconnector}).
  */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../core/kernel/starvation.ts";
-import { type BackoffConfig, backoffMs } from "../../../core/kit/time.ts";
+import {
+  type BackoffConfig,
+  backoffMs,
+  codeOf,
+  errorFields,
+  type Host,
+  MycnetError,
+  slowdownOf,
+  textOf,
+} from "../../../core/mod.ts";
 import type { Link } from "./links/link.ts";
 import type { AddressBook, BookEntry } from "./book.ts";
 import type { PeersConfig } from "./config.ts";

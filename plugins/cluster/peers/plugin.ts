@@ -3,44 +3,44 @@
  * health and metrics.
  */
 import { defaultCapabilities, type LinkCapabilities } from "@mycnet/protocols/negotiation";
-import { textOf } from "@mycnet/protocols/text";
-import { coordination } from "../../../core/contracts/coordination.ts";
-import {
-  type DiscoveredNode,
-  type Discovery,
-  discovery,
-} from "../../../core/contracts/discovery.ts";
-import { authenticator, identity, nodesRemoved, policy } from "../../../core/contracts/identity.ts";
-import { nodeControl, settings, settingsChanged } from "../../../core/contracts/node.ts";
-import { memberEvent } from "../../../core/contracts/membership.ts";
 import {
   addressesChanged,
   announcedGossip,
+  authenticator,
+  coordination,
+  databases,
+  definePlugin,
+  type DiscoveredNode,
+  type Discovery,
+  discovery,
+  healthSources,
+  type Host,
+  identity,
+  live,
+  liveConfig,
+  maybe,
+  memberEvent,
   memberState,
   memberStates,
+  metricFamilies,
+  metricsSources,
+  type Needs,
+  networkFault,
+  nodeControl,
+  nodesRemoved,
   peerDown,
   type PeerHint,
   type Peers,
   peers,
-} from "../../../core/contracts/peers.ts";
-import { databases } from "../../../core/contracts/store.ts";
-import {
-  healthSources,
-  metricFamilies,
-  metricsSources,
-} from "../../../core/contracts/telemetry.ts";
-import { networkFault, transport } from "../../../core/contracts/transport.ts";
-import { liveConfig } from "../../../core/kernel/config.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import {
-  definePlugin,
-  live,
-  maybe,
-  type Needs,
   type Plugin,
+  policy,
+  reloadGuards,
   type Scope,
-} from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+  settings,
+  settingsChanged,
+  textOf,
+  transport,
+} from "../../../core/mod.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";

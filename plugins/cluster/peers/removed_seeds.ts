@@ -5,7 +5,7 @@
  * the node behind an address that does not answer was removed on purpose.
  */
 import { join } from "node:path";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
+import { errorFields, type Host } from "../../../core/mod.ts";
 import {
   privateMode,
   readTextIfExists,

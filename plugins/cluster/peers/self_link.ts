@@ -19,19 +19,20 @@ import {
   protocolVersion,
 } from "@mycnet/protocols/negotiation";
 import {
+  copyOf,
+  errorFields,
   type Exchange,
   type ExchangeHandlers,
+  type Host,
   type IncomingExchange,
   type IncomingHandlers,
   type LinkInfo,
   type MessageHandler,
+  MycnetError,
   type PeerLink,
   sequencedMessages,
-} from "../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
+} from "../../../core/mod.ts";
 import { IntrusiveSet, type IntrusiveSetMember } from "../../shared/collections/intrusive_set.ts";
-import { copyOf } from "../../../core/kit/slab.ts";
 import type { NodePeersSetup } from "./config.ts";
 
 const { outputHighWaterBytes, maxOutputBytes, streamWindowBytes } = defaultLimits;

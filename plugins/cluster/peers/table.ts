@@ -16,16 +16,19 @@
  * The table emits an event when a peer gets its first usable link, and when it loses its last.
  */
 import {
+  clusterEvents,
   type HealthStatistics,
+  type Host,
+  isFullAddress,
   linkDown,
   linkUp,
   type NodeState,
   peerDown,
   peerHealth,
   peerUp,
-} from "../../../core/contracts/peers.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { clusterEvents, RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+  RateLimitedLogger,
+  type Timer,
+} from "../../../core/mod.ts";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkCloseReason, Refusal } from "@mycnet/protocols/link";
 import type { Hello } from "@mycnet/protocols/negotiation";
@@ -33,7 +36,6 @@ import { compareClaims } from "@mycnet/protocols/claims";
 import type { CertifiedName } from "@mycnet/protocols/removals";
 import type { Link } from "./links/link.ts";
 import { privateSlot } from "./links/receiver.ts";
-import { isFullAddress } from "../../../core/kit/address.ts";
 import type { PeerHealthLimits } from "./config.ts";
 import { namesOf } from "./connections.ts";
 import { Peer } from "./peer.ts";

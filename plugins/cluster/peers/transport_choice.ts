@@ -10,15 +10,18 @@
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import { type Hello, overrideFor, type ProfileOverrides } from "@mycnet/protocols/negotiation";
-import { textOf } from "@mycnet/protocols/text";
-import type { Transport } from "../../../core/contracts/transport.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { hostOf, parseAddress } from "../../../core/kit/address.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
+import {
+  backoffMs,
+  codeOf,
+  didYouMean,
+  type Host,
+  hostOf,
+  parseAddress,
+  textOf,
+  type Transport,
+} from "../../../core/mod.ts";
 import type { Link } from "./links/link.ts";
 import type { Peer } from "./peer.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
 
 /** The preference where neither end sets one. Unlisted transports keep the address book's order. */
 const defaultPreference: readonly string[] = ["quic"];

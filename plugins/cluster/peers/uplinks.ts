@@ -4,9 +4,15 @@
  * A client does not gossip, so it learns about the cluster only over its links. Seeds are always
  * kept. If they are fewer than `count` or down, other nodes from the service directory fill the gap.
  */
-import { peerDown, type Peers, peerUp } from "../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout, type Timer } from "../../../core/kernel/host.ts";
+import {
+  type Host,
+  MycnetError,
+  peerDown,
+  type Peers,
+  peerUp,
+  raceTimeout,
+  type Timer,
+} from "../../../core/mod.ts";
 
 /** The time between two attempts to add a link, in ms. */
 const intervalMs = 2000;

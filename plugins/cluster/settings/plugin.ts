@@ -10,21 +10,29 @@ import type { ProfileOverrides } from "@mycnet/protocols/negotiation";
 import { resolve } from "node:path";
 import { z } from "zod";
 import {
+  advertiseField,
+  bindField,
+  boundedInt,
+  definePlugin,
+  duration,
+  errorFields,
+  type Host,
+  jsonFields,
+  live,
+  type Logger,
+  minMemoryLimitBytes,
+  MycnetError,
+  nonEmptyString,
+  parseByteSize,
+  type Plugin,
   privatePaths,
+  reloadGuards,
   type Settings,
   settings,
   settingsChanged,
-} from "../../../core/contracts/node.ts";
-import { duration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, type Logger } from "../../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { boundedInt, nonEmptyString, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
-import { advertiseField, bindField } from "../../../core/kit/address.ts";
-import { minMemoryLimitBytes, parseByteSize } from "../../../core/kit/byte_size.ts";
+  stringUpTo,
+} from "../../../core/mod.ts";
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
-import { jsonFields } from "../../../core/kit/parsing.ts";
 import { blockCodec, blockCodecNames, loadBlockCodec } from "../../shared/encoding/block_codecs.ts";
 import { keyPermissions } from "../../shared/storage/sealing.ts";
 import {

@@ -1,7 +1,6 @@
 /** Names the file in the errors of a damaged database. SQLite finds most damage only in a query. */
 import type { DatabaseSync } from "node:sqlite";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 import { remedyFor, showsDamage, sqliteFaultOf } from "../../shared/storage/sqlite_errors.ts";
 
 /** The error for a database that SQLite has refused. */

@@ -7,21 +7,25 @@
  */
 import { join, resolve } from "node:path";
 import process from "node:process";
-import { DatabaseSync } from "node:sqlite";
+import type { DatabaseSync } from "node:sqlite";
 import { z } from "zod";
-import { privatePaths, settings } from "../../../core/contracts/node.ts";
 import {
   type BackgroundDatabase,
+  boundedInt,
   type Databases,
   databases,
+  definePlugin,
+  type Logger,
+  MycnetError,
+  nonEmptyString,
   type OpenedDatabase,
+  parseByteSize,
+  type Plugin,
+  privatePaths,
   type Sealer,
-} from "../../../core/contracts/store.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Logger } from "../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { boundedInt, nonEmptyString, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
-import { parseByteSize } from "../../../core/kit/byte_size.ts";
+  settings,
+  stringUpTo,
+} from "../../../core/mod.ts";
 import { defaultReserveBytes } from "../../shared/storage/disk_reserve.ts";
 import {
   checkFormat,
@@ -191,7 +195,9 @@ class FolderDatabases implements Databases {
           remedy: "If it held data that no other node has, stop the node and restore the file.",
         });
       }
-      database = new DatabaseSync(path);
+      // Loaded here, since most clients open no database.
+      const sqlite = process.getBuiltinModule("node:sqlite");
+      database = new sqlite.DatabaseSync(path);
       // Exclusive locking keeps out other connections, and needs no shared-memory file.
       database.exec(`PRAGMA locking_mode=${locking}`);
       if (Object.hasOwn(formatVersions, name)) {

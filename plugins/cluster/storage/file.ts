@@ -14,21 +14,25 @@
  */
 import { join, resolve } from "node:path";
 import { z } from "zod";
-import { type HealthReport, healthSources } from "../../../core/contracts/telemetry.ts";
-import { privatePaths, settings } from "../../../core/contracts/node.ts";
+import { MemoryStore } from "./memory_store.ts";
 import {
+  codeOf,
+  definePlugin,
   type FilePart,
+  type HealthReport,
+  healthSources,
+  MycnetError,
+  nonEmptyString,
+  type Plugin,
+  privatePaths,
   type ReservedFile,
+  SerialQueue,
+  settings,
   type Store,
   store,
   storeLimits,
-} from "../../../core/contracts/store.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
-import { MemoryStore } from "./memory_store.ts";
-import { textOf } from "@mycnet/protocols/text";
-import { nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
+  textOf,
+} from "../../../core/mod.ts";
 import { ignoreNotFound, syncFolder, writeAll } from "../../shared/storage/state_files.ts";
 
 const fileMode = 0o600;

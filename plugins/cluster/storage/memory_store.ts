@@ -1,11 +1,11 @@
 /** A store that keeps its files in memory: for tests, and for nodes that have no folder. */
 import {
   type FilePart,
+  MycnetError,
   type ReservedFile,
   type Store,
   storeLimits,
-} from "../../../core/contracts/store.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+} from "../../../core/mod.ts";
 
 /** An in-memory store for tests and nodes without a folder. Operations take effect immediately. */
 export class MemoryStore implements Store {

@@ -1,7 +1,6 @@
 /** A thread with its own connection to a SQLite database. */
 import { joinBytes } from "@mycnet/protocols/bytes";
-import type { SqlBatch, SqlRow, SqlValue } from "../../../core/contracts/store.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type SqlBatch, type SqlRow, type SqlValue } from "../../../core/mod.ts";
 import { remedyFor, type SqliteError } from "../../shared/storage/sqlite_errors.ts";
 import { LookupMailbox, mailboxProgram } from "./lookup_mailbox.ts";
 

@@ -1,14 +1,14 @@
 /** A SQLite database with a thread each for its writes, for long reads, and for lookups. */
-import type {
-  BackgroundDatabase,
-  BlobVisitor,
-  OpenedDatabase,
-  SqlBatch,
-  SqlDatabase,
-  SqlRow,
-  SqlValue,
-} from "../../../core/contracts/store.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  type BackgroundDatabase,
+  type BlobVisitor,
+  MycnetError,
+  type OpenedDatabase,
+  type SqlBatch,
+  type SqlDatabase,
+  type SqlRow,
+  type SqlValue,
+} from "../../../core/mod.ts";
 import { type Disk, isNearReserve } from "../../shared/storage/disk_reserve.ts";
 import type { Shrinkable } from "../../shared/storage/shrinkable.ts";
 import { privateMode } from "../../shared/storage/state_files.ts";

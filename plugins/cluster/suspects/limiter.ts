@@ -4,8 +4,7 @@
  * The limit starts at one and rises by one with each suspect that ends, so it doubles in every round,
  * as in TCP's slow start. Work that was hit by unrelated crashes thus soon regains its concurrency.
  */
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
+import { type Host, onAbort, raceTimeout } from "../../../core/mod.ts";
 import {
   currentSlot,
   type Isolation,

@@ -1,7 +1,11 @@
 /** The `mycnet.suspects` plugin. Its rule is in plugins/shared/calls/suspects.ts. */
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+import {
+  definePlugin,
+  emptyConfig,
+  healthSources,
+  metricFamilies,
+  type Plugin,
+} from "../../../core/mod.ts";
 import { type Suspects, suspects } from "../../shared/calls/suspects.ts";
 import { SuspectLimiter } from "./limiter.ts";
 

@@ -13,22 +13,24 @@
  * path confinement and private files.
  */
 import { z } from "zod";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { bulk } from "../../../core/contracts/bulk.ts";
-import { messenger } from "../../../core/contracts/messenger.ts";
-import { privatePaths, settings } from "../../../core/contracts/node.ts";
-import { databases } from "../../../core/contracts/store.ts";
-import { duration } from "../../../core/kernel/config.ts";
 import {
+  adminRoutes,
+  boundedInt,
+  bulk,
   type Capability,
   capability,
+  databases,
   definePlugin,
+  duration,
   live,
+  messenger,
+  nonEmptyString,
   type Plugin,
+  privatePaths,
   type Scope,
-} from "../../../core/kernel/plugin.ts";
+  settings,
+} from "../../../core/mod.ts";
 import { nodeTypes } from "@mycnet/protocols/identity";
-import { boundedInt, nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 

@@ -7,16 +7,19 @@
  * handles HTTP and server-sent events (graphql/endpoint.ts).
  */
 import { z } from "zod";
-import { admin, type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
-import { nodeControl, settings } from "../../../core/contracts/node.ts";
-import { views } from "../../../core/contracts/views.ts";
 import {
+  admin,
+  type AdminRoutes,
+  adminRoutes,
   type Capability,
   capability,
   definePlugin,
   live,
+  nodeControl,
   type Plugin,
-} from "../../../core/kernel/plugin.ts";
+  settings,
+  views,
+} from "../../../core/mod.ts";
 
 /** The GraphQL endpoint, as a group of admin routes. */
 export const graphql: Capability<AdminRoutes> = capability("graphql");

@@ -3,17 +3,19 @@
  * endpoint. `mycnet call` and the dashboard use it. Application clients use public.ts.
  */
 import { z } from "zod";
-import { admin, type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { services } from "../../../core/contracts/services.ts";
 import {
+  admin,
+  type AdminRoutes,
+  adminRoutes,
   type Capability,
   capability,
   definePlugin,
   live,
   type Plugin,
   type Scope,
-} from "../../../core/kernel/plugin.ts";
+  services,
+  settings,
+} from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { limitsConfig } from "./http/limits.ts";

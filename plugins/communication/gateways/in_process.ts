@@ -1,8 +1,5 @@
 /** A gateway without a port or authentication, through which a test calls as one client. */
-import type { GatewayClient } from "../../../core/contracts/gateway.ts";
-import type { Services } from "../../../core/contracts/services.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { clientMetadata } from "../../../core/kit/gateway_call.ts";
+import { clientMetadata, type GatewayClient, type Host, type Services } from "../../../core/mod.ts";
 import { callOptions } from "./http/call_options.ts";
 import { type Caller, HttpCalls } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";

@@ -11,24 +11,28 @@
  */
 import { resolve } from "node:path";
 import {
+  type Authenticate,
+  definePlugin,
   type HealthReport,
   healthSources,
+  live,
   metricFamilies,
-} from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
-import { tokenFiles } from "../../shared/http/token_files.ts";
-import {
-  type Authenticate,
+  MycnetError,
+  nodeControl,
+  nodesRemoved,
+  type Plugin,
+  privatePaths,
   type PublicGateway,
   publicGateway,
-} from "../../../core/contracts/gateway.ts";
-import { nodesRemoved } from "../../../core/contracts/identity.ts";
-import { nodeControl, privatePaths, settings } from "../../../core/contracts/node.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { type ReloadGuard, reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { sameRaw } from "../../../core/kernel/config.ts";
+  type ReloadGuard,
+  reloadGuards,
+  sameRaw,
+  type Scope,
+  services,
+  settings,
+} from "../../../core/mod.ts";
+import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
+import { tokenFiles } from "../../shared/http/token_files.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { HttpCalls } from "./http/calls.ts";
 import { gatewayKeys } from "./http/idempotency.ts";

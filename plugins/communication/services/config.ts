@@ -2,8 +2,7 @@
 import { defaultBreakerConfig } from "@mycnet/protocols/balancing";
 import { defaultHealthLimits } from "@mycnet/protocols/health";
 import { z } from "zod";
-import { duration } from "../../../core/kernel/config.ts";
-import { boundedInt, boundedNumber, nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
+import { boundedInt, boundedNumber, duration, nonEmptyString } from "../../../core/mod.ts";
 import { defaultResultLimits } from "../../shared/calls/keyed.ts";
 import { renamedServicesKeys } from "../../../core/node/config/renamed_keys.ts";
 import { defaultHotSpotRate } from "./routing/hot_spot.ts";

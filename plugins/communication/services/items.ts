@@ -1,12 +1,16 @@
 /** The items of streams and uploads on a link: the queue that receives them, and the sender. */
-import type { Exchange } from "../../../core/contracts/peers.ts";
-import type { AnySchema } from "../../../core/contracts/services.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { SchemaResult } from "../../../core/kernel/schema.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
-import { type Result, type Source, sourceOf } from "../../../core/kit/item_source.ts";
-import { parseValue } from "../../../core/kit/parsing.ts";
-import { inputError } from "../../../core/kit/define_service.ts";
+import {
+  type AnySchema,
+  bindMethods,
+  codeOf,
+  type Exchange,
+  inputError,
+  parseValue,
+  type Result,
+  type SchemaResult,
+  type Source,
+  sourceOf,
+} from "../../../core/mod.ts";
 import { encodeBody } from "./wire.ts";
 
 /** Credit is returned once this many bytes have been consumed. */

@@ -13,8 +13,12 @@
  * the AsyncLocalStorage set by the middleware around it. When the reader stops, every iterator
  * between it and the source is closed at once.
  */
-import type { Middleware, MiddlewareCall } from "../../../core/contracts/services.ts";
-import { CancellableIterator, sourceFromHere } from "../../../core/kit/item_source.ts";
+import {
+  CancellableIterator,
+  type Middleware,
+  type MiddlewareCall,
+  sourceFromHere,
+} from "../../../core/mod.ts";
 import { isRuntimeService } from "./runtime_services.ts";
 
 /** The registered middleware, in order. */

@@ -1,26 +1,33 @@
 /** The `services` plugin: typed calls between nodes, and the service directory. */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { identity, policy } from "../../../core/contracts/identity.ts";
-import { gossipTags, membership } from "../../../core/contracts/membership.ts";
-import { settings as nodeSettings, settingsChanged } from "../../../core/contracts/node.ts";
 import {
   addressesChanged,
+  adminRoutes,
+  balancer,
+  definePlugin,
+  gossipTags,
+  healthSources,
+  identity,
+  latentExchange,
+  live,
+  maybe,
+  membership,
   memberState,
   memberStates,
-  peers,
-} from "../../../core/contracts/peers.ts";
-import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { balancer, type Services, services } from "../../../core/contracts/services.ts";
-import { latentExchange, spores } from "../../../core/contracts/spores.ts";
-import {
-  healthSources,
   metricFamilies,
   metricsSources,
+  peers,
+  type Plugin,
+  policy,
+  reloadGuards,
+  replicationLog,
+  type Services,
+  services,
+  settings as nodeSettings,
+  settingsChanged,
+  spores,
   tracer,
-} from "../../../core/contracts/telemetry.ts";
-import { transport } from "../../../core/contracts/transport.ts";
-import { definePlugin, live, maybe, type Plugin } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+  transport,
+} from "../../../core/mod.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { uncheckedNames } from "../../shared/calls/unchecked_names.ts";
 import { memoryShortages, nativeMemory } from "../../shared/node/memory_shortage.ts";

@@ -1,15 +1,15 @@
 /** `node.serve`: adds fencing, `requires` and readiness to any provider of `Services`. */
-import { coordination } from "../../../core/contracts/coordination.ts";
 import {
+  coordination,
+  type Locks,
   type ServiceDefinition,
   services,
   type Serving,
-} from "../../../core/contracts/services.ts";
+  withFencing,
+} from "../../../core/mod.ts";
 import type { PluginCatalog, ServingContext } from "../../../core/node/catalog.ts";
-import { withFencing } from "../../../core/kit/fenced_handler.ts";
 import { withReadiness } from "./when_ready.ts";
 import { type AnyHandler, noMajority, QuorumGuard } from "./server/quorum_guard.ts";
-import type { Locks } from "../../../core/contracts/locks.ts";
 
 /** Serves a service of the embedding program, across reloads. */
 export function serveForProgram(

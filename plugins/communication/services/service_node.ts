@@ -2,48 +2,57 @@
 import { isDeepStrictEqual } from "node:util";
 import { RetryAllowance } from "@mycnet/protocols/balancing";
 import { messageTypes } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
-import { type Identity, type Policy, policyChanged } from "../../../core/contracts/identity.ts";
-import { type GossipTag, type Member, memberEvent } from "../../../core/contracts/membership.ts";
 import {
+  type AdminRoutes,
+  type Balancer,
+  bindMethods,
+  CachedClock,
+  type Client,
+  type ClientOptions,
+  Deadlines,
+  describeService,
+  type ErrorSchemas,
+  type GossipTag,
+  type HandlerLog,
+  type Handlers,
+  type HealthReport,
+  type Host,
+  type Identity,
+  isSessionType,
+  type LatentExchange,
   linkDown,
   linkUp,
+  type LiveList,
+  type Member,
+  memberEvent,
+  type Methods,
+  type MethodStatistics,
+  type MetricFamily,
+  type Middleware,
+  MycnetError,
   type NodeState,
   peerDown,
   type Peers,
-} from "../../../core/contracts/peers.ts";
-import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type {
-  Balancer,
-  Client,
-  ClientOptions,
-  ErrorSchemas,
-  HandlerLog,
-  Handlers,
-  Methods,
-  MethodStatistics,
-  Middleware,
-  ReadinessProbe,
-  RouteExplanation,
-  RouteOptions,
-  RouteRule,
-  RoutingRule,
-  ServeOptions,
-  ServiceDefinition,
-  ServiceDescription,
-  ServiceRecord,
-  Services,
-} from "../../../core/contracts/services.ts";
-import { type LatentExchange, sporeChanged, type Spores } from "../../../core/contracts/spores.ts";
-import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
+  type Policy,
+  policyChanged,
+  raceTimeout,
+  type ReadinessProbe,
+  type ReplicationLog,
+  type RouteExplanation,
+  type RouteOptions,
+  type RouteRule,
+  type RoutingRule,
+  type ServeOptions,
+  type ServiceDefinition,
+  type ServiceDescription,
+  type ServiceRecord,
+  type Services,
+  sporeChanged,
+  type Spores,
+  textOf,
+} from "../../../core/mod.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
-import { CachedClock, Deadlines } from "../../../core/kit/time.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { type CallCounts, ParkingLot, type PinnedNode } from "./caller/attempts.ts";
 import {
@@ -55,7 +64,6 @@ import {
 } from "./caller/client.ts";
 import { type AppearanceOptions, appears, CallsByName } from "./caller/calls_by_name.ts";
 import { ServiceCheck } from "./server/check.ts";
-import { describeService, isSessionType } from "../../../core/kit/define_service.ts";
 import { Directory } from "./directory/directory.ts";
 import { DirectoryGossip } from "./directory/directory_gossip.ts";
 import { RelatedCalls } from "./caller/failover.ts";

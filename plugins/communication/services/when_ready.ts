@@ -1,10 +1,16 @@
 /** `whenReady` for the results of `node.serve` and `node.host`. */
-import type { ReadinessProbe, ReadyOptions, Serving } from "../../../core/contracts/services.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Capability } from "../../../core/kernel/plugin.ts";
-import { option, type OptionRules, validateOptions } from "../../../core/kit/options.ts";
-import { abortedError } from "../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  type Capability,
+  MycnetError,
+  option,
+  type OptionRules,
+  parseDuration,
+  type ReadinessProbe,
+  type ReadyOptions,
+  type Serving,
+  validateOptions,
+} from "../../../core/mod.ts";
 import type { ServingContext } from "../../../core/node/catalog.ts";
 
 const defaultTimeout = "30s";

@@ -10,16 +10,16 @@
  * every part, and returns undefined instead of throwing.
  */
 import { decode, encodeShared } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf } from "../../../core/kernel/errors.ts";
 import {
   CallError,
   type CallFailure,
+  codeOf,
+  copyOf,
   type Failure,
+  type GatewayTerms,
   maxBodyBytes,
-} from "../../../core/kit/failure.ts";
-import { copyOf } from "../../../core/kit/slab.ts";
-import type { GatewayTerms } from "../../../core/kit/gateway_call.ts";
+  textOf,
+} from "../../../core/mod.ts";
 import { recheckLimits } from "../../shared/calls/recheck.ts";
 
 /** The maximum number of metadata keys per call. */

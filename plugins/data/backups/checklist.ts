@@ -1,7 +1,11 @@
 /** Collects the checks of a restore, so that a dry run can show them all. */
-import { textOf } from "@mycnet/protocols/text";
-import type { RestoreCheck } from "../../../core/contracts/backups.ts";
-import { type ErrorCode, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
+import {
+  type ErrorCode,
+  MycnetError,
+  partsOf,
+  type RestoreCheck,
+  textOf,
+} from "../../../core/mod.ts";
 
 /** The checks so far. Unless it is for a dry run, the first failure is thrown. */
 export class Checklist {

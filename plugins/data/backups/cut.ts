@@ -11,12 +11,14 @@
  *
  * The marks are writes. memory_cut.ts does without them.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { TableEntry } from "../../../core/contracts/coordination.ts";
-import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  hasTrait,
+  MycnetError,
+  shardsTable,
+  type TableEntry,
+  textOf,
+} from "../../../core/mod.ts";
 import { transactionsTable } from "../../shared/backup/records.ts";
 import type { Cut, TypeShards } from "../../shared/backup/shard_requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";

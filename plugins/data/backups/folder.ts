@@ -8,7 +8,7 @@ import {
   syncFolder,
   writeFileAtomic,
 } from "../../shared/storage/state_files.ts";
-import type { Databases } from "../../../core/contracts/store.ts";
+import type { Databases } from "../../../core/mod.ts";
 import { besideReserve, diskOf } from "../../shared/storage/disk_reserve.ts";
 import type { Destination } from "./destination.ts";
 

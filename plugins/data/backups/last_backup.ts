@@ -1,6 +1,6 @@
 /** Records when the last complete backup was taken, for the application's status. */
 import { encode } from "@mycnet/protocols/codec";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
+import type { Coordination } from "../../../core/mod.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import type { ApplicationSource } from "../../shared/views/application_status.ts";

@@ -1,7 +1,5 @@
 /** Restores latent stores and routing rules. They keep answering, so they are replaced in place. */
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
-import type { Spores } from "../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type Spores, type TableWrite } from "../../../core/mod.ts";
 import type { RecordsBlock } from "../../shared/backup/blocks.ts";
 import { lastingEntries, LatentTables } from "../../shared/stores/latent_tables.ts";
 import type { Run } from "./run.ts";

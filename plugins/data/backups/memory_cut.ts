@@ -8,8 +8,7 @@
  * So the cut is the state of the cluster at step 2. A backup cannot confirm a term while its entries
  * wait for room, so the terms are compared with the shards' records of that revision instead.
  */
-import type { TableEntry } from "../../../core/contracts/coordination.ts";
-import { shardsTable } from "../../../core/contracts/replication_log.ts";
+import { shardsTable, type TableEntry } from "../../../core/mod.ts";
 import type { ResultOf, TypeShards } from "../../shared/backup/shard_requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import { type BackupRun, findTypes } from "./run.ts";

@@ -1,6 +1,6 @@
 /** Remembers the stores that this node has opened, so that a backup can list the empty ones. */
 import { nameFault } from "@mycnet/protocols/coordination/commands";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 import type { HeaderBlock, RecordsBlock } from "../../shared/backup/blocks.ts";
 import { routingTable, storeOpened, storeTable } from "../../shared/stores/tables.ts";
 

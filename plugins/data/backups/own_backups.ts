@@ -1,6 +1,6 @@
 /** Remembers the backups that this cluster has taken. Restoring one of them lowers no number. */
 import { encode } from "@mycnet/protocols/codec";
-import type { BackupSummary } from "../../../core/contracts/backups.ts";
+import type { BackupSummary } from "../../../core/mod.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
 import type { BackupRun } from "./run.ts";
 import { readRecord } from "./tables.ts";

@@ -11,8 +11,7 @@
  * | a transaction's idempotency key  | other types      | the operator is warned                 |
  */
 import { encode } from "@mycnet/protocols/codec";
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
+import { codeOf, type TableWrite } from "../../../core/mod.ts";
 import type { SessionImage } from "../../shared/backup/blocks.ts";
 import { type Period, undonePeriods } from "../../shared/backup/partial_restores.ts";
 import { backupsTable } from "../../shared/backup/records.ts";

@@ -4,32 +4,36 @@
  * cut.ts fixes the point in time, take.ts streams it, and restore.ts loads it into any cluster.
  */
 import { resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import {
   type BackupOptions,
   type Backups,
   backups,
-  type RestoreOptions,
-  s3Credentials,
-} from "../../../core/contracts/backups.ts";
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { cron } from "../../../core/contracts/cron.ts";
-import { identity } from "../../../core/contracts/identity.ts";
-import { privatePaths, settings } from "../../../core/contracts/node.ts";
-import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { spores } from "../../../core/contracts/spores.ts";
-import { duration } from "../../../core/kernel/config.ts";
-import {
+  boundedInt,
+  coordination,
+  cron,
+  databases,
   definePlugin,
+  duration,
+  identity,
   live,
   maybe,
+  nonEmptyString,
+  option,
+  type OptionRules,
   type Permissions,
   type Plugin,
+  privatePaths,
+  reloadGuards,
+  replicationLog,
+  type RestoreOptions,
+  s3Credentials,
   type Scope,
-} from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
+  settings,
+  spores,
+  textOf,
+  validateStrictly,
+} from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { keyPaths, s3Config, s3Permissions } from "../../shared/backup/s3/config.ts";
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
@@ -38,8 +42,6 @@ import { sessionShards } from "../../shared/backup/shard_requests.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
-import { databases } from "../../../core/contracts/store.ts";
-import { boundedInt, nonEmptyString } from "../../../core/kernel/shared_schemas.ts";
 import { OpenedStores } from "./opened_stores.ts";
 
 const takeRules: OptionRules<BackupOptions> = {

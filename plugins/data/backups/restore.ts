@@ -2,9 +2,14 @@
  * Restores a backup. It first reads the whole file (restore_plan.ts), finds what that replaces
  * (restore_scope.ts), and checks every host (restore_checks.ts). Only then does it change anything.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Backups, RestoreOptions, RestoreReport } from "../../../core/contracts/backups.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  type Backups,
+  codeOf,
+  MycnetError,
+  type RestoreOptions,
+  type RestoreReport,
+  textOf,
+} from "../../../core/mod.ts";
 import { readBlocks } from "../../shared/backup/file.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
 import { Checklist } from "./checklist.ts";

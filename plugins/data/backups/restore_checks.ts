@@ -1,7 +1,10 @@
 /** Checks everything that can be known of a restore before it changes anything. */
-import type { RestoreOptions } from "../../../core/contracts/backups.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
+import {
+  codeOf,
+  forEachConcurrently,
+  MycnetError,
+  type RestoreOptions,
+} from "../../../core/mod.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { decodeFormat, formatRecord, notFinalized } from "../../shared/node/cluster_format.ts";
 import { rowsAreLinked } from "../../shared/shards/engine.ts";

@@ -1,8 +1,11 @@
 /** Checks a whole backup file, and selects the part of it that a restore is asked for. */
 import { entrySize } from "@mycnet/protocols/coordination";
-import type { BackupSummary, RestoreOptions } from "../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import {
+  type BackupSummary,
+  didYouMean,
+  MycnetError,
+  type RestoreOptions,
+} from "../../../core/mod.ts";
 import type {
   HeaderBlock,
   RecordsBlock,

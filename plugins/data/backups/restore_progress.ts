@@ -1,7 +1,6 @@
 /** The record of unfinished restores, by which one can be run again or replaced by another. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type TableWrite } from "../../../core/mod.ts";
 import { backupsTable, storesClosed } from "../../shared/backup/records.ts";
 import { cronRestoring } from "../../shared/coordination/cron_records.ts";
 import { countOpenShards, findTarget } from "./restore_targets.ts";

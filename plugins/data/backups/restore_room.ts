@@ -1,6 +1,6 @@
 /** Checks that a restore fits the disks of the hosts, and the Raft group's memory. */
 import { coordinationLimits, entrySize } from "@mycnet/protocols/coordination";
-import type { TableEntry } from "../../../core/contracts/coordination.ts";
+import type { TableEntry } from "../../../core/mod.ts";
 import { megabytes } from "../../shared/storage/disk_reserve.ts";
 import { treesFormat } from "../../shared/storage/formats.ts";
 import type { Checklist } from "./checklist.ts";

@@ -3,11 +3,13 @@
  *
  * The data goes through the shards' logs like any change, so the cluster's size does not matter.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { RestoreOptions } from "../../../core/contracts/backups.ts";
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
+import {
+  forEachConcurrently,
+  MycnetError,
+  type RestoreOptions,
+  type TableWrite,
+  textOf,
+} from "../../../core/mod.ts";
 import type { ResultImage, SessionsBlock } from "../../shared/backup/blocks.ts";
 import type { FileBlock } from "../../shared/backup/file.ts";
 import { storesClosed } from "../../shared/backup/records.ts";

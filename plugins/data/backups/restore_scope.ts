@@ -1,6 +1,5 @@
 /** Decides which of the cluster's data a restore replaces, and which it leaves alone. */
-import type { RestoredData, RestoreOptions } from "../../../core/contracts/backups.ts";
-import type { TableEntry } from "../../../core/contracts/coordination.ts";
+import type { RestoredData, RestoreOptions, TableEntry } from "../../../core/mod.ts";
 import type { RecordsBlock } from "../../shared/backup/blocks.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { lastingEntries } from "../../shared/stores/latent_tables.ts";

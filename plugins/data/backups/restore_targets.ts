@@ -1,7 +1,5 @@
 /** Finds the types that a restore replaces, and asks each of their hosts about itself. */
-import { textOf } from "@mycnet/protocols/text";
-import type { LogStatus } from "../../../core/contracts/replication_log.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
+import { codeOf, type LogStatus, textOf } from "../../../core/mod.ts";
 import type { HostFacts, TypeShards } from "../../shared/backup/shard_requests.ts";
 import type { BackupRun, Run } from "./run.ts";
 

@@ -1,6 +1,5 @@
 /** Tells a type that a deploy has retired from one whose hosts are down or restarting. */
-import type { LogStatus } from "../../../core/contracts/replication_log.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
+import { type LogStatus, statedReason } from "../../../core/mod.ts";
 import type { TypeShards } from "../../shared/backup/shard_requests.ts";
 
 /** True if each node with an in-sync copy says that it has retired a type, and no other hosts it. */

@@ -1,8 +1,6 @@
 /** The admin routes that download and restore a backup. */
 import { z } from "zod";
-import type { RestoreOptions } from "../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../core/kernel/host.ts";
+import { MycnetError, raceTimeout, type RestoreOptions } from "../../../core/mod.ts";
 import { BackupWriter, readParts } from "../../shared/backup/file.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 import { uploadOf } from "../../shared/http/body.ts";

@@ -1,14 +1,19 @@
 /** What a backup and a restore have in common: the cluster-wide lock, and the way to the shards. */
-import type { BackupOptions } from "../../../core/contracts/backups.ts";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { Identity } from "../../../core/contracts/identity.ts";
-import type { Lock } from "../../../core/contracts/locks.ts";
-import type { LogStatus, ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type { Spores } from "../../../core/contracts/spores.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  type BackupOptions,
+  codeOf,
+  type Coordination,
+  type Databases,
+  type Host,
+  type Identity,
+  type LiveList,
+  type Lock,
+  type LogStatus,
+  MycnetError,
+  type ReplicationLog,
+  type Spores,
+} from "../../../core/mod.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
 import type { RestoreComparison } from "../../shared/backup/partial_restores.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
@@ -19,7 +24,6 @@ import {
 } from "../../shared/backup/shard_requests.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
 import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
-import type { Databases } from "../../../core/contracts/store.ts";
 import type { OpenedStores } from "./opened_stores.ts";
 import { isRetired } from "./retired_types.ts";
 

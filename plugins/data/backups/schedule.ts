@@ -1,12 +1,16 @@
 /** Takes backups as a cron job, and reports when one fails or the last good one is too old. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { Cron, CronJob } from "../../../core/contracts/cron.ts";
-import { drained } from "../../../core/contracts/node.ts";
-import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields } from "../../../core/kernel/host.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
+import {
+  backoffMs,
+  type Cron,
+  type CronJob,
+  drained,
+  errorFields,
+  type HealthReport,
+  type MetricFamily,
+  MycnetError,
+  textOf,
+} from "../../../core/mod.ts";
 import { BackupWriter } from "../../shared/backup/file.ts";
 import { backupName, isNameOf } from "../../shared/backup/names.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";

@@ -1,11 +1,14 @@
 /** The part of the `mycnet.backups` plugin that takes and restores backups. */
 import { resolve } from "node:path";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import type { Backups } from "../../../core/contracts/backups.ts";
-import { privatePaths } from "../../../core/contracts/node.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
+import {
+  adminRoutes,
+  type Backups,
+  healthSources,
+  metricFamilies,
+  MycnetError,
+  privatePaths,
+  readEnvIfGranted,
+} from "../../../core/mod.ts";
 import { BackupWriter } from "../../shared/backup/file.ts";
 import type { S3Options } from "../../shared/backup/s3/client.ts";
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";

@@ -1,6 +1,5 @@
 /** A temporary copy of an uploaded backup, which a restore reads twice: first while it arrives. */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 import type { FilePart } from "../../shared/backup/file.ts";
 import { writeAll } from "../../shared/storage/state_files.ts";
 import { type Disk, WriteAllowance } from "../../shared/storage/disk_reserve.ts";

@@ -1,7 +1,5 @@
 /** Backs up and restores stores, cron jobs and routing rules. */
-import type { TableEntry, TableWrite } from "../../../core/contracts/coordination.ts";
-import type { Spores } from "../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type Spores, type TableEntry, type TableWrite } from "../../../core/mod.ts";
 import { blockBytes, type RecordImage, type RecordsBlock } from "../../shared/backup/blocks.ts";
 import { type Period, undonePeriods } from "../../shared/backup/partial_restores.ts";
 import { cronTable } from "../../shared/coordination/cron_records.ts";

@@ -1,5 +1,5 @@
 /** Streams a backup: its header, the stores, and then the shards as of the cut. */
-import { onAbort } from "../../../core/kit/timeout.ts";
+import { onAbort } from "../../../core/mod.ts";
 import { blockBytes, packBlock, type PackedBlock } from "../../shared/backup/blocks.ts";
 import { kindOf } from "../../shared/backup/contents.ts";
 import type { BackupWriter } from "../../shared/backup/file.ts";

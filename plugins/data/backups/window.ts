@@ -2,7 +2,7 @@
  * A congestion window for blocks. Without it, they queue on a slow network ahead of the renewals of
  * the run's lease, and the run loses its lock.
  */
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 import { blockBytes } from "../../shared/backup/blocks.ts";
 
 /** A block that takes longer than this halves the window, in ms. */

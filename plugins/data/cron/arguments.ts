@@ -1,8 +1,6 @@
 /** The arguments of a cron job. */
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type CronOptions, MycnetError, parseDuration } from "../../../core/mod.ts";
 import { checkName } from "../../shared/coordination/names.ts";
-import type { CronOptions } from "../../../core/contracts/cron.ts";
 import { Schedule } from "./schedule.ts";
 
 /** Returns a job's schedule and timeout. @throws {MycnetError} `invalid_argument`. */

@@ -1,13 +1,18 @@
 /** Calls a job's handler for one run, and enforces the job's timeout. */
-import { textOf } from "@mycnet/protocols/text";
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import {
+  abortSafely,
+  type CronContext,
+  type CronRun,
+  errorFields,
+  type HandlerLog,
+  handlerLog,
+  type Host,
+  inCleanContext,
+  MycnetError,
+  raceTimeout,
+  textOf,
+} from "../../../core/mod.ts";
 import { errorLength } from "../../shared/coordination/cron_records.ts";
-import type { CronContext, CronRun } from "../../../core/contracts/cron.ts";
-import type { HandlerLog } from "../../../core/contracts/services.ts";
-import { handlerLog } from "../../../core/kit/handler_log.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
 import { isShortage, shortageRetryMs } from "../../shared/node/memory_shortage.ts";
 

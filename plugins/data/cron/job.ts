@@ -16,17 +16,26 @@
  * node runs those times again. The wall clock is read again each minute, because it may be set.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { Coordination, Lease } from "../../../core/contracts/coordination.ts";
-import { tookOver } from "../../../core/contracts/failover.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  abortSafely,
+  backOff,
+  codeOf,
+  type Coordination,
+  type CronContext,
+  type CronJob,
+  type CronOptions,
+  type CronRun,
+  errorFields,
+  type HandlerLog,
+  type Host,
+  type Lease,
+  MycnetError,
+  raceTimeout,
+  textOf,
+  tookOver,
+} from "../../../core/mod.ts";
 import { parseJob } from "./arguments.ts";
 import { callHandler } from "./handler.ts";
-import type { CronContext, CronJob, CronOptions, CronRun } from "../../../core/contracts/cron.ts";
-import type { HandlerLog } from "../../../core/contracts/services.ts";
 import { JobMonitor, type JobProblem, type MonitoredJob } from "./monitor.ts";
 import {
   cronTable as table,

@@ -1,10 +1,5 @@
 /** Reports jobs that do not run on schedule in the node's log, health and metrics. */
-import type {
-  HealthReport,
-  MetricFamily,
-  MetricsSource,
-} from "../../../core/contracts/telemetry.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import type { HealthReport, Host, MetricFamily, MetricsSource, Timer } from "../../../core/mod.ts";
 
 /** How often jobs are checked for the log, in ms. Health and metrics check when they are read. */
 const checkMs = 10_000;

@@ -1,13 +1,17 @@
 /** The `mycnet.cron` plugin: jobs that run at set times, once in the cluster. */
-import { type Cron, cron, type CronJob } from "../../../core/contracts/cron.ts";
-import { settings } from "../../../core/contracts/node.ts";
 import {
+  type Cron,
+  cron,
+  type CronJob,
+  definePlugin,
+  emptyConfig,
   healthSources,
+  live,
   metricFamilies,
   metricsSources,
-} from "../../../core/contracts/telemetry.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+  type Plugin,
+  settings,
+} from "../../../core/mod.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";

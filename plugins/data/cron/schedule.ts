@@ -1,7 +1,6 @@
 /** Computes the times of a cron pattern in a time zone. */
-import { textOf } from "@mycnet/protocols/text";
 import { Cron } from "croner";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../core/mod.ts";
 
 /** A pattern, or a nickname such as `@daily`. The library also takes single dates; jobs do not. */
 const fields = /^@\w+$|^\S+(?: +\S+){4,5}$/;

@@ -4,15 +4,16 @@
  * Key ranges would take three watches for each job, and the keys of manual runs do not start with
  * the job's name.
  */
-import type {
-  Coordination,
-  TableChanges,
-  TableEntry,
-} from "../../../core/contracts/coordination.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  codeOf,
+  type Coordination,
+  errorFields,
+  type Host,
+  type TableChanges,
+  type TableEntry,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import { cronPaused, cronRestoring, cronTable } from "../../shared/coordination/cron_records.ts";
 
 /** A job's entries in the table, by key: its record, its mark, and requests for manual runs. */

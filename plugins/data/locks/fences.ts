@@ -7,9 +7,7 @@
  * epoch with the cluster, because it may have forgotten a higher one and a sender can invent one.
  */
 import { isLockTable } from "@mycnet/protocols/coordination/commands";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import type { FenceFields } from "../../../core/contracts/locks.ts";
+import { CallError, type Coordination, type FenceFields } from "../../../core/mod.ts";
 
 /** The maximum number of remembered affinities. The least recently updated is evicted. */
 const maxAffinities = 10_000;

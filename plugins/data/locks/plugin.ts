@@ -1,9 +1,15 @@
 /** The `mycnet.locks` plugin: locks, leader elections and the check of fencing tokens. */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { type Candidacy, type Locks, locks } from "../../../core/contracts/locks.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+import {
+  type Candidacy,
+  coordination,
+  definePlugin,
+  emptyConfig,
+  live,
+  type Locks,
+  locks,
+  type Plugin,
+  settings,
+} from "../../../core/mod.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";

@@ -3,11 +3,7 @@
  *
  * Each add has its own deadline and signal. A request lasts as long as one of its adds waits.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { AddedJob } from "../../../core/contracts/queues.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import type { Deadline } from "../../../core/kit/time.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
+import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../core/mod.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import {
   BatchSize,

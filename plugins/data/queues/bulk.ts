@@ -1,7 +1,13 @@
 /** Changes many jobs, with one request for each page. A failover repeats none of them. */
-import type { BulkJobOptions, JobState } from "../../../core/contracts/queues.ts";
-import { invalidOption, oneOf, option, validateStrictly } from "../../../core/kit/options.ts";
-import { abortedError } from "../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  type BulkJobOptions,
+  invalidOption,
+  type JobState,
+  oneOf,
+  option,
+  validateStrictly,
+} from "../../../core/mod.ts";
 import { jobName } from "../../shared/shards/jobs.ts";
 import { eachPage, validDate } from "../../shared/shards/paging.ts";
 import type { Connection } from "./connection.ts";

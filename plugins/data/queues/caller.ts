@@ -1,5 +1,5 @@
 /** The part of the plugin that adds and manages jobs. */
-import type { QueueClient, QueueDefinition } from "../../../core/contracts/queues.ts";
+import type { QueueClient, QueueDefinition } from "../../../core/mod.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { queueClient } from "./client.ts";

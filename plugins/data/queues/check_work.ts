@@ -1,16 +1,16 @@
 /** Checks the arguments of `node.work`, also on a client that has not loaded the worker's code. */
 import {
-  type QueueDefinition,
-  queueLimits,
-  type WorkOptions,
-} from "../../../core/contracts/queues.ts";
-import { checkQueue, durationIn, integerIn } from "../../../core/kit/define_queue.ts";
-import {
+  checkQueue,
+  durationIn,
+  integerIn,
   invalidOption,
   option,
   type OptionRules,
+  type QueueDefinition,
+  queueLimits,
   validateStrictly,
-} from "../../../core/kit/options.ts";
+  type WorkOptions,
+} from "../../../core/mod.ts";
 
 const rules: OptionRules<WorkOptions> = {
   concurrency: integerIn(1, queueLimits.workerConcurrency),

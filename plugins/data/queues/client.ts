@@ -1,26 +1,26 @@
 /** The client of one queue. */
 import { decode } from "@mycnet/protocols/codec";
-import type {
-  AddOptions,
-  JobInfo,
-  JobOptions,
-  QueueClient,
-  QueueDefinition,
-} from "../../../core/contracts/queues.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { durationIn } from "../../../core/kit/define_queue.ts";
-import { inputError } from "../../../core/kit/define_service.ts";
 import {
+  type AddOptions,
+  backoffMs,
+  codeOf,
+  currentRequestId,
+  durationIn,
+  inputError,
   invalidOption,
+  type JobInfo,
+  type JobOptions,
+  MycnetError,
   oneOf,
   option,
   type OptionRule,
+  parseDuration,
+  parseValue,
+  partsOf,
+  type QueueClient,
+  type QueueDefinition,
   validateStrictly,
-} from "../../../core/kit/options.ts";
-import { parseValue } from "../../../core/kit/parsing.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
-import { currentRequestId } from "../../../core/kit/request_id.ts";
+} from "../../../core/mod.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 import { jobName, type NewJob, newJob, settingsOf } from "../../shared/shards/jobs.ts";
 import { awaitOtherWork } from "../../shared/calls/suspects.ts";

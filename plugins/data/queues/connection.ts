@@ -1,17 +1,24 @@
 /** Sends requests to the primaries of queues. The first use has the full nodes host the shards. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { QueueStatus } from "../../../core/contracts/queues.ts";
-import type { SessionCallOptions, Sessions } from "../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import { backOff, Deadlines } from "../../../core/kit/time.ts";
-import { abortedError, anySignal, orAborted } from "../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  anySignal,
+  backOff,
+  CallError,
+  type Coordination,
+  Deadlines,
+  hasTrait,
+  type Host,
+  type LiveList,
+  MycnetError,
+  orAborted,
+  parseDuration,
+  type QueueStatus,
+  raceTimeout,
+  type SessionCallOptions,
+  type Sessions,
+  textOf,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";
 import { formatOfJobs, jobChangesFormat, queuesFormat } from "../../shared/shards/jobs.ts";

@@ -1,23 +1,28 @@
 /** One attempt of a job on a worker. */
 import { decode } from "@mycnet/protocols/codec";
 import {
+  abortSafely,
+  errorFields,
+  formatIssues,
+  type HandlerLog,
+  handlerLog,
+  type Host,
+  inCleanContext,
   type JobContext,
+  lazyFields,
+  type LogFields,
+  type Logger,
+  MycnetError,
+  parseDuration,
+  parseValue,
+  partsOf,
   type QueueDefinition,
   queueLimits,
-} from "../../../core/contracts/queues.ts";
-import type { Span } from "../../../core/contracts/telemetry.ts";
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, type LogFields, type Logger } from "../../../core/kernel/host.ts";
-import { lazyFields } from "../../../core/kit/lazy_fields.ts";
-import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
-import type { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { retryLaterOf } from "../../../core/kit/retry_later.ts";
-import { handlerLog } from "../../../core/kit/handler_log.ts";
-import { requestFields } from "../../../core/kit/request_id.ts";
-import type { HandlerLog } from "../../../core/contracts/services.ts";
+  type RateLimitedLogger,
+  requestFields,
+  retryLaterOf,
+  type Span,
+} from "../../../core/mod.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
 import { shortageDelayMs } from "../../shared/node/memory_shortage.ts";
 import { encodeValue } from "../../shared/shards/jobs.ts";

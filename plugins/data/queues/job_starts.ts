@@ -2,8 +2,7 @@
  * Starts the handlers of a node's jobs one after another. Once they have blocked the event loop for a
  * while, the next waits until the queues have heard from their workers, so that the times do not add up.
  */
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { microtasksEnded } from "../../../core/kit/microtasks.ts";
+import { type Host, microtasksEnded, raceTimeout } from "../../../core/mod.ts";
 import type { JobRun } from "./job_run.ts";
 import { heartbeatMs } from "./wire.ts";
 

@@ -5,8 +5,7 @@
  * After a blocked event loop, that moment has already passed. The worker then first asks the
  * primary, which may still leave it the jobs, and only aborts them if no answer comes.
  */
-import type { Host } from "../../../core/kernel/host.ts";
-import { LazyTimer } from "../../../core/kit/time.ts";
+import { type Host, LazyTimer } from "../../../core/mod.ts";
 import { contactMs } from "./job_starts.ts";
 
 /** How much earlier than the primary a worker gives its attempts up, in ms. */

@@ -4,23 +4,27 @@
  * state/ is a queue's rows and rules, and host/ runs that on the shard's primary. client.ts adds
  * and manages jobs, and worker.ts runs them.
  */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { identity, policy } from "../../../core/contracts/identity.ts";
-import { holders } from "../../../core/contracts/holders.ts";
-import { peers } from "../../../core/contracts/peers.ts";
 import {
+  checkQueue,
+  coordination,
+  definePlugin,
+  emptyConfig,
+  holders,
+  identity,
+  live,
+  peers,
+  type Plugin,
+  policy,
   type QueueClient,
   type QueueDefinition,
   type Queues,
   queues,
-} from "../../../core/contracts/queues.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
-import { tracer } from "../../../core/contracts/telemetry.ts";
-import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
-import { checkQueue } from "../../../core/kit/define_queue.ts";
+  reloadGuards,
+  type Scope,
+  services,
+  sessions,
+  tracer,
+} from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { commitParts, deferOnClient } from "../../shared/node/deferred_part.ts";

@@ -1,20 +1,23 @@
 /** The service through which a gateway's clients add a queue's jobs and await them. */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { UntypedAuthorize } from "../../../core/contracts/gateway.ts";
-import type {
-  AddedJob,
-  JobInfo,
-  QueueClient,
-  QueueDefinition,
-} from "../../../core/contracts/queues.ts";
-import type { CallContext, ReadinessProbe, Services } from "../../../core/contracts/services.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import { defineService, inputError } from "../../../core/kit/define_service.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import { parseValue } from "../../../core/kit/parsing.ts";
-import { currentRequestId } from "../../../core/kit/request_id.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
+import {
+  type AddedJob,
+  anySignal,
+  type CallContext,
+  CallError,
+  codeOf,
+  currentRequestId,
+  defineService,
+  inputError,
+  type JobInfo,
+  parseValue,
+  type QueueClient,
+  type QueueDefinition,
+  type ReadinessProbe,
+  type Services,
+  textOf,
+  type UntypedAuthorize,
+} from "../../../core/mod.ts";
 import { callIdKey, claimsDigest, shortDigest } from "../../shared/calls/gateway_client.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 import { type NewJob, newJob, settingsOf } from "../../shared/shards/jobs.ts";

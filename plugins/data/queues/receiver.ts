@@ -3,7 +3,7 @@ import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../../shared/shards/jobs.ts";
 import { type Connection, nameOperation } from "./connection.ts";
 import { queuesType } from "./wire.ts";
-import { currentRequestId } from "../../../core/kit/request_id.ts";
+import { currentRequestId } from "../../../core/mod.ts";
 
 /** Returns the receiver of all queues. */
 export function jobReceiver(connection: Connection): JobReceiver {

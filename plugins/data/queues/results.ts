@@ -1,7 +1,5 @@
 /** Waits for the jobs of one queue to finish, with few requests for all of them. */
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { abortedError, anySignal, onAbort } from "../../../core/kit/timeout.ts";
+import { abortedError, anySignal, hasTrait, MycnetError, onAbort } from "../../../core/mod.ts";
 import type { Connection } from "./connection.ts";
 import { arrivalMs, type JobEnd, maxAwaited } from "./wire.ts";
 

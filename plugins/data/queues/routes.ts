@@ -1,8 +1,13 @@
 /** The admin routes of queues. */
 import { z } from "zod";
-import type { AddedJob, JobOptions, QueueStatus } from "../../../core/contracts/queues.ts";
-import { defineQueue, jobDelay } from "../../../core/kit/define_queue.ts";
-import type { OptionRule } from "../../../core/kit/options.ts";
+import {
+  type AddedJob,
+  defineQueue,
+  jobDelay,
+  type JobOptions,
+  type OptionRule,
+  type QueueStatus,
+} from "../../../core/mod.ts";
 import { storedJson } from "../../shared/backup/json.ts";
 import { limitBody, readJson } from "../../shared/http/body.ts";
 import { bulkRoutes, isoTime, workThrough } from "../../shared/http/bulk_routes.ts";

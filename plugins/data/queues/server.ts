@@ -1,8 +1,11 @@
 /** The part of the `mycnet.queues` plugin that stores and runs jobs, and serves operators. */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import type { Queues } from "../../../core/contracts/queues.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { defaultTimeoutMs } from "../../../core/kit/time.ts";
+import {
+  adminRoutes,
+  defaultTimeoutMs,
+  healthSources,
+  metricFamilies,
+  type Queues,
+} from "../../../core/mod.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";

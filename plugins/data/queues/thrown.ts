@@ -1,6 +1,5 @@
 /** Describes what a job's handler has thrown, within the limits of a job's record. */
-import { textOf } from "@mycnet/protocols/text";
-import { partsOf } from "../../../core/kernel/errors.ts";
+import { partsOf, textOf } from "../../../core/mod.ts";
 import type { FailureRecord } from "./state/jobs.ts";
 import { failureLimits } from "./wire.ts";
 

@@ -1,5 +1,5 @@
 /** The queues as an engine that waits for jobs uses them. */
-import type { QueueDefinition } from "../../../core/contracts/queues.ts";
+import type { QueueDefinition } from "../../../core/mod.ts";
 import { newJob, settingsOf } from "../../shared/shards/jobs.ts";
 import type { WatchedJobs } from "../../shared/shards/watched_jobs.ts";
 import { Adder } from "./adder.ts";

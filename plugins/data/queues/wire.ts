@@ -2,12 +2,13 @@
 import { z } from "zod";
 import {
   type AddedJob,
+  CallError,
+  defineSession,
   type JobState,
   queueLimits,
   type QueueStatus,
-} from "../../../core/contracts/queues.ts";
-import { defineSession } from "../../../core/kit/define_session.ts";
-import { CallError } from "../../../core/kit/failure.ts";
+  serviceName,
+} from "../../../core/mod.ts";
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import {
   BatchSize,
@@ -20,7 +21,6 @@ import {
 } from "../../shared/shards/jobs.ts";
 import type { Isolation } from "../../shared/calls/suspects.ts";
 import type { OutcomePage, OutcomeRequest } from "../../shared/shards/watched_jobs.ts";
-import { serviceName } from "../../../core/kit/define_service.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
 import type { Job, WorkerRef } from "./state/jobs.ts";
 import type { Outcome } from "./state/outcome.ts";

@@ -7,16 +7,19 @@
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { ChurnMap } from "@mycnet/protocols/churn-map";
-import { textOf } from "@mycnet/protocols/text";
-import type { QueueDefinition, WorkOptions } from "../../../core/contracts/queues.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { jsonSchema } from "../../../core/kit/define_service.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { Condition } from "../../../core/kit/timeout.ts";
+import {
+  backOff,
+  Condition,
+  jsonSchema,
+  MycnetError,
+  parseDuration,
+  type QueueDefinition,
+  raceTimeout,
+  RateLimitedLogger,
+  textOf,
+  withoutCallContext,
+  type WorkOptions,
+} from "../../../core/mod.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import { settingsOf } from "../../shared/shards/jobs.ts";
 import type { Suspects } from "../../shared/calls/suspects.ts";

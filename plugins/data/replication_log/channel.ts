@@ -7,9 +7,14 @@ import {
   type ShardMessage,
   shardMessageBytes,
 } from "@mycnet/protocols/replication";
-import type { Exchange, PeerLink, Peers } from "../../../core/contracts/peers.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import {
+  errorFields,
+  type Exchange,
+  type Host,
+  type PeerLink,
+  type Peers,
+  RateLimitedLogger,
+} from "../../../core/mod.ts";
 import { HostLinks } from "./host_links.ts";
 
 /** The frame type of a batch of shard messages. Its route names the log's generation, unless it is a host batch. */

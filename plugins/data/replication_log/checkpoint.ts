@@ -2,7 +2,7 @@
  * Stores the shards of a log in rounds. All at once, they would block the event loop for hundreds of
  * milliseconds. Strictly in turn, they would take so long on a slow disk that the log is evicted.
  */
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout } from "../../../core/mod.ts";
 
 const rounds = 32;
 /** After this long, the next round starts beside a slow one and can share its fsync, in ms. */

@@ -1,6 +1,6 @@
 /** Times one entry of a log at a time on all its copies. */
 import type { ShardLeader, ShardRecord } from "@mycnet/protocols/replication";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import type { Host, Timer } from "../../../core/mod.ts";
 import type { Shard } from "./shard.ts";
 
 /** The least time from one sample to the next, in ms. */

@@ -1,7 +1,6 @@
 /** The settings of the `replication-log` plugin. */
 import { z } from "zod";
-import { duration } from "../../../core/kernel/config.ts";
-import { boundedInt } from "../../../core/kernel/shared_schemas.ts";
+import { boundedInt, duration } from "../../../core/mod.ts";
 
 /** The cluster format from which logs share a journal and batches, and are placed evenly. */
 export const sharedFormat = 5;

@@ -1,5 +1,5 @@
 /** What the free space of the hosts' disks means for their shards. */
-import type { HealthReport } from "../../../core/contracts/telemetry.ts";
+import type { HealthReport } from "../../../core/mod.ts";
 import { type Disk, isNearReserve, megabytes } from "../../shared/storage/disk_reserve.ts";
 import type { LogContext } from "./hosting/context.ts";
 import type { HostStates } from "./hosting/host_states.ts";

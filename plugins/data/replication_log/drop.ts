@@ -9,7 +9,7 @@
  * 2. `deleting`: the generation has risen. The other records may need several transactions to delete.
  *    After an interruption, the next drop or the next host finishes that.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { baseFormat, notFinalized } from "../../shared/node/cluster_format.ts";
 import { stillHosted } from "../../shared/shards/log_generation.ts";
 import { noSuchLog, type OperationDependencies, readRecords } from "./operations.ts";

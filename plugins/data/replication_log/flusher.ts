@@ -2,8 +2,7 @@
  * Flushes all logs of a node together. Whatever their shards did in a turn of the event loop becomes
  * one journal write, and one message for each other node.
  */
-import type { Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import { type Host, withoutCallContext } from "../../../core/mod.ts";
 
 /** A log, as the flusher sees it. */
 export interface Flushable {

@@ -1,10 +1,13 @@
 /** The logs whose primaries a node looks up, whether it hosts them or not. */
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import type { MetricFamily, MetricSample } from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import {
+  type Coordination,
+  type Host,
+  type MetricFamily,
+  type MetricSample,
+  MycnetError,
+  type Peers,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import { HostLinks } from "./host_links.ts";
 import { Reachability } from "./reachability.ts";
 import { RecordWriter } from "./record_writer.ts";

@@ -1,6 +1,5 @@
 /** Links to the hosts of replication logs. */
-import type { Peers } from "../../../core/contracts/peers.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import { type Peers, withoutCallContext } from "../../../core/mod.ts";
 
 /** Tells which hosts are linked, and dials them in the background. */
 export class HostLinks {

@@ -11,9 +11,14 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import type { HostState } from "@mycnet/protocols/replication";
 import { z } from "zod";
-import type { Policy } from "../../../core/contracts/identity.ts";
-import { dialUnanswered, peerDown, type PeerLink, peerUp } from "../../../core/contracts/peers.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  dialUnanswered,
+  type Host,
+  peerDown,
+  type PeerLink,
+  peerUp,
+  type Policy,
+} from "../../../core/mod.ts";
 import { baseFormat } from "../../shared/node/cluster_format.ts";
 import { type Disk, isNearlyFull, spareBytes } from "../../shared/storage/disk_reserve.ts";
 import type { Channel } from "./channel.ts";

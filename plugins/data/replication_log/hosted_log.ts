@@ -4,10 +4,14 @@ import {
   type ShardConfirmation,
   type ShardMessage,
 } from "@mycnet/protocols/replication";
-import type { HostedLog, ShardPrimary } from "../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import {
+  errorFields,
+  type Host,
+  type HostedLog,
+  MycnetError,
+  RateLimitedLogger,
+  type ShardPrimary,
+} from "../../../core/mod.ts";
 import { notFinalized } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { partitionsFormat } from "../../shared/shards/placement.ts";

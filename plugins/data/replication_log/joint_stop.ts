@@ -7,9 +7,15 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import type { Identity } from "../../../core/contracts/identity.ts";
-import { peerDown, type PeerLink, type Peers, peerUp } from "../../../core/contracts/peers.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import {
+  type Host,
+  type Identity,
+  peerDown,
+  type PeerLink,
+  type Peers,
+  peerUp,
+  raceTimeout,
+} from "../../../core/mod.ts";
 import type { Channel } from "./channel.ts";
 import { statusType } from "./host_monitor.ts";
 import type { LogHost } from "./hosted_log.ts";

@@ -6,28 +6,35 @@ import {
   type ShardReport,
   splitHostBatch,
 } from "@mycnet/protocols/replication";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { Handover } from "../../../core/contracts/holders.ts";
-import type { Identity, Policy } from "../../../core/contracts/identity.ts";
-import { linkDown, type PeerLink, type Peers, peerUp } from "../../../core/contracts/peers.ts";
 import {
+  anySignal,
+  bindMethods,
+  type Coordination,
+  copyOf,
+  type Handover,
+  type Host,
   type HostedLog,
+  type Identity,
+  linkDown,
   type LogDefinition,
   logLimits,
   type LogStatus,
+  MycnetError,
+  oneOf,
+  option,
+  type OptionRules,
+  type PeerLink,
+  type Peers,
+  peerUp,
+  type Policy,
+  repeatEvery,
+  serviceName,
+  settingsChanged,
   type ShardState,
-} from "../../../core/contracts/replication_log.ts";
-import type { Store } from "../../../core/contracts/store.ts";
-import { settingsChanged } from "../../../core/contracts/node.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { serviceName } from "../../../core/kit/define_service.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
-import { oneOf, option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
-import { copyOf } from "../../../core/kit/slab.ts";
-import { repeatEvery } from "../../../core/kit/time.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
+  type Store,
+  validateStrictly,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import type { Disk } from "../../shared/storage/disk_reserve.ts";
 import { batchType, Channel } from "./channel.ts";

@@ -2,16 +2,16 @@
 import { recoveryMark } from "@mycnet/protocols/coordination";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { ShardReport } from "@mycnet/protocols/replication";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
 import {
+  type Coordination,
   type CopyStatus,
+  didYouMean,
+  type Host,
   type LogStatus,
+  MycnetError,
   shardsTable,
   type ShardStatus,
-} from "../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+} from "../../../core/mod.ts";
 import { formatRecord } from "../../shared/node/cluster_format.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";

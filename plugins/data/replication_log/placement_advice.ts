@@ -1,6 +1,6 @@
 /** Finds what an operator should change so that a log's shards spread well over its hosts. */
 import type { ShardHost } from "@mycnet/protocols/replication";
-import { logLimits } from "../../../core/contracts/replication_log.ts";
+import { logLimits } from "../../../core/mod.ts";
 import { domainsFormat } from "./config.ts";
 import type { LogRecords } from "./records.ts";
 

@@ -1,6 +1,5 @@
 /** The types and context shared by the placement of all shards of a log. */
-import type { LogDefinition } from "../../../core/contracts/replication_log.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host, LogDefinition } from "../../../core/mod.ts";
 import type { LogRecords } from "./records.ts";
 import type { Replicator } from "./replicator.ts";
 import type { Shard } from "./shard.ts";

@@ -20,8 +20,7 @@ import {
   wantedHosts,
   withWantedHosts,
 } from "@mycnet/protocols/replication";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../core/kernel/host.ts";
+import { MycnetError, raceTimeout } from "../../../core/mod.ts";
 import { DropWait } from "./drop_wait.ts";
 import { MoveWait } from "./move_wait.ts";
 import { OutdatedCopy } from "./outdated_copy.ts";

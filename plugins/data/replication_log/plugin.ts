@@ -4,19 +4,27 @@
  * replicator.ts is the data path of a log, and placer.ts decides which nodes hold each shard.
  * `@mycnet/protocols/replication` has the rules that make both safe.
  */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { identity, policy } from "../../../core/contracts/identity.ts";
-import { nodeControl, settings } from "../../../core/contracts/node.ts";
-import { peers } from "../../../core/contracts/peers.ts";
 import {
+  coordination,
+  databases,
+  definePlugin,
+  healthSources,
   type HostedLog,
+  identity,
+  live,
+  liveConfig,
+  maybe,
+  metricFamilies,
+  nodeControl,
+  peers,
+  type Plugin,
+  policy,
   type ReplicationLog,
   replicationLog,
-} from "../../../core/contracts/replication_log.ts";
-import { databases, store } from "../../../core/contracts/store.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { liveConfig } from "../../../core/kernel/config.ts";
-import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
+  type Scope,
+  settings,
+  store,
+} from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";

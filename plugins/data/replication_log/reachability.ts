@@ -1,5 +1,5 @@
 /** Notices on a caller that all hosts of a log are down, since none of them is left to report it. */
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 import type { HostLinks } from "./host_links.ts";
 import type { LogRecords } from "./records.ts";
 

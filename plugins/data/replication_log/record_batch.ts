@@ -1,11 +1,11 @@
 /** Changes the records of many shards, of any logs, in one transaction of the coordination store. */
-import type {
-  CommitResult,
-  Coordination,
-  TableComparison,
-} from "../../../core/contracts/coordination.ts";
-import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
+import {
+  codeOf,
+  type CommitResult,
+  type Coordination,
+  shardsTable,
+  type TableComparison,
+} from "../../../core/mod.ts";
 
 /** The records that one transaction changes. */
 export const maxBatchRecords = 64;

@@ -1,6 +1,5 @@
 /** Gathers the changes of shard records that all logs of a node make, and sends them in batches. */
-import type { CommitResult, Coordination } from "../../../core/contracts/coordination.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { CommitResult, Coordination, Host } from "../../../core/mod.ts";
 import { RecordBatch, type RecordWrite } from "./record_batch.ts";
 
 /** The most batches in flight. */

@@ -10,18 +10,21 @@ import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination/commands";
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { z } from "zod";
-import type {
-  Coordination,
-  TableChanges,
-  TableComparison,
-  TableRange,
-} from "../../../core/contracts/coordination.ts";
-import { logLimits, type LogRoutes, shardsTable } from "../../../core/contracts/replication_log.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import type { SchemaResult } from "../../../core/kernel/schema.ts";
-import { boundedInt } from "../../../core/kernel/shared_schemas.ts";
-import { parseValue } from "../../../core/kit/parsing.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  boundedInt,
+  type Coordination,
+  errorFields,
+  type Host,
+  logLimits,
+  type LogRoutes,
+  parseValue,
+  type SchemaResult,
+  shardsTable,
+  type TableChanges,
+  type TableComparison,
+  type TableRange,
+} from "../../../core/mod.ts";
 import { decodeFloor, floorRecord } from "../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { dropKey } from "../../shared/shards/log_generation.ts";

@@ -9,13 +9,17 @@ import {
   type ShardMessage,
   type ShardReject,
 } from "@mycnet/protocols/replication";
-import { textOf } from "@mycnet/protocols/text";
-import type { ShardState } from "../../../core/contracts/replication_log.ts";
-import type { Store } from "../../../core/contracts/store.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { Condition, orAborted } from "../../../core/kit/timeout.ts";
+import {
+  Condition,
+  errorFields,
+  type Host,
+  MycnetError,
+  orAborted,
+  RateLimitedLogger,
+  type ShardState,
+  type Store,
+  textOf,
+} from "../../../core/mod.ts";
 import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import { checkpointAll } from "./checkpoint.ts";

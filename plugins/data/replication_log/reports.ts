@@ -1,11 +1,12 @@
 /** Health, holdings, metrics and admin routes of a node's replication logs. */
 import { z } from "zod";
-import type { Absence, Holding } from "../../../core/contracts/holders.ts";
 import type {
+  Absence,
   HealthReport,
+  Holding,
   MetricFamily,
   MetricSample,
-} from "../../../core/contracts/telemetry.ts";
+} from "../../../core/mod.ts";
 import type { LogConfig } from "./config.ts";
 import type { LogHost } from "./hosted_log.ts";
 import type { Logs } from "./logs.ts";

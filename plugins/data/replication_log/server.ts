@@ -1,9 +1,12 @@
 /** The part of the `replication-log` plugin that hosts logs and serves operators. */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { holders } from "../../../core/contracts/holders.ts";
-import { stayHooks } from "../../../core/contracts/node.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import {
+  adminRoutes,
+  healthSources,
+  holders,
+  metricFamilies,
+  reloadGuards,
+  stayHooks,
+} from "../../../core/mod.ts";
 import type { LogConfig } from "./config.ts";
 import { diskHealth } from "./disk_space.ts";
 import type { FollowedLogs } from "./followed_logs.ts";

@@ -7,11 +7,14 @@ import {
   type ShardRecord,
   type ShardReport,
 } from "@mycnet/protocols/replication";
-import { tookOver } from "../../../core/contracts/failover.ts";
-import type { ShardPrimary, ShardState } from "../../../core/contracts/replication_log.ts";
-import type { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
+import {
+  type Host,
+  type MycnetError,
+  SerialQueue,
+  type ShardPrimary,
+  type ShardState,
+  tookOver,
+} from "../../../core/mod.ts";
 import { BudgetShare, type EntryBudgets } from "./entry_budget.ts";
 import { leaseMs, ReadLease } from "./reads/lease.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";

@@ -5,11 +5,14 @@
  * by asking what the follower has. An empty state takes a single step, and waits for no other transfer.
  */
 import type { FollowerProgress, ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
-import { logLimits } from "../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import {
+  errorFields,
+  logLimits,
+  MycnetError,
+  orAborted,
+  raceTimeout,
+  RateLimitedLogger,
+} from "../../../core/mod.ts";
 import { randomId, type Shard, type ShardOwner } from "./shard.ts";
 import type { Transfer } from "./transfer.ts";
 

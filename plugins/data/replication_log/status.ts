@@ -1,6 +1,6 @@
 /** Describes shards from their records, for errors, health reports and `mycnet sessions`. */
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
-import type { CopyStatus, LogRoutes } from "../../../core/contracts/replication_log.ts";
+import type { CopyStatus, LogRoutes } from "../../../core/mod.ts";
 import { partitionsFormat } from "../../shared/shards/placement.ts";
 
 /** The part of a log's records that descriptions need. */

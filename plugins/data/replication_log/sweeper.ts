@@ -5,11 +5,15 @@
  * journal is deleted after the states, so a sweep that a crash interrupts is repeated. The log's own
  * files go before its writes in the shared journal, whose removal needs room on the disk.
  */
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import { backgroundSlackMs, errorFields, type Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import {
+  backgroundSlackMs,
+  type Coordination,
+  errorFields,
+  type Host,
+  RateLimitedLogger,
+  shardsTable,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import { type JournalFile, journalFiles, journalName, markerFile } from "./journal/files.ts";
 import { dropKey } from "../../shared/shards/log_generation.ts";
 import { decodeDrop, decodeRecord } from "./records.ts";

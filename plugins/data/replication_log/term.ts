@@ -1,8 +1,6 @@
 /** One term of this node as a shard's primary, as the shard's state sees it. */
 import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
-import { logLimits, type ShardPrimary } from "../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
+import { bindMethods, logLimits, MycnetError, type ShardPrimary } from "../../../core/mod.ts";
 import type { ReadLease } from "./reads/lease.ts";
 import { RoundWaiters } from "./round_waiters.ts";
 

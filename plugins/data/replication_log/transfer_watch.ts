@@ -1,8 +1,7 @@
 /** Follows the copies that a leave waits for. Their primaries send them, so it asks the hosts. */
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { type Host, type Peers, raceTimeout } from "../../../core/mod.ts";
 import type { Channel } from "./channel.ts";
 import { statusType } from "./host_monitor.ts";
 import type { LogHost } from "./hosted_log.ts";

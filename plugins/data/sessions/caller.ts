@@ -1,7 +1,5 @@
 /** The part of the plugin that reads whole shards, and calls sessions in transactions. */
-import type { Sessions } from "../../../core/contracts/sessions.ts";
-import { sessionBranches } from "../../../core/contracts/transactions.ts";
-import { Deadlines } from "../../../core/kit/time.ts";
+import { Deadlines, sessionBranches, type Sessions } from "../../../core/mod.ts";
 import { QueryAdmission } from "../../shared/queries/query_admission.ts";
 import { type ClientDependencies, type OpenClient, shardOpener } from "./data/client.ts";
 import { collectionOf } from "./collection.ts";

@@ -1,6 +1,5 @@
 /** Checks the handlers of `node.host`, also on a client that has not loaded the code for hosting. */
-import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type SessionDefinition } from "../../../core/mod.ts";
 
 /** @throws `invalid_argument` if a handler is missing. */
 export function checkHandlers(definition: SessionDefinition, handlers: unknown): void {

@@ -1,11 +1,13 @@
 /** Session clients. The services layer routes and retries their calls. */
-import type { Services } from "../../../core/contracts/services.ts";
-import type {
-  SessionClient,
-  SessionDefinition,
-  Sessions,
-} from "../../../core/contracts/sessions.ts";
-import { bindSession, checkSessionType, type KeyedClient } from "../../../core/kit/session_call.ts";
+import {
+  bindSession,
+  checkSessionType,
+  type KeyedClient,
+  type Services,
+  type SessionClient,
+  type SessionDefinition,
+  type Sessions,
+} from "../../../core/mod.ts";
 import type { ProgramClientOptions } from "../../../core/node/program.ts";
 
 const keyed: ProgramClientOptions = { keyed: true };

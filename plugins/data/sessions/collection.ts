@@ -1,17 +1,15 @@
 /** A program's listings and totals of a session type. */
-import type {
-  SessionCollection,
-  SessionDefinition,
-  SessionListOptions,
-  SessionQueryOptions,
-} from "../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
 import {
   invalidOption,
   option,
   type OptionRules,
+  parseDuration,
+  type SessionCollection,
+  type SessionDefinition,
+  type SessionListOptions,
+  type SessionQueryOptions,
   validateStrictly,
-} from "../../../core/kit/options.ts";
+} from "../../../core/mod.ts";
 import type { TypeShards } from "../../shared/backup/shard_requests.ts";
 import {
   ownQuery,

@@ -1,8 +1,7 @@
 /** The ways to a type's data: from another node and over the admin endpoint. */
 import { z } from "zod";
 import { isAssembled } from "@mycnet/protocols/frame";
-import type { MessageHandler } from "../../../core/contracts/peers.ts";
-import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
+import { encodeFailure, failureOf, type MessageHandler } from "../../../core/mod.ts";
 import type { OpenShards } from "../../shared/backup/shard_requests.ts";
 import { hasOperatorTag } from "../../shared/certificates/operator.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../shared/http/router.ts";

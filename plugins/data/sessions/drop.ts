@@ -1,10 +1,13 @@
 /** The admin route that drops a session type. */
-import type { Identity } from "../../../core/contracts/identity.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type { Services } from "../../../core/contracts/services.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
+import {
+  codeOf,
+  type Identity,
+  type LiveList,
+  MycnetError,
+  type Peers,
+  type ReplicationLog,
+  type Services,
+} from "../../../core/mod.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import { stillHosted } from "../../shared/shards/log_generation.ts";

@@ -1,20 +1,26 @@
 /** The `sessions` plugin: hosts and calls keyed state that has one owner at a time. */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { identity, policy } from "../../../core/contracts/identity.ts";
-import { messenger } from "../../../core/contracts/messenger.ts";
-import { nodeControl, settings } from "../../../core/contracts/node.ts";
-import { peers } from "../../../core/contracts/peers.ts";
-import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { services } from "../../../core/contracts/services.ts";
 import {
+  coordination,
+  databases,
+  definePlugin,
+  emptyConfig,
+  identity,
+  live,
+  maybe,
+  messenger,
+  nodeControl,
+  peers,
+  type Plugin,
+  policy,
+  replicationLog,
+  type Scope,
+  services,
   type SessionCollection,
   type Sessions,
   sessions,
-} from "../../../core/contracts/sessions.ts";
-import { databases } from "../../../core/contracts/store.ts";
-import { transactions } from "../../../core/contracts/transactions.ts";
-import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+  settings,
+  transactions,
+} from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";

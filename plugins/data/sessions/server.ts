@@ -1,10 +1,13 @@
 /** The part of the `sessions` plugin that hosts types and serves operators. */
 import { messageTypes } from "@mycnet/protocols/frame";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { holders } from "../../../core/contracts/holders.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { transactions } from "../../../core/contracts/transactions.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
+import {
+  adminRoutes,
+  healthSources,
+  holders,
+  metricFamilies,
+  reloadGuards,
+  transactions,
+} from "../../../core/mod.ts";
 import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { isRunning } from "../../shared/backup/shard_requests.ts";

@@ -15,9 +15,7 @@ import {
   ReceiptTable,
   type Row,
 } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError, textOf } from "../../../core/mod.ts";
 import type { Checkpoint, DecryptedRows } from "./database/decrypted_rows.ts";
 import { CachingReader } from "./memory/caching_reader.ts";
 import { Memtable, rowsOf } from "./memory/memtable.ts";

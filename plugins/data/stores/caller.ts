@@ -1,9 +1,12 @@
 /** The part of the plugin that reads and writes stores. */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { SharedStores, StoreOwner } from "../../../core/contracts/shared_stores.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
+import {
+  adminRoutes,
+  type Coordination,
+  type Host,
+  type LiveList,
+  type SharedStores,
+  type StoreOwner,
+} from "../../../core/mod.ts";
 import { LatentTables } from "../../shared/stores/latent_tables.ts";
 import type { StoresScope } from "./plugin.ts";
 import { RestoreGate } from "./restore_gate.ts";

@@ -1,13 +1,17 @@
 /** Converts between a store's values and their stored form, which is the schema's input. */
 import { CodecError, decode, encodeShared } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
 import { isDeepStrictEqual } from "node:util";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import type { Schema, SchemaResult } from "../../../core/kernel/schema.ts";
-import { formatIssues, parseValue } from "../../../core/kit/parsing.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { copyOf } from "../../../core/kit/slab.ts";
+import {
+  copyOf,
+  formatIssues,
+  type Host,
+  MycnetError,
+  parseValue,
+  RateLimitedLogger,
+  type Schema,
+  type SchemaResult,
+  textOf,
+} from "../../../core/mod.ts";
 import { addedFields, pinDefaults } from "./stored_form/defaults.ts";
 import { UpdateMerge } from "./stored_form/merge.ts";
 

@@ -1,14 +1,16 @@
 /** The options of a shared store's methods, and their validation rules. */
-import type { CoordinationOptions } from "../../../core/contracts/coordination.ts";
-import { durationMs } from "../../../core/kernel/config.ts";
-import { nullable, option, type OptionRules } from "../../../core/kit/options.ts";
-import type { Lock } from "../../../core/contracts/locks.ts";
+import {
+  type CoordinationOptions,
+  durationMs,
+  type ListOptions,
+  type Lock,
+  nullable,
+  option,
+  type OptionRules,
+  type WatchAllOptions,
+  type WriteOptions,
+} from "../../../core/mod.ts";
 import { kindOf } from "./stored_form/snapshot.ts";
-import type {
-  ListOptions,
-  WatchAllOptions,
-  WriteOptions,
-} from "../../../core/contracts/shared_stores.ts";
 
 const { signal } = nullable<Pick<CoordinationOptions, "signal">>({ signal: option.signal });
 

@@ -1,17 +1,21 @@
 /** The `mycnet.stores` plugin: shared stores, in the coordination engine or in spores. */
-import { coordination, tableUsed } from "../../../core/contracts/coordination.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { memberStates } from "../../../core/contracts/peers.ts";
-import type { Presence } from "../../../core/contracts/presence.ts";
 import {
+  coordination,
+  definePlugin,
+  emptyConfig,
+  live,
+  memberStates,
+  type Plugin,
+  type Presence,
+  type Schema,
+  type Scope,
+  settings,
   type SharedStore,
   type SharedStores,
   sharedStores,
-} from "../../../core/contracts/shared_stores.ts";
-import { spores } from "../../../core/contracts/spores.ts";
-import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import type { Schema } from "../../../core/kernel/schema.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+  spores,
+  tableUsed,
+} from "../../../core/mod.ts";
 import { checkName } from "../../shared/coordination/names.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";

@@ -1,9 +1,12 @@
 /** Keeps a program from reading or writing stores while a restore replaces them. */
-import type { Coordination, CoordinationOptions } from "../../../core/contracts/coordination.ts";
-import type { StoreEngine } from "../../../core/contracts/shared_stores.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Coordination,
+  type CoordinationOptions,
+  type Host,
+  MycnetError,
+  parseDuration,
+  type StoreEngine,
+} from "../../../core/mod.ts";
 import { storesClosed } from "../../shared/backup/records.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 

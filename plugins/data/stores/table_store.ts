@@ -7,39 +7,41 @@
 import { coordinationLimits } from "@mycnet/protocols/coordination/commands";
 import { checkName } from "../../shared/coordination/names.ts";
 import { withRanges } from "../../shared/coordination/ranges.ts";
-import type {
-  CoordinationOptions,
-  TableChange,
-  TableComparison,
-  TableEntry,
-  TableRange,
-  TableWrite,
-} from "../../../core/contracts/coordination.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import type { Schema, SchemaInput, SchemaOutput } from "../../../core/kernel/schema.ts";
-import { invalidOption, validateOptions } from "../../../core/kit/options.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  backOff,
+  codeOf,
+  type CoordinationOptions,
+  type Host,
+  invalidOption,
+  type ListOptions,
+  type Lock,
+  MycnetError,
+  parseDuration,
+  type Schema,
+  type SchemaInput,
+  type SchemaOutput,
+  type SharedStore,
+  type StoreEngine,
+  type StoreRecord,
+  type TableChange,
+  type TableComparison,
+  type TableEntry,
+  type TableRange,
+  type TableWrite,
+  validateOptions,
+  type WatchAllOptions,
+  type WriteOptions,
+} from "../../../core/mod.ts";
 import {
   decodeExpiry,
   expiryKey,
   expiryTable,
   expiryWrite,
 } from "../../shared/coordination/expiry_records.ts";
-import type { Lock } from "../../../core/contracts/locks.ts";
 import { storeTable } from "../../shared/stores/tables.ts";
 import { StoreCodec } from "./codec.ts";
 import { listRules, readRules, updateRules, watchAllRules, writeRules } from "./options.ts";
-import type {
-  ListOptions,
-  SharedStore,
-  StoreEngine,
-  StoreRecord,
-  WatchAllOptions,
-  WriteOptions,
-} from "../../../core/contracts/shared_stores.ts";
 
 /** The number of attempts of {@linkcode SharedStore.update} before it backs off. */
 const promptUpdates = 5;

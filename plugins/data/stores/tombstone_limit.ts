@@ -1,7 +1,5 @@
 /** Stops the latent stores that fill the tombstones' quota, before it stops the others. */
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
-import type { Spores } from "../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type Spores, type TableWrite } from "../../../core/mod.ts";
 import { prefixOf, tombstoneQuota } from "../../shared/stores/latent_tables.ts";
 
 /** A store with a smaller share of all tombstones is never refused. */

@@ -1,26 +1,27 @@
 /** One run of a transaction's body, and the branches that it has started. */
 import {
+  abortSafely,
+  BackgroundCall,
   type DecidingBranch,
+  errorFields,
+  type Host,
+  type JobOptions,
+  MycnetError,
+  type NestedCall,
+  orAborted,
+  type ParentCall,
   type Participant,
+  type QueueDefinition,
+  rejectionEventsFired,
   type RemoteBranch,
   type RemoteBranchContext,
+  requestFields,
+  requestIdOf,
+  runIn,
   type TransactionBodyContext,
   transactionLimits,
-} from "../../../core/contracts/transactions.ts";
-import type { JobOptions, QueueDefinition } from "../../../core/contracts/queues.ts";
+} from "../../../core/mod.ts";
 import { runInTransaction } from "../../shared/shards/run_messages.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import {
-  BackgroundCall,
-  type NestedCall,
-  type ParentCall,
-  runIn,
-} from "../../../core/kit/call_context.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
-import { rejectionEventsFired } from "../../../core/kit/rejection_events.ts";
-import { requestFields, requestIdOf } from "../../../core/kit/request_id.ts";
 import { addJobInTransaction } from "../../shared/shards/jobs.ts";
 import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
 import { BodyCalls, notAwaited } from "./body_calls.ts";

@@ -1,7 +1,5 @@
 /** Finds the calls of a transaction's body whose failure the body did not see. */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError, textOf } from "../../../core/mod.ts";
 
 /** A promise that notes whether anybody has waited for it. `await` calls a subclass's `then`. */
 class ObservedPromise<T> extends Promise<T> {

@@ -5,7 +5,7 @@
  * `unhandledrejection` event shows its failure, and Deno fires that in the function's async context.
  * The event is left to the program.
  */
-import { currentCall, type ParentCall } from "../../../core/kit/call_context.ts";
+import { currentCall, type ParentCall } from "../../../core/mod.ts";
 
 /** The reasons of one body's unhandled rejections, by promise. */
 export type Rejections = Map<Promise<unknown>, unknown>;

@@ -1,9 +1,14 @@
 /** Two-phase commit of one attempt, with its decision in the coordination store. */
-import { textOf } from "@mycnet/protocols/text";
 import { branchXid, formatGlobalXid, type TransactionRecord } from "@mycnet/protocols/transactions";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  codeOf,
+  errorFields,
+  type Host,
+  MycnetError,
+  raceTimeout,
+  textOf,
+} from "../../../core/mod.ts";
 import type { Attempt, Branch } from "./attempt.ts";
 import { abortedRecord, isWorkLost, receiptsOf } from "./failover.ts";
 import type { History, TransactionRecords } from "./records.ts";

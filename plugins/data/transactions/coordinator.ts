@@ -1,25 +1,28 @@
 /** Runs transactions: their options, deadline and retries. */
-import { textOf } from "@mycnet/protocols/text";
 import { transactionId } from "@mycnet/protocols/transactions";
-import { sessionLimits } from "../../../core/contracts/sessions.ts";
 import {
+  abortedError,
+  backOff,
+  currentCall,
+  Deadlines,
+  keyProblem,
+  MycnetError,
+  onAbort,
+  option,
+  type OptionRules,
+  orAborted,
+  type ParentCall,
+  parseDuration,
+  raceTimeout,
+  sessionLimits,
+  statedReason,
+  textOf,
   type TransactionBodyContext,
   transactionLimits,
   type TransactionOptions,
-} from "../../../core/contracts/transactions.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../core/kernel/host.ts";
-import {
-  currentCall,
-  type ParentCall,
+  validateStrictly,
   withoutCallContext,
-} from "../../../core/kit/call_context.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
-import { option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
-import { keyProblem } from "../../../core/kit/session_call.ts";
-import { backOff, Deadlines } from "../../../core/kit/time.ts";
-import { abortedError, onAbort, orAborted } from "../../../core/kit/timeout.ts";
+} from "../../../core/mod.ts";
 import { Attempt } from "./attempt.ts";
 import { type CommitProtocol, TwoPhaseCommit } from "./commit.ts";
 import { KeyedRun, type KeyedSetup, type KeysState } from "./keyed_run.ts";

@@ -6,7 +6,7 @@
  * The xid names them: their receipts come first, after the entry `r=<their number>`.
  */
 import { parseGlobalXid, type TransactionRecord, xidTag } from "@mycnet/protocols/transactions";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../../core/mod.ts";
 
 const countKey = "r";
 

@@ -6,15 +6,15 @@
  * needed. The first transaction with a key writes the marker.
  */
 import { z } from "zod";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { Sessions } from "../../../core/contracts/sessions.ts";
 import {
+  backOff,
+  type Coordination,
+  defineSession,
+  type Host,
+  type Sessions,
   type TransactionContext,
   transactionLimits,
-} from "../../../core/contracts/transactions.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { defineSession } from "../../../core/kit/define_session.ts";
-import { backOff } from "../../../core/kit/time.ts";
+} from "../../../core/mod.ts";
 import { keysEnabled as marker } from "../../shared/shards/internal_types.ts";
 import { keyTypeName } from "../../shared/shards/internal_types.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";

@@ -6,11 +6,16 @@
  * prepared attempt keeps the lock until it is decided, so a repeat waits for the outcome.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { BackgroundCall, type ParentCall, runIn } from "../../../core/kit/call_context.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  BackgroundCall,
+  backOff,
+  codeOf,
+  hasTrait,
+  MycnetError,
+  type ParentCall,
+  runIn,
+  textOf,
+} from "../../../core/mod.ts";
 import type { Attempt, AttemptSetup } from "./attempt.ts";
 import { type CommitSetup, repeatRemedy } from "./commit.ts";
 import { workLost } from "./failover.ts";

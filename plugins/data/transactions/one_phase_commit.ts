@@ -4,9 +4,7 @@
  * The participant's own commit is the decision. Nothing records it, so a lost response leaves the
  * outcome unknown. That is why two-phase commit is tried first.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { errorFields, type Host, MycnetError, raceTimeout, textOf } from "../../../core/mod.ts";
 import type { Attempt, OnePhaseBranch } from "./attempt.ts";
 import { type CommitProtocol, completionMs } from "./commit.ts";
 

@@ -1,5 +1,4 @@
 /** Operator commands on unfinished transactions: listing them, and deciding one. */
-import { textOf } from "@mycnet/protocols/text";
 import {
   deciderOf,
   hasDecider,
@@ -9,8 +8,12 @@ import {
   transactionStart,
 } from "@mycnet/protocols/transactions";
 import { z } from "zod";
-import type { PendingTransaction, Transactions } from "../../../core/contracts/transactions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  MycnetError,
+  type PendingTransaction,
+  textOf,
+  type Transactions,
+} from "../../../core/mod.ts";
 import type { CommitSetup } from "./commit.ts";
 import { abortedRecord } from "./failover.ts";
 import type { History, StoredRecord } from "./records.ts";

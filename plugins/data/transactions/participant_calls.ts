@@ -1,13 +1,14 @@
 /** Recovery's calls to one participant, which may be slow or never respond. */
-import type {
-  DecidingParticipant,
-  RecoverableParticipant,
-} from "../../../core/contracts/transactions.ts";
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import {
+  backoffMs,
+  type DecidingParticipant,
+  type Host,
+  inCleanContext,
+  MycnetError,
+  orAborted,
+  raceTimeout,
+  type RecoverableParticipant,
+} from "../../../core/mod.ts";
 
 /** How long recovery waits for one call, in ms. */
 const timeoutMs = 2000;

@@ -6,25 +6,26 @@
  * With sessions only, one of their shards holds the decision instead (shard_commits.ts).
  * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction.
  */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { identity } from "../../../core/contracts/identity.ts";
-import { memberStates } from "../../../core/contracts/peers.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
 import {
+  coordination,
+  definePlugin,
+  emptyConfig,
   type HealthReport,
   healthSources,
+  identity,
+  live,
+  memberStates,
   metricsSources,
-} from "../../../core/contracts/telemetry.ts";
-import {
+  MycnetError,
+  type Plugin,
   type RecoverableParticipant,
+  reloadGuards,
+  type Scope,
   sessionBranches,
+  sessions,
   type Transactions,
   transactions,
-} from "../../../core/contracts/transactions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+} from "../../../core/mod.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";

@@ -9,15 +9,15 @@ import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
 import { hasDecider, parseGlobalXid, type TransactionRecord } from "@mycnet/protocols/transactions";
 import { z } from "zod";
-import type {
-  Coordination,
-  CoordinationOptions,
-  TableComparison,
-  TableEntry,
-  TableWrite,
-} from "../../../core/contracts/coordination.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Coordination,
+  type CoordinationOptions,
+  type Host,
+  MycnetError,
+  type TableComparison,
+  type TableEntry,
+  type TableWrite,
+} from "../../../core/mod.ts";
 import { transactionsTable as table } from "../../shared/backup/records.ts";
 import { checkFormat, formatVersions } from "../../shared/storage/formats.ts";
 

@@ -3,7 +3,6 @@
  * peer goes down. It starts when a participant is registered, and ends when none is left and no
  * transaction is undecided.
  */
-import { textOf } from "@mycnet/protocols/text";
 import {
   branchXid,
   coordinatorGraceMs,
@@ -20,12 +19,16 @@ import {
   type TransactionRecord,
   xidTag,
 } from "@mycnet/protocols/transactions";
-import { tookOver } from "../../../core/contracts/failover.ts";
-import type { RecoverableParticipant } from "../../../core/contracts/transactions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Timer } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import {
+  errorFields,
+  MycnetError,
+  RateLimitedLogger,
+  type RecoverableParticipant,
+  textOf,
+  type Timer,
+  tookOver,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import type { CommitSetup } from "./commit.ts";
 import { isWorkLost, revertibleOf } from "./failover.ts";
 import { ParticipantCalls } from "./participant_calls.ts";

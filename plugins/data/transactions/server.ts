@@ -1,10 +1,13 @@
 /** The part of the plugin that coordinates and recovers transactions. */
 import { xidTag } from "@mycnet/protocols/transactions";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { memberState, peerDown } from "../../../core/contracts/peers.ts";
-import type { Transactions } from "../../../core/contracts/transactions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
+import {
+  adminRoutes,
+  type LiveList,
+  memberState,
+  MycnetError,
+  peerDown,
+  type Transactions,
+} from "../../../core/mod.ts";
 import type { CommitSetup } from "./commit.ts";
 import { Coordinator } from "./coordinator.ts";
 import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";

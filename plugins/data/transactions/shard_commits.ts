@@ -5,11 +5,15 @@
  * changes and the decision in one entry. The caller is answered at that point: the others keep
  * their locks, and readers waiting, until they have applied the decision. Then it is deleted.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { branchXid, formatDecider, formatGlobalXid } from "@mycnet/protocols/transactions";
-import type { DecidingBranch } from "../../../core/contracts/transactions.ts";
-import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import type { Timer } from "../../../core/kernel/host.ts";
+import {
+  codeOf,
+  type DecidingBranch,
+  MycnetError,
+  partsOf,
+  textOf,
+  type Timer,
+} from "../../../core/mod.ts";
 import type { Attempt } from "./attempt.ts";
 import { type CommitProtocol, type CommitSetup, completionMs, repeatRemedy } from "./commit.ts";
 

@@ -1,10 +1,13 @@
 /** The workflows' part of the application's status. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type { Services } from "../../../core/contracts/services.ts";
-import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import {
+  type Host,
+  type Peers,
+  raceTimeout,
+  type ReplicationLog,
+  type Services,
+  type SessionCallOptions,
+  textOf,
+} from "../../../core/mod.ts";
 import {
   type ApplicationSource,
   type ApplicationStatus,

@@ -1,8 +1,14 @@
 /** Works through many runs, with a page of each shard at a time. A failover repeats no page. */
-import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
-import type { BulkRunOptions, RunState } from "../../../core/contracts/workflows.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import { invalidOption, oneOf, option, validateStrictly } from "../../../core/kit/options.ts";
+import {
+  type BulkRunOptions,
+  CallError,
+  invalidOption,
+  oneOf,
+  option,
+  type RunState,
+  type SessionCallOptions,
+  validateStrictly,
+} from "../../../core/mod.ts";
 import type { BulkCounts } from "../../shared/http/bulk_routes.ts";
 import { eachPage, validDate } from "../../shared/shards/paging.ts";
 import { type BulkAction, bulkFormat, type BulkRequest, bulkStates } from "./bulk_wire.ts";

@@ -1,6 +1,6 @@
 /** The request that counts or changes a page of a shard's runs. */
 import { z } from "zod";
-import type { RunState } from "../../../core/contracts/workflows.ts";
+import type { RunState } from "../../../core/mod.ts";
 import { finishedStates, runStates } from "./records.ts";
 
 /** The first format whose hosts all delete runs, and change them in bulk. */

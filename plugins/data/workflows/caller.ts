@@ -1,9 +1,5 @@
 /** The part of the plugin that starts and manages runs. */
-import type {
-  RunClient,
-  RunCollection,
-  WorkflowDefinition,
-} from "../../../core/contracts/workflows.ts";
+import type { RunClient, RunCollection, WorkflowDefinition } from "../../../core/mod.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import type { WorkflowsScope } from "./plugin.ts";

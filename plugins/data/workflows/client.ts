@@ -1,16 +1,22 @@
 /** The clients of one run, and of all runs of a workflow. */
 import { decode } from "@mycnet/protocols/codec";
-import type {
-  RunClient,
-  RunCollection,
-  RunInfo,
-  WorkflowDefinition,
-} from "../../../core/contracts/workflows.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { currentCall } from "../../../core/kit/call_context.ts";
-import { invalidOption, oneOf, option, validateStrictly } from "../../../core/kit/options.ts";
-import { shortLived } from "../../../core/kit/short_lived.ts";
+import {
+  CallError,
+  currentCall,
+  integerIn,
+  invalidOption,
+  MycnetError,
+  oneOf,
+  option,
+  parseDuration,
+  type RunClient,
+  type RunCollection,
+  type RunInfo,
+  type SessionCallOptions,
+  shortLived,
+  validateStrictly,
+  type WorkflowDefinition,
+} from "../../../core/mod.ts";
 import { awaitOtherWork } from "../../shared/calls/suspects.ts";
 import { eachPage } from "../../shared/shards/paging.ts";
 import { changeRuns } from "./bulk.ts";
@@ -18,11 +24,8 @@ import { bulkFormat, isInProgress } from "./bulk_wire.ts";
 import type { Connection } from "./connection.ts";
 import { outlastMove } from "./newer_host.ts";
 import { isFinished, runLabel, runStates, type StepRecord, type Target } from "./records.ts";
-import { integerIn } from "../../../core/kit/define_queue.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 import type { RequiredFormat } from "../../shared/shards/outbox.ts";
-import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
-import { CallError } from "../../../core/kit/failure.ts";
 import { longPoll } from "./long_poll.ts";
 import { restoredError, startRule } from "./values.ts";
 import { infoOf, summaryOf } from "./views.ts";

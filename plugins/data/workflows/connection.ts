@@ -1,21 +1,22 @@
 /** Sends requests to the hosts of workflows. */
-import type { ReplicationLog } from "../../../core/contracts/replication_log.ts";
-import type {
-  SessionCallOptions,
-  SessionEvent,
-  Sessions,
-} from "../../../core/contracts/sessions.ts";
-import type { RunState, WorkflowStatus } from "../../../core/contracts/workflows.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Host,
+  MycnetError,
+  parseDuration,
+  type ReplicationLog,
+  type RunState,
+  type SessionCallOptions,
+  type SessionEvent,
+  type Sessions,
+  withoutCallContext,
+  type WorkflowStatus,
+} from "../../../core/mod.ts";
 import {
   EngineClient,
   type RequestAnswer,
   type RequestInput,
   requestMs,
 } from "../../shared/shards/client.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";
 import type { RequiredFormat } from "../../shared/shards/outbox.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";

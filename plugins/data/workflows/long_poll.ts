@@ -1,9 +1,12 @@
 /** Repeats a request that a host holds until it has news. */
-import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { currentCall } from "../../../core/kit/call_context.ts";
-import { abortedError, anySignal } from "../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  anySignal,
+  currentCall,
+  hasTrait,
+  MycnetError,
+  type SessionCallOptions,
+} from "../../../core/mod.ts";
 import type { Connection } from "./connection.ts";
 import { longPollMs } from "./wire.ts";
 

@@ -4,10 +4,13 @@
  * Its shard must first move to a host with that code. The move waits for the running steps, which
  * may take longer than a request is tried.
  */
-import type { SessionCallOptions } from "../../../core/contracts/sessions.ts";
-import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
-import { codeOf, partsOf } from "../../../core/kernel/errors.ts";
-import { errorReason } from "../../../core/kit/error_reason.ts";
+import {
+  codeOf,
+  errorReason,
+  partsOf,
+  type SessionCallOptions,
+  type WorkflowDefinition,
+} from "../../../core/mod.ts";
 import { requestMs } from "../../shared/shards/client.ts";
 
 /** Longer than running steps can put off a move, in ms. */

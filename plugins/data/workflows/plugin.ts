@@ -4,26 +4,33 @@
  * run/ executes one run, and host/ stores and schedules the runs of a shard on its primary.
  * client.ts starts and manages runs from any node.
  */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { identity, policy } from "../../../core/contracts/identity.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { peers } from "../../../core/contracts/peers.ts";
-import { queues } from "../../../core/contracts/queues.ts";
-import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { sessions } from "../../../core/contracts/sessions.ts";
-import { tracer } from "../../../core/contracts/telemetry.ts";
-import { transactions } from "../../../core/contracts/transactions.ts";
 import {
+  coordination,
+  definePlugin,
+  emptyConfig,
+  identity,
+  invalidOption,
+  live,
+  maybe,
+  option,
+  peers,
+  type Plugin,
+  policy,
+  queues,
+  reloadGuards,
+  replicationLog,
   type RunClient,
   type RunCollection,
+  type Scope,
+  services,
+  sessions,
+  settings,
+  tracer,
+  transactions,
+  validateStrictly,
   type Workflows,
   workflows,
-} from "../../../core/contracts/workflows.ts";
-import { definePlugin, live, maybe, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
-import { invalidOption, option, validateStrictly } from "../../../core/kit/options.ts";
+} from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";

@@ -1,12 +1,15 @@
 /** Takes the starts and signals that sessions' handlers and transactions send. */
 import { decode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
-import type { AnySchema } from "../../../core/contracts/services.ts";
-import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
-import { checkWorkflow } from "../../../core/kit/define_workflow.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import { validateStrictly } from "../../../core/kit/options.ts";
-import { currentRequestId, requestFields } from "../../../core/kit/request_id.ts";
+import {
+  type AnySchema,
+  CallError,
+  checkWorkflow,
+  currentRequestId,
+  requestFields,
+  validateStrictly,
+  type WorkflowDefinition,
+} from "../../../core/mod.ts";
 import { formatTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import type { BatchLimit, Destination } from "../../shared/shards/outbox.ts";
 import { keyInShard } from "../../shared/shards/placement.ts";

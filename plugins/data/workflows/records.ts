@@ -1,5 +1,5 @@
 /** Runs and their steps, as they are stored. Times are wall-clock milliseconds. */
-import type { RunState, StepInfo } from "../../../core/contracts/workflows.ts";
+import type { RunState, StepInfo } from "../../../core/mod.ts";
 import { lossLimits } from "../../shared/calls/suspects.ts";
 
 /** The time of the latest `Date`. */

@@ -1,7 +1,6 @@
 /** The admin routes of workflows. Runs are users' data, so each access to one is audited. */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { ServiceListing, Services } from "../../../core/contracts/services.ts";
+import { type ServiceListing, type Services, textOf } from "../../../core/mod.ts";
 import { storedJson } from "../../shared/backup/json.ts";
 import { limitBody, readJson } from "../../shared/http/body.ts";
 import { bulkRoutes } from "../../shared/http/bulk_routes.ts";

@@ -1,10 +1,13 @@
 /** The part of the `mycnet.workflows` plugin that hosts workflows and serves operators. */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import { holders } from "../../../core/contracts/holders.ts";
-import { healthSources, metricFamilies } from "../../../core/contracts/telemetry.ts";
-import type { Workflows } from "../../../core/contracts/workflows.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import {
+  adminRoutes,
+  type Coordination,
+  healthSources,
+  holders,
+  metricFamilies,
+  RateLimitedLogger,
+  type Workflows,
+} from "../../../core/mod.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
 import {
   decodePeriods,

@@ -5,8 +5,7 @@
  * Hosts take that number from their definition, and the replication log keeps out those that differ
  * from the first. Callers use the log's number, whatever their definition says.
  */
-import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
-import { CallError } from "../../../core/kit/failure.ts";
+import { CallError, type WorkflowDefinition } from "../../../core/mod.ts";
 import type { RequiredFormat } from "../../shared/shards/outbox.ts";
 import { keyInShard } from "../../shared/shards/placement.ts";
 

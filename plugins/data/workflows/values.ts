@@ -2,15 +2,18 @@
 import { Buffer } from "node:buffer";
 import { hash } from "node:crypto";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { AnySchema } from "../../../core/contracts/services.ts";
-import { type WorkflowDefinition, workflowLimits } from "../../../core/contracts/workflows.ts";
-import { partsOf } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { inputError } from "../../../core/kit/define_service.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import type { OptionRule } from "../../../core/kit/options.ts";
-import { parseValue } from "../../../core/kit/parsing.ts";
+import {
+  type AnySchema,
+  CallError,
+  didYouMean,
+  inputError,
+  type OptionRule,
+  parseValue,
+  partsOf,
+  textOf,
+  type WorkflowDefinition,
+  workflowLimits,
+} from "../../../core/mod.ts";
 import { statesShortage } from "../../shared/node/memory_shortage.ts";
 import type { RunRecord, StepRecord, StoredError } from "./records.ts";
 

@@ -1,5 +1,5 @@
 /** Stored runs as users see them. */
-import type { RunInfo, RunSummary, StepProgress } from "../../../core/contracts/workflows.ts";
+import type { RunInfo, RunSummary, StepProgress } from "../../../core/mod.ts";
 import {
   hasTimedOut,
   isFinished,

@@ -1,13 +1,13 @@
 /** The session type of a workflow. It has the workflow's name, and a call's key is a run's id. */
 import { z } from "zod";
 import {
+  CallError,
+  defineSession,
   type RunState,
+  serviceName,
   workflowLimits,
   type WorkflowStatus,
-} from "../../../core/contracts/workflows.ts";
-import { serviceName } from "../../../core/kit/define_service.ts";
-import { defineSession } from "../../../core/kit/define_session.ts";
-import { CallError } from "../../../core/kit/failure.ts";
+} from "../../../core/mod.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
 import type { RunBatch } from "../../shared/shards/run_messages.ts";
 import { type BulkPage, type BulkRequest, bulkRequest } from "./bulk_wire.ts";

@@ -5,9 +5,7 @@
  * says so, but old agents do not send it, and no agent sends it to an anonymous caller. So a node also
  * looks for its own registration in the list.
  */
-import type { HealthReport } from "../../../core/contracts/telemetry.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
+import { type HealthReport, type Host, RateLimitedLogger } from "../../../core/mod.ts";
 
 /** How long a registration may take to get from the agent into the catalog, in ms. */
 const graceMs = 15_000;

@@ -13,10 +13,15 @@ import {
   type DnsType,
   encodeDnsQuestion,
 } from "@mycnet/protocols/dns";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { formatHostPort, type HostPort } from "../../../core/kit/address.ts";
-import { onAbort, withTimeout } from "../../../core/kit/timeout.ts";
+import {
+  codeOf,
+  formatHostPort,
+  type Host,
+  type HostPort,
+  MycnetError,
+  onAbort,
+  withTimeout,
+} from "../../../core/mod.ts";
 
 /** The timeout of one query, and the attempts per server, since packets get lost. */
 const queryTimeoutMs = 2000;

@@ -1,6 +1,6 @@
 /** The settings of the `kubernetes` plugin. */
 import { z } from "zod";
-import { duration } from "../../../core/kernel/config.ts";
+import { duration } from "../../../core/mod.ts";
 import { type ApiConfig, apiField, labelField } from "../../shared/kubernetes/config.ts";
 
 /** The parsed settings. Times are in ms. */

@@ -1,6 +1,5 @@
 /** Reads nodes and zones from a Service's EndpointSlices. */
-import type { DiscoveredNode } from "../../../core/contracts/discovery.ts";
-import { formatHostPort } from "../../../core/kit/address.ts";
+import { type DiscoveredNode, formatHostPort } from "../../../core/mod.ts";
 import type { Endpoint, EndpointSlice } from "../../shared/kubernetes/types.ts";
 
 /** The number of a slice's TCP port with this name, or the given number. */

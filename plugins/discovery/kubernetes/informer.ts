@@ -6,10 +6,7 @@
  * bookmark. When that version has expired (410), the collection is listed again. A watch that
  * outlives its timeout is on a dead connection, and is replaced.
  */
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { withTimeout } from "../../../core/kit/timeout.ts";
+import { backOff, codeOf, type Host, MycnetError, withTimeout } from "../../../core/mod.ts";
 import {
   type KubeClient,
   maxObjects,

@@ -7,12 +7,8 @@
  * 2. The pod's endpoint, which appears a moment after the pod has started.
  * 3. The state folder, so that a restart while the API server is down keeps the rack.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { dirname, resolve } from "node:path";
-import type { Host } from "../../../core/kernel/host.ts";
-import { jsonFields } from "../../../core/kit/parsing.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
-import { withTimeout } from "../../../core/kit/timeout.ts";
+import { type Host, jsonFields, readEnvIfGranted, textOf, withTimeout } from "../../../core/mod.ts";
 import { checkFormat } from "../../shared/storage/formats.ts";
 import { KubeClient } from "../../shared/kubernetes/client.ts";
 import { Informer } from "./informer.ts";

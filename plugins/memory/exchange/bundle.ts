@@ -9,15 +9,20 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { type Parcel, Striping } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
-import type { PathStatus } from "../../../core/contracts/memory.ts";
-import type { PeerLink, Peers, PrivateLink } from "../../../core/contracts/peers.ts";
-import type { Transport } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { relayAddress } from "../../../core/kit/address.ts";
-import { backOff, repeatEvery } from "../../../core/kit/time.ts";
-import { Condition } from "../../../core/kit/timeout.ts";
+import {
+  backOff,
+  Condition,
+  type Host,
+  MycnetError,
+  type PathStatus,
+  type PeerLink,
+  type Peers,
+  type PrivateLink,
+  relayAddress,
+  repeatEvery,
+  textOf,
+  type Transport,
+} from "../../../core/mod.ts";
 import type { ExchangeConfig } from "./config.ts";
 
 /** Maximum direct addresses used. */

@@ -6,9 +6,7 @@ import {
   pageRanges,
   PageSender,
 } from "@mycnet/protocols/pages";
-import type { ChannelStatus, PageChannel } from "../../../core/contracts/memory.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type ChannelStatus, type Host, MycnetError, type PageChannel } from "../../../core/mod.ts";
 import { withPaths } from "../channel_status.ts";
 import type { Bundle } from "./bundle.ts";
 import type { ExchangeConfig } from "./config.ts";

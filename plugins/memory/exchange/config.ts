@@ -1,6 +1,6 @@
 /** The configuration of the `memory-exchange` plugin. */
 import { z } from "zod";
-import { duration } from "../../../core/kernel/config.ts";
+import { duration } from "../../../core/mod.ts";
 
 export const exchangeConfig = z.strictObject({
   maxConnectionsPerNode: z.int().min(1).max(4).default(4)

@@ -8,12 +8,14 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { messageTypes } from "@mycnet/protocols/frame";
 import { PageReceiver } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
-import type { PageTarget } from "../../../core/contracts/memory.ts";
-import type { PeerLink } from "../../../core/contracts/peers.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
-import { repeatEvery } from "../../../core/kit/time.ts";
+import {
+  FairShareQuota,
+  type Host,
+  type PageTarget,
+  type PeerLink,
+  repeatEvery,
+  textOf,
+} from "../../../core/mod.ts";
 import type { ExchangeConfig } from "./config.ts";
 import { zstd } from "./zstd.ts";
 

@@ -15,32 +15,33 @@
  */
 import { dirname, join } from "node:path";
 import { z } from "zod";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { policy } from "../../../core/contracts/identity.ts";
 import {
+  adminRoutes,
+  bindMethods,
+  type ConsoleOutput,
+  definePlugin,
+  didYouMean,
+  errorFields,
+  type GuestStatus,
+  liveConfig,
   type MemorySpec,
   type MemoryStatus,
+  type Messenger,
+  messenger,
+  metricsSources,
+  MycnetError,
+  type Plugin,
+  policy,
+  raceTimeout,
+  reloadGuards,
   type Replication,
   replication,
-} from "../../../core/contracts/memory.ts";
-import { type Messenger, messenger } from "../../../core/contracts/messenger.ts";
-import { settings } from "../../../core/contracts/node.ts";
-import { metricsSources } from "../../../core/contracts/telemetry.ts";
-import {
-  type ConsoleOutput,
-  type GuestStatus,
+  settings,
   type VirtualMachines,
   virtualMachines,
   type VmOptions,
   type VmStatus,
-} from "../../../core/contracts/vm.ts";
-import { liveConfig } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../core/kernel/reload_guard.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
+} from "../../../core/mod.ts";
 import { nodePaths } from "../../shared/storage/state_files.ts";
 import {
   checked,

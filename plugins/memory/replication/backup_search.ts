@@ -1,8 +1,5 @@
 /** Finds the nodes that can be a memory's backup. */
-import { textOf } from "@mycnet/protocols/text";
-import type { MemorySpec } from "../../../core/contracts/memory.ts";
-import type { PeerInfo } from "../../../core/contracts/peers.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
+import { codeOf, type MemorySpec, type PeerInfo, textOf } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 
 /** How many candidates are asked concurrently. */

@@ -1,11 +1,14 @@
 /** The `memory.control` requests that nodes send each other about memories. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { Messenger } from "../../../core/contracts/messenger.ts";
-import type { MessageHandler } from "../../../core/contracts/peers.ts";
-import { encodeFailure, failureOf } from "../../../core/kit/failure.ts";
+import {
+  encodeFailure,
+  failureOf,
+  type MessageHandler,
+  type Messenger,
+  textOf,
+} from "../../../core/mod.ts";
 import { withPaths } from "../channel_status.ts";
 
 /** How long a response waits for the outcome of the move that its request started, in ms. */

@@ -1,9 +1,6 @@
 /** What the classes of the `replication` plugin use of their node. */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import type { Policy } from "../../../core/contracts/identity.ts";
-import type { MemoryExchange } from "../../../core/contracts/memory.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host, MemoryExchange, Peers, Policy } from "../../../core/mod.ts";
 import type { Ask } from "./control_messages.ts";
 import type { Records } from "./records.ts";
 

@@ -8,11 +8,15 @@
  * An open region is taken from its program in two cases only: the program watches the signal and a
  * standby waits, or the node has drained for a leave, which nothing can refuse any more.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Handover, Holder, Holding } from "../../../core/contracts/holders.ts";
-import type { NodeControl } from "../../../core/contracts/node.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { anySignal } from "../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  backOff,
+  type Handover,
+  type Holder,
+  type Holding,
+  type NodeControl,
+  textOf,
+} from "../../../core/mod.ts";
 import { type CopyProgress, replacementSchema } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";

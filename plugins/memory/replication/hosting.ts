@@ -4,22 +4,29 @@
  * A term lasts until the region's signal aborts or the callback throws. A callback that outlasts
  * its region cannot commit, so the next term need not wait for it.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  HostedRegion,
-  HostRegionOptions,
-  RegionCallback,
-} from "../../../core/contracts/memory.ts";
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { disposerOf } from "../../../core/kernel/callback.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { parseByteSize } from "../../../core/kit/byte_size.ts";
-import { oneOf, option, type OptionRules, validateStrictly } from "../../../core/kit/options.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { anySignal, untilAborted } from "../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  backOff,
+  codeOf,
+  disposerOf,
+  errorFields,
+  hasTrait,
+  type Host,
+  type HostedRegion,
+  type HostRegionOptions,
+  inCleanContext,
+  MycnetError,
+  oneOf,
+  option,
+  type OptionRules,
+  parseByteSize,
+  raceTimeout,
+  RateLimitedLogger,
+  type RegionCallback,
+  textOf,
+  untilAborted,
+  validateStrictly,
+} from "../../../core/mod.ts";
 import { endingMs } from "../../shared/coordination/ending.ts";
 import type { OpenRegion } from "./region.ts";
 import type { Regions } from "./regions.ts";

@@ -1,8 +1,6 @@
 /** A region's replica: its bytes as of the last commit. */
 import { pageBytes } from "@mycnet/protocols/pages";
-import type { Primary, Replica } from "../../../core/contracts/memory.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError, type Primary, type Replica } from "../../../core/mod.ts";
 
 /** Bytes copied per event loop turn. */
 const turnBytes = 1024 * 1024;

@@ -17,20 +17,22 @@ import {
   type ReplicaName,
   withBackup,
 } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
 import {
+  abortSafely,
+  backOff,
+  codeOf,
+  Condition,
+  errorFields,
   memoryChanged,
   type MemoryEvent,
+  MycnetError,
   type PageChannel,
   type Primary,
   type PrimaryStatus,
+  raceTimeout,
   type Replica,
-} from "../../../core/contracts/memory.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, raceTimeout } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { Condition } from "../../../core/kit/timeout.ts";
+  textOf,
+} from "../../../core/mod.ts";
 import { withPaths } from "../channel_status.ts";
 import { CheckpointMeter } from "./meter.ts";
 import { BackupSearch } from "./backup_search.ts";

@@ -7,11 +7,16 @@
  * that survives a reload has also lost its channel, and the record decides in the same way.
  */
 import { promoteBackup } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
-import { tookOver } from "../../../core/contracts/failover.ts";
-import type { MemorySpec, Replica } from "../../../core/contracts/memory.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Logger, raceTimeout } from "../../../core/kernel/host.ts";
+import {
+  errorFields,
+  type Logger,
+  type MemorySpec,
+  MycnetError,
+  raceTimeout,
+  type Replica,
+  textOf,
+  tookOver,
+} from "../../../core/mod.ts";
 import { channelId, Leadership, type LeadershipSetup } from "./leadership.ts";
 import { answerMs, type Prospect, type Replacement } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";

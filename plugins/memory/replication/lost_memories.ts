@@ -4,8 +4,7 @@
  * Full nodes ask the holders of every memory. Other nodes ask only when they have a reason, so that
  * many workers cause no traffic while all is well.
  */
-import type { MemoryStatus } from "../../../core/contracts/memory.ts";
-import { errorFields } from "../../../core/kernel/host.ts";
+import { errorFields, type MemoryStatus } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { MemoryRecord } from "./records.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";

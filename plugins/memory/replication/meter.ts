@@ -1,6 +1,5 @@
 /** Checkpoint statistics. */
-import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host, PrimaryStatus } from "../../../core/mod.ts";
 
 const keptPauses = 256;
 

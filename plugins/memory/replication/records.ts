@@ -14,17 +14,19 @@
 import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination";
 import { type MemoryRoles, pageBytes } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
 import {
+  backOff,
+  codeOf,
+  type Coordination,
+  errorFields,
+  type Host,
   type MemorySpec,
+  MycnetError,
+  RateLimitedLogger,
   removedMemoriesKey as removedKey,
-} from "../../../core/contracts/memory.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { backOff } from "../../../core/kit/time.ts";
+  textOf,
+} from "../../../core/mod.ts";
 import type { RestoreVerifier } from "./restore_verifier.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 

@@ -4,14 +4,19 @@
  * A commit copies the dirty pages into the image and checkpoints them. The bytes are a shared
  * WebAssembly memory because that, unlike a plain buffer, is page-aligned.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Region, RegionCommit, SharedRegion } from "../../../core/contracts/memory.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { bindMethods } from "../../../core/kit/bind_methods.ts";
-import { RateLimitedLogger } from "../../../core/kit/rate_limited_logger.ts";
-import { pauseWriters } from "../../../core/kit/region_gate.ts";
+import {
+  abortSafely,
+  bindMethods,
+  errorFields,
+  type Host,
+  MycnetError,
+  pauseWriters,
+  RateLimitedLogger,
+  type Region,
+  type RegionCommit,
+  type SharedRegion,
+  textOf,
+} from "../../../core/mod.ts";
 import { changedPages, WrittenPages } from "../written_pages.ts";
 import { copyInTurns, type RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";

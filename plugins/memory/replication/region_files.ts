@@ -5,20 +5,23 @@
  * write of the record make that image the primary, which fences any earlier holders.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type {
-  LoadRegionOptions,
-  MemorySpec,
-  Primary,
-  SavedRegion,
-  SaveRegionOptions,
-} from "../../../core/contracts/memory.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { option, validateStrictly } from "../../../core/kit/options.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  backOff,
+  codeOf,
+  hasTrait,
+  type LoadRegionOptions,
+  type MemorySpec,
+  MycnetError,
+  option,
+  orAborted,
+  type Primary,
+  type SavedRegion,
+  type SaveRegionOptions,
+  textOf,
+  validateStrictly,
+} from "../../../core/mod.ts";
 import { BackupWriter, damaged, readPayloads } from "../../shared/backup/file.ts";
 import { blockBytes, regionFile } from "../../shared/backup/region_file.ts";
 import { saveFile } from "../../shared/backup/save.ts";

@@ -6,13 +6,19 @@
  * primary: it creates the region, is the primary already, or asks the primary, which hands over a
  * region that is not open. The program then gets a copy of the image to write to.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { MemorySpec, RegionOptions } from "../../../core/contracts/memory.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { mebibyte } from "../../../core/kit/byte_size.ts";
-import { anySignal, orAborted, untilAborted } from "../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  codeOf,
+  hasTrait,
+  mebibyte,
+  type MemorySpec,
+  MycnetError,
+  orAborted,
+  parseDuration,
+  type RegionOptions,
+  textOf,
+  untilAborted,
+} from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
 import type { ControlRequest, Prospect } from "./control_messages.ts";

@@ -1,8 +1,14 @@
 /** Creates this node's replicas, and answers other nodes' requests about them. */
 import type { Principal } from "@mycnet/protocols/identity";
-import type { MemorySpec, MemoryStatus, Primary, Replica } from "../../../core/contracts/memory.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { raceTimeout, topic } from "../../../core/kernel/host.ts";
+import {
+  type MemorySpec,
+  type MemoryStatus,
+  MycnetError,
+  type Primary,
+  raceTimeout,
+  type Replica,
+  topic,
+} from "../../../core/mod.ts";
 import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";

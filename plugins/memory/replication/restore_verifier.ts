@@ -7,9 +7,7 @@
  * asked too.
  */
 import type { MemoryRoles } from "@mycnet/protocols/pages";
-import type { NodeRemoval, Policy } from "../../../core/contracts/identity.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type NodeRemoval, type Peers, type Policy } from "../../../core/mod.ts";
 import type { Ask } from "./control_messages.ts";
 
 interface RestoreVerifierDependencies {

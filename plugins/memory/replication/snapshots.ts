@@ -7,9 +7,7 @@
  */
 import { Buffer } from "node:buffer";
 import { pageBytes } from "@mycnet/protocols/pages";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
+import { type Host, MycnetError, onAbort } from "../../../core/mod.ts";
 import { blockBytes } from "../../shared/backup/region_file.ts";
 import type { ControlRequest } from "./control_messages.ts";
 import type { RegionImage } from "./image.ts";

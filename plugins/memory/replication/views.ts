@@ -1,7 +1,6 @@
 /** The admin routes, health report and metrics of replicated memories. */
 import { z } from "zod";
-import type { PrimaryStatus } from "../../../core/contracts/memory.ts";
-import type { HealthReport, MetricFamily } from "../../../core/contracts/telemetry.ts";
+import type { HealthReport, MetricFamily, PrimaryStatus } from "../../../core/mod.ts";
 import type { Leadership } from "./leadership.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 import { fileRoutes } from "./file_routes.ts";

@@ -15,9 +15,7 @@
  */
 import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import { createHmac, timingSafeEqual } from "node:crypto";
-import type { AdminScope } from "../../../core/contracts/admin.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type AdminScope, type Host, MycnetError } from "../../../core/mod.ts";
 import { bearerToken, makeToken, tokenDigest } from "../../shared/http/token_files.ts";
 
 /** The name of the node's own token, which has the scope `operate` and no rate limit. */

@@ -13,11 +13,16 @@
 import { type Context, Hono, type Next } from "hono";
 import { hash } from "node:crypto";
 import { unescape } from "node:querystring";
-import type { AdminRoutes, AdminScope, AdminVisitor } from "../../../core/contracts/admin.ts";
-import type { NodeControl } from "../../../core/contracts/node.ts";
+import {
+  type AdminRoutes,
+  type AdminScope,
+  type AdminVisitor,
+  errorFields,
+  type Host,
+  MycnetError,
+  type NodeControl,
+} from "../../../core/mod.ts";
 import { isReady } from "../../shared/node/readiness.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
 import type { Access, Grant } from "./access.ts";
 import { isMountable, isServed, isUnder } from "./mounts.ts";
 import { Misses } from "./misses.ts";

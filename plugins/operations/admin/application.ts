@@ -1,6 +1,5 @@
 /** The route /api/v1/cluster/application. It answers in time, whatever is unavailable. */
-import { textOf } from "@mycnet/protocols/text";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout, textOf } from "../../../core/mod.ts";
 import type {
   ApplicationSource,
   ApplicationStatus,

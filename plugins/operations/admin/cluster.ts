@@ -1,16 +1,17 @@
 /** The admin routes under /api/v1/cluster, which expose `Views` over HTTP. */
 import { z } from "zod";
-import type {
-  ClusterEvent,
-  ClusterView,
-  ConfigView,
-  LogLine,
-  Views,
-} from "../../../core/contracts/views.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type ClusterEvent,
+  type ClusterView,
+  type ConfigView,
+  type Host,
+  type LogLine,
+  MycnetError,
+  requestIdHeader,
+  requestIdPattern,
+  type Views,
+} from "../../../core/mod.ts";
 import { levels } from "../../../core/node/recorder.ts";
-import { requestIdHeader, requestIdPattern } from "../../../core/kit/request_id.ts";
 import { actionSchema } from "./views/wire.ts";
 import { type Access, accountOf } from "./access.ts";
 import { maxListeners } from "./events.ts";

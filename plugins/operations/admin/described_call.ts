@@ -1,8 +1,6 @@
 /** Parses the description of a call in a request to explain its route. */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { RouteOptions } from "../../../core/contracts/services.ts";
-import { parseJsonInput } from "../../../core/kit/json_input.ts";
+import { parseJsonInput, type RouteOptions, textOf } from "../../../core/mod.ts";
 import { invalidFields } from "../../shared/http/body.ts";
 
 const strings = z.record(z.string(), z.string()).optional();

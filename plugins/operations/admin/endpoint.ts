@@ -1,7 +1,5 @@
 /** Assembles the admin application from the built-in routes and the plugins' groups. */
-import { memberState } from "../../../core/contracts/peers.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
-import type { HostPort } from "../../../core/kit/address.ts";
+import { type HostPort, type LiveList, memberState } from "../../../core/mod.ts";
 import { hasStateKey, isSecretsOnly } from "../../shared/storage/sealing.ts";
 import { Access } from "./access.ts";
 import { AdminApp } from "./app.ts";

@@ -3,9 +3,7 @@
  * `item` is one NodeEvent. A slow client misses the oldest events and receives a `lagged` event
  * instead.
  */
-import type { NodeState } from "../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError, type NodeState } from "../../../core/mod.ts";
 import { NodeEvents } from "../../../core/node/events.ts";
 import type { Access } from "./access.ts";
 import { eventHeaders, eventStream } from "../../shared/http/event_stream.ts";

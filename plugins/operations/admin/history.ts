@@ -1,7 +1,6 @@
 /** The route /api/v1/cluster/history: the `history` views of the nodes, merged on one time axis. */
 import { z } from "zod";
-import type { Views } from "../../../core/contracts/views.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { type Host, raceTimeout, type Views } from "../../../core/mod.ts";
 import { historySchema, maxSamples, type NodeHistory, stepMs } from "./views/sampler.ts";
 import { maxPolledPerRound, roundMs } from "./views/survey.ts";
 import { typedRoute } from "../../shared/http/router.ts";

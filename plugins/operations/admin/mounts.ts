@@ -1,5 +1,5 @@
 /** The mount points of groups of routes, and the routes that can be reached through them. */
-import type { AdminOperation, AdminRoutes } from "../../../core/contracts/admin.ts";
+import type { AdminOperation, AdminRoutes } from "../../../core/mod.ts";
 import { routerOf } from "../../shared/http/router.ts";
 
 /** True for a valid mount point. Hono would read `:` and `*` as patterns. */

@@ -1,7 +1,10 @@
 /** Generates the OpenAPI 3.1 document from the admin routes and the service directory. */
-import type { AdminOperation } from "../../../core/contracts/admin.ts";
-import type { JsonSchema, ServiceListing } from "../../../core/contracts/services.ts";
-import { jsonSchemaOf } from "../../../core/kernel/schema.ts";
+import {
+  type AdminOperation,
+  type JsonSchema,
+  jsonSchemaOf,
+  type ServiceListing,
+} from "../../../core/mod.ts";
 import { scopeOf } from "../../shared/http/router.ts";
 
 const text = { type: "string" };

@@ -1,7 +1,6 @@
 /** The admin routes for browsers: the dashboard, its sign-in, and the OpenAPI document. */
 import { z } from "zod";
-import type { AdminRoutes } from "../../../core/contracts/admin.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type AdminRoutes, MycnetError } from "../../../core/mod.ts";
 import type { Access } from "./access.ts";
 import { servedOperations } from "./mounts.ts";
 import { openApi } from "./openapi.ts";

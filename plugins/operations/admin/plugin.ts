@@ -12,36 +12,37 @@
  */
 import { resolve } from "node:path";
 import { z } from "zod";
-import { type Admin, admin, adminRoutes } from "../../../core/contracts/admin.ts";
-import { delivery } from "../../../core/contracts/messenger.ts";
 import {
-  nodeControl,
-  privatePaths,
-  type Settings,
-  settings,
-} from "../../../core/contracts/node.ts";
-import { memberStates, peers } from "../../../core/contracts/peers.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { healthSources } from "../../../core/contracts/telemetry.ts";
-import { views } from "../../../core/contracts/views.ts";
-import { duration } from "../../../core/kernel/config.ts";
-import { createLogger, type Host } from "../../../core/kernel/host.ts";
-import {
-  definePlugin,
-  live,
-  type Needs,
-  type Plugin,
-  type Scope,
-} from "../../../core/kernel/plugin.ts";
-import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
-import {
+  type Admin,
+  admin,
+  adminRoutes,
   bindField,
+  boundedInt,
+  createLogger,
+  definePlugin,
+  delivery,
+  duration,
   formatHostPort,
+  healthSources,
+  type Host,
   type HostPort,
   isLoopback,
   isWildcard,
+  live,
+  memberStates,
+  type Needs,
+  nodeControl,
   parseHostPort,
-} from "../../../core/kit/address.ts";
+  peers,
+  type Plugin,
+  privatePaths,
+  type Scope,
+  services,
+  type Settings,
+  settings,
+  stringUpTo,
+  views,
+} from "../../../core/mod.ts";
 import { deferOnClient, deferredParts, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { loopStalls } from "../../shared/node/loop_stalls.ts";

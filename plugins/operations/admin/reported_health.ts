@@ -1,7 +1,5 @@
 /** What peers report about their own health, which their links do not show. */
-import type { PeerInfo } from "../../../core/contracts/peers.ts";
-import type { HealthStatus } from "../../../core/contracts/telemetry.ts";
-import type { ClusterView, FailingCheck } from "../../../core/contracts/views.ts";
+import type { ClusterView, FailingCheck, HealthStatus, PeerInfo } from "../../../core/mod.ts";
 
 /** The checks that other nodes make of a node. */
 const outsideChecks: ReadonlySet<string> = new Set(["membership", "links", "reach", "answer"]);

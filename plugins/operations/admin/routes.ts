@@ -1,11 +1,14 @@
 /** The admin routes for this node's health, peers, outbox and load balancing. */
 import { z } from "zod";
-import type { Delivery } from "../../../core/contracts/messenger.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import type { Services } from "../../../core/contracts/services.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Logger } from "../../../core/kernel/host.ts";
-import { addressField } from "../../../core/kit/address.ts";
+import {
+  addressField,
+  type Delivery,
+  errorFields,
+  type Logger,
+  MycnetError,
+  type Peers,
+  type Services,
+} from "../../../core/mod.ts";
 import { json, problem, problemResponse } from "../../shared/http/problem.ts";
 import { describedCall } from "./described_call.ts";
 import {

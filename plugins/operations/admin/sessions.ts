@@ -2,16 +2,18 @@
  * The shards and sessions of the whole cluster. Any node knows the placement, but only a primary
  * knows the lag and the hot keys, and only a holder knows most problems, so the hosts are asked.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import {
+  codeOf,
+  type Host,
   logLimits,
   type LogStatus,
+  MycnetError,
+  raceTimeout,
   type ShardStatus,
-} from "../../../core/contracts/replication_log.ts";
-import type { Views } from "../../../core/contracts/views.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+  textOf,
+  type Views,
+} from "../../../core/mod.ts";
 import type { ClusterLog, ClusterSessions } from "../../shared/views/failover_views.ts";
 
 /** How long a host has to answer, in ms. */

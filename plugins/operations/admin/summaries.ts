@@ -1,14 +1,21 @@
 /** Computes the admin endpoint's network summaries from the node's current state. Stateless. */
 import type { NodeCapacity } from "@mycnet/protocols/identity";
-import type { Delivery } from "../../../core/contracts/messenger.ts";
-import type { HealthStatus, NodeHealth } from "../../../core/contracts/telemetry.ts";
-import type { NodeControl, Settings } from "../../../core/contracts/node.ts";
+import {
+  type ClusterView,
+  type Delivery,
+  type HealthStatus,
+  type LinkInfo,
+  MycnetError,
+  type NodeControl,
+  type NodeHealth,
+  type PeerInfo,
+  type Peers,
+  type Services,
+  type Settings,
+  type Views,
+} from "../../../core/mod.ts";
 import type { StallSummary } from "../../shared/node/loop_stalls.ts";
 import { isReady } from "../../shared/node/readiness.ts";
-import type { LinkInfo, PeerInfo, Peers } from "../../../core/contracts/peers.ts";
-import type { Services } from "../../../core/contracts/services.ts";
-import type { ClusterView, Views } from "../../../core/contracts/views.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { ReportedHealth } from "./reported_health.ts";
 

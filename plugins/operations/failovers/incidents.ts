@@ -6,7 +6,7 @@
  * back as a new process, or has work taken from it. A takeover alone is no sign, because a host
  * that hands its shards over and withdraws can look like one that failed.
  */
-import type { Takeover } from "../../../core/contracts/failover.ts";
+import type { Takeover } from "../../../core/mod.ts";
 import { maxMoves, maxText } from "./limits.ts";
 import type { Report } from "./reports.ts";
 

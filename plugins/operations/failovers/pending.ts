@@ -1,7 +1,6 @@
 /** Finds the work that the coordination store still assigns to nodes that are down. */
 import { z } from "zod";
-import type { HeldKind } from "../../../core/contracts/failover.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
+import { codeOf, type HeldKind } from "../../../core/mod.ts";
 import type { PendingWork } from "../../shared/views/failover_views.ts";
 
 /** Work and the node that holds it. */

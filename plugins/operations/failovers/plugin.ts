@@ -4,25 +4,32 @@
  * incidents.ts collects what this node sees and takes over, reporter.ts stores that in the
  * coordination store, and reports.ts assembles the reports of all nodes.
  */
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { type Failovers, failovers, tookOver } from "../../../core/contracts/failover.ts";
-import { memberEvent } from "../../../core/contracts/membership.ts";
-import { settings } from "../../../core/contracts/node.ts";
 import {
+  callRetried,
+  coordination,
+  definePlugin,
+  emptyConfig,
+  type Failovers,
+  failovers,
+  type Host,
+  live,
+  memberEvent,
   memberState,
   memberStates,
+  metricsSources,
   peerDown,
   peerHealth,
   peers,
   peerUp,
-} from "../../../core/contracts/peers.ts";
-import { callRetried, type Services, services } from "../../../core/contracts/services.ts";
-import { metricsSources } from "../../../core/contracts/telemetry.ts";
-import { transactions } from "../../../core/contracts/transactions.ts";
-import { views } from "../../../core/contracts/views.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { definePlugin, live, type Plugin, type Scope } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+  type Plugin,
+  type Scope,
+  type Services,
+  services,
+  settings,
+  tookOver,
+  transactions,
+  views,
+} from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { Incidents } from "./incidents.ts";

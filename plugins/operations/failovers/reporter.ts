@@ -4,10 +4,13 @@
  * Each node writes its own key, so there is no assembling node whose failure could lose a record.
  * After a change the record is read a few times at growing intervals. Nothing runs otherwise.
  */
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import { failoverRecorded } from "../../../core/contracts/failover.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import {
+  type Coordination,
+  errorFields,
+  failoverRecorded,
+  type Host,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import { type Incident, maxIncidents } from "./incidents.ts";
 import {
   encodeReport,

@@ -1,9 +1,14 @@
 /** The stored reports about failed nodes, and their assembly into records. No I/O happens here. */
 import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import type { TableEntry } from "../../../core/contracts/coordination.ts";
-import type { FailoverMove, FailoverRecord, HeldKind } from "../../../core/contracts/failover.ts";
-import { boundedInt, stringUpTo } from "../../../core/kernel/shared_schemas.ts";
+import {
+  boundedInt,
+  type FailoverMove,
+  type FailoverRecord,
+  type HeldKind,
+  stringUpTo,
+  type TableEntry,
+} from "../../../core/mod.ts";
 import { formatVersions } from "../../shared/storage/formats.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 import { maxMoves, maxReports, maxText } from "./limits.ts";

@@ -1,7 +1,5 @@
 /** The part of the plugin that stores and lists the reports of failovers. */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import type { Failovers } from "../../../core/contracts/failover.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
+import { adminRoutes, type Failovers, type Peers } from "../../../core/mod.ts";
 import type { FailoversView } from "../../shared/views/failover_views.ts";
 import { findHeldWork, type PendingDependencies } from "./pending.ts";
 import type { FailoversScope } from "./plugin.ts";

@@ -17,20 +17,22 @@
  */
 import { isNodeId } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { identity } from "../../../core/contracts/identity.ts";
-import { membership } from "../../../core/contracts/membership.ts";
-import { healthSources } from "../../../core/contracts/telemetry.ts";
 import {
+  adminRoutes,
   type Connection,
   type ConnectionHandlers,
+  definePlugin,
+  healthSources,
+  hostOf,
+  identity,
+  live,
+  type Logger,
+  membership,
   type NetworkFault,
   networkFault,
-} from "../../../core/contracts/transport.ts";
-import { definePlugin, live, type Plugin } from "../../../core/kernel/plugin.ts";
-import { hostOf } from "../../../core/kit/address.ts";
+  type Plugin,
+} from "../../../core/mod.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
-import type { Logger } from "../../../core/kernel/host.ts";
 
 const path = "/api/v1/network/partition";
 const partitionSchema = z.strictObject({

@@ -6,13 +6,13 @@
  * label values. The format is implemented here, and tested against prom-client, because
  * `deno compile` overflows its stack on a dependency of prom-client (Deno 2.9).
  */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  HistogramValue,
-  MetricFamily,
-  MetricSample,
-  MetricsSource,
-} from "../../../core/contracts/telemetry.ts";
+import {
+  type HistogramValue,
+  type MetricFamily,
+  type MetricSample,
+  type MetricsSource,
+  textOf,
+} from "../../../core/mod.ts";
 
 /** The media type of {@linkcode renderText}'s text. */
 export const textType = "text/plain; version=0.0.4; charset=utf-8";

@@ -10,25 +10,27 @@
 import { resolve } from "node:path";
 import { z } from "zod";
 import {
+  type AdminRoutes,
+  adminRoutes,
+  bindField,
   type Capability,
   capability,
   definePlugin,
-  live,
-  type Plugin,
-} from "../../../core/kernel/plugin.ts";
-import { isToken, loadToken, tokenFiles } from "../../shared/http/token_files.ts";
-import { notAllowed, problem, problemOf, problemResponse } from "../../shared/http/problem.ts";
-import { AdminServer, tokenCheck } from "../../shared/http/server.ts";
-import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
-import { nodeControl, privatePaths, settings } from "../../../core/contracts/node.ts";
-import {
   healthSources,
+  live,
   metricFamilies,
   type MetricFamily,
   metricsSources,
-} from "../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { bindField, parseHostPort } from "../../../core/kit/address.ts";
+  MycnetError,
+  nodeControl,
+  parseHostPort,
+  type Plugin,
+  privatePaths,
+  settings,
+} from "../../../core/mod.ts";
+import { isToken, loadToken, tokenFiles } from "../../shared/http/token_files.ts";
+import { notAllowed, problem, problemOf, problemResponse } from "../../shared/http/problem.ts";
+import { AdminServer, tokenCheck } from "../../shared/http/server.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 

@@ -6,7 +6,7 @@
  * its copies of sessions in sync. That is checked only after the start. A later loss of quorum
  * must not take the remaining nodes out of their load balancer.
  */
-import type { CoordinationStatus } from "../../../core/contracts/coordination.ts";
+import type { CoordinationStatus } from "../../../core/mod.ts";
 
 /** What a starting node knows. */
 export interface Observation {

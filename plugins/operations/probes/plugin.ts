@@ -5,24 +5,27 @@
  * anyone, so it gives a status code and nothing else. The reason for a 503 is in the log.
  */
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { discovery } from "../../../core/contracts/discovery.ts";
-import { nodeControl, settings } from "../../../core/contracts/node.ts";
-import { peers } from "../../../core/contracts/peers.ts";
-import { healthSources } from "../../../core/contracts/telemetry.ts";
-import { duration } from "../../../core/kernel/config.ts";
-import { errorFields } from "../../../core/kernel/host.ts";
 import {
+  bindField,
   type Capability,
   capability,
+  coordination,
   definePlugin,
+  discovery,
+  duration,
+  errorFields,
+  formatHostPort,
+  healthSources,
   live,
   maybe,
+  nodeControl,
+  parseHostPort,
+  peers,
   type Plugin,
   type Scope,
-} from "../../../core/kernel/plugin.ts";
-import { bindField, formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
-import { withTimeout } from "../../../core/kit/timeout.ts";
+  settings,
+  withTimeout,
+} from "../../../core/mod.ts";
 import { AdminServer } from "../../shared/http/server.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { judge, type Observation, type Verdict } from "./admission.ts";

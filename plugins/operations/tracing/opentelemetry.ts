@@ -13,16 +13,18 @@
  * propagates an unsampled trace without creating spans.
  */
 import type { Attributes, Context, Span as ApiSpan, SpanContext } from "@opentelemetry/api";
-import { runtimeVersion, settings } from "../../../core/contracts/node.ts";
 import {
+  definePlugin,
+  emptyConfig,
+  type Plugin,
+  readEnvIfGranted,
+  runtimeVersion,
+  settings,
   type Span,
   type TracedWork,
   type Tracer,
   tracer,
-} from "../../../core/contracts/telemetry.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
+} from "../../../core/mod.ts";
 import { traceContextOf } from "../../shared/calls/tracing.ts";
 
 type Api = typeof import("@opentelemetry/api");

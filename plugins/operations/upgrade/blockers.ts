@@ -1,11 +1,13 @@
 /** Finds the nodes that keep an upgrade from being finalized. */
 import { decode } from "@mycnet/protocols/codec";
 import type { ShardRecord } from "@mycnet/protocols/replication";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import type { Identity } from "../../../core/contracts/identity.ts";
-import type { Peers } from "../../../core/contracts/peers.ts";
-import { shardsTable } from "../../../core/contracts/replication_log.ts";
-import type { Services } from "../../../core/contracts/services.ts";
+import {
+  type Coordination,
+  type Identity,
+  type Peers,
+  type Services,
+  shardsTable,
+} from "../../../core/mod.ts";
 import type { UpgradeBlocker } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 

@@ -4,14 +4,17 @@
  * The Raft leader and the shard hosts enforce the format, so an older node that joins between the
  * check and the write is dropped like one that joins later.
  */
-import { adminRoutes } from "../../../core/contracts/admin.ts";
-import { coordination } from "../../../core/contracts/coordination.ts";
-import { identity } from "../../../core/contracts/identity.ts";
-import { peers } from "../../../core/contracts/peers.ts";
-import { services } from "../../../core/contracts/services.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+import {
+  adminRoutes,
+  coordination,
+  definePlugin,
+  emptyConfig,
+  identity,
+  MycnetError,
+  peers,
+  type Plugin,
+  services,
+} from "../../../core/mod.ts";
 import {
   decodeFormat,
   encodeFormat,

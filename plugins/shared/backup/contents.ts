@@ -1,5 +1,5 @@
 /** Tells the sessions in a backup from the rows that queues, workflows and transactions keep. */
-import type { BackupSummary } from "../../../core/contracts/backups.ts";
+import type { BackupSummary } from "../../../core/mod.ts";
 import { keyTypeName, queuesTypeName } from "../shards/internal_types.ts";
 import type { SessionImage } from "./blocks.ts";
 

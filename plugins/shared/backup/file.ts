@@ -9,9 +9,7 @@
  */
 import { crc32 } from "node:zlib";
 import { joinBytes, sameBytes } from "@mycnet/protocols/bytes";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { codeOf, type Host, MycnetError, partsOf, textOf } from "../../../core/mod.ts";
 import { checkFormat, type Format, formatVersions } from "../storage/formats.ts";
 import { keyMissing, sealerFor } from "../storage/sealing.ts";
 import { type Block, type PackedBlock, unpackBlock } from "./blocks.ts";

@@ -2,7 +2,7 @@
  * What an engine must know of a restore of only some types. It separates the engine's record that
  * a transaction has committed from the sessions that the transaction has changed.
  */
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Slot, slot } from "../../../core/mod.ts";
 import { tryDecode } from "../encoding/decoding.ts";
 import type { SessionImage } from "./blocks.ts";
 import { backupsTable } from "./records.ts";

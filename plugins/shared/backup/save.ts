@@ -1,6 +1,6 @@
 /** Writes a backup or a saved region to the file that the user has named. */
 import { dirname } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { backupFile, type FileType } from "./file.ts";
 import { privateMode, syncFolder, writeFileAtomic } from "../storage/state_files.ts";
 

@@ -1,6 +1,5 @@
 /** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Coordination, type Slot, slot } from "../../../core/mod.ts";
 import type { WriteBatch, WriteOutcome } from "../shards/bulk_requests.ts";
 import type { HistoryRequests } from "../shards/history_requests.ts";
 import type { MigrationCounts } from "../views/migration_views.ts";

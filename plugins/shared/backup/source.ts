@@ -1,11 +1,13 @@
 /** Opens the backup that a check is given. */
-import { textOf } from "@mycnet/protocols/text";
-import type { BackupSource } from "../../../core/contracts/backup_source.ts";
-import type { BackupBytes } from "../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { invalidOption } from "../../../core/kit/options.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
+import {
+  type BackupBytes,
+  type BackupSource,
+  type Host,
+  invalidOption,
+  MycnetError,
+  readEnvIfGranted,
+  textOf,
+} from "../../../core/mod.ts";
 import { S3Client } from "./s3/client.ts";
 import { s3Config } from "./s3/config.ts";
 import { downloadObject } from "./s3/download.ts";

@@ -1,5 +1,5 @@
 /** Reads a whole backup, and counts its contents. */
-import type { BackupSummary } from "../../../core/contracts/backups.ts";
+import type { BackupSummary } from "../../../core/mod.ts";
 import { cronTable } from "../coordination/cron_records.ts";
 import { routingTable } from "../stores/tables.ts";
 import type { HeaderBlock } from "./blocks.ts";

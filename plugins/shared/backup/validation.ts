@@ -1,8 +1,6 @@
 /** Checks a decoded block, so that no restore stops halfway. A schema would be several times slower. */
 import { coordinationLimits, nameFault } from "@mycnet/protocols/coordination";
-import { sessionLimits } from "../../../core/contracts/sessions.ts";
-import { serviceName } from "../../../core/kit/define_service.ts";
-import { keyProblem } from "../../../core/kit/session_call.ts";
+import { keyProblem, serviceName, sessionLimits } from "../../../core/mod.ts";
 import { cronTable } from "../coordination/cron_records.ts";
 import type { Block } from "./blocks.ts";
 

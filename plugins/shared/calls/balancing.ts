@@ -10,10 +10,16 @@ import {
   RoundRobin,
 } from "@mycnet/protocols/balancing";
 import { z } from "zod";
-import { type Balancer, balancer, type Candidate } from "../../../core/contracts/services.ts";
-import type { MetricsSource } from "../../../core/contracts/telemetry.ts";
-import { definePlugin, type Plugin } from "../../../core/kernel/plugin.ts";
-import { boundedNumber, emptyConfig } from "../../../core/kernel/shared_schemas.ts";
+import {
+  type Balancer,
+  balancer,
+  boundedNumber,
+  type Candidate,
+  definePlugin,
+  emptyConfig,
+  type MetricsSource,
+  type Plugin,
+} from "../../../core/mod.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 
 /** Exponents that ignore every factor. */

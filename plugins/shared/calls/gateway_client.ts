@@ -1,7 +1,6 @@
 /** Tells a gateway client's retry from a call on behalf of someone else, by the call's metadata. */
 import { createHash } from "node:crypto";
-import { CallError } from "../../../core/kit/failure.ts";
-import { requestIdKey } from "../../../core/kit/request_id.ts";
+import { CallError, requestIdKey } from "../../../core/mod.ts";
 import { inputBytes } from "./keyed.ts";
 
 type Metadata = Readonly<Record<string, string>>;

@@ -1,5 +1,5 @@
 /** What other plugins and the command line know of the names that need an `authorize` function. */
-import { type Topic, topic } from "../../../core/kernel/host.ts";
+import { type Topic, topic } from "../../../core/mod.ts";
 
 /** The latent store in which the cluster remembers them. */
 export const guardedNamesStore = "mycnet.authorize";

@@ -13,11 +13,14 @@
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
-import { hasTrait } from "../../../core/kernel/error_traits.ts";
-import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
-import { decodeFailure } from "../../../core/kit/failure.ts";
-import { copyOf } from "../../../core/kit/slab.ts";
-import { fairShare } from "../../../core/kit/fair_share_quota.ts";
+import {
+  copyOf,
+  decodeFailure,
+  type ErrorCode,
+  fairShare,
+  hasTrait,
+  MycnetError,
+} from "../../../core/mod.ts";
 import { checkWellFormed } from "../encoding/well_formed.ts";
 
 /** The default bounds. */

@@ -1,5 +1,5 @@
 /** The rule for requests that a partition may have held up in the network. */
-import type { PeerLink } from "../../../core/contracts/peers.ts";
+import type { PeerLink } from "../../../core/mod.ts";
 
 /**
  * After a silence of this length, in ms, a request waits even if its deadline cannot have passed: it

@@ -4,7 +4,7 @@
  * Under overload, a queue hands each call its turn just before the deadline. Its handler would have
  * its outside effects and then be given up, and so would every later one.
  */
-import { CallError } from "../../../core/kit/failure.ts";
+import { CallError } from "../../../core/mod.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 
 /** Work needs its usual time, and as much again up to this, in ms. */

@@ -4,9 +4,7 @@
  * A service's stream is rechecked by its server. A subscription is rechecked by its gateway, since
  * one call may feed many clients.
  */
-import { partsOf } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
+import { backoffMs, type Host, partsOf, type Timer } from "../../../core/mod.ts";
 
 /** The range of the time within which a stream must end. */
 export const recheckLimits = { minMs: 100, maxMs: 86_400_000 } as const;

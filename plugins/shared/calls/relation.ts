@@ -2,7 +2,7 @@
  * Validates the affinity and fencing epoch of a call or message before it is sent, for any
  * destination.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 import { checkWellFormed } from "../encoding/well_formed.ts";
 
 const maxAffinityBytes = 64;

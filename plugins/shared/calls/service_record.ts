@@ -3,10 +3,14 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
 import { hash } from "node:crypto";
 import { z } from "zod";
-import type { ServiceRecord } from "../../../core/contracts/services.ts";
-import { boundedInt, stringUpTo, withoutCodegen } from "../../../core/kernel/shared_schemas.ts";
-import { isFullAddress } from "../../../core/kit/address.ts";
-import { serviceName } from "../../../core/kit/define_service.ts";
+import {
+  boundedInt,
+  isFullAddress,
+  serviceName,
+  type ServiceRecord,
+  stringUpTo,
+  withoutCodegen,
+} from "../../../core/mod.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 
 /** The longest reason of a failed health check in a record, in characters. */

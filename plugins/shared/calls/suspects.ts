@@ -13,7 +13,7 @@
  * | 4      | no more: it is set aside until it is retried  |
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { type Capability, capability } from "../../../core/kernel/plugin.ts";
+import { type Capability, capability } from "../../../core/mod.ts";
 
 /** The numbers of losses from which each rule applies. No work gets beyond `ever`. */
 export const lossLimits = { suspect: 2, alone: 3, setAside: 4, ever: 8 } as const;

@@ -7,8 +7,7 @@
  * - A tracer: each call has a span at both ends. The client span's context travels in the frame,
  *   and the handler runs inside the server span, so spans that it starts are children of that span.
  */
-import type { Span, TracedWork, Tracer } from "../../../core/contracts/telemetry.ts";
-import type { LiveList } from "../../../core/kernel/plugin.ts";
+import type { LiveList, Span, TracedWork, Tracer } from "../../../core/mod.ts";
 import type { TraceContext } from "@mycnet/protocols/frame";
 import { AsyncLocalStorage } from "node:async_hooks";
 

@@ -2,8 +2,7 @@
  * Recognizes the errors that leave open whether a request has taken effect: it has timed out, was
  * aborted, or has lost its connection. A failure to connect proves that nothing was sent.
  */
-import { partsOf } from "../../../core/kernel/errors.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
+import { partsOf, statedReason } from "../../../core/mod.ts";
 
 const maxCauses = 10;
 /** The codes of the cluster's calls that were not answered. */

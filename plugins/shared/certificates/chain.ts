@@ -294,12 +294,11 @@ function isIssuer(issuer: X509Certificate, subject: X509Certificate, below: numb
 export function dateProblem(certificate: X509Certificate, nowMs: number): string | undefined {
   const from = validFrom(certificate);
   const until = validUntil(certificate);
-  const now = new Date(nowMs).toISOString();
   if (!(nowMs >= from)) {
-    return `is not valid yet: valid from ${iso(from)}, but the local time is ${now}`;
+    return `is not valid yet: valid from ${iso(from)}, but the local time is ${iso(nowMs)}`;
   }
   if (!(nowMs <= until)) {
-    return `has expired: valid until ${iso(until)}, but the local time is ${now}`;
+    return `has expired: valid until ${iso(until)}, but the local time is ${iso(nowMs)}`;
   }
   return undefined;
 }

@@ -3,16 +3,18 @@
  * certificate must chain to a CA, be currently valid and name a node.
  */
 import { createHash, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
-import { textOf } from "@mycnet/protocols/text";
-import type { Credentials } from "../../../core/contracts/identity.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  type Credentials,
+  MycnetError,
+  readText,
+  type Settings,
+  textOf,
+} from "../../../core/mod.ts";
 import { clusterPaths, nodePaths, opened } from "../storage/state_files.ts";
 import type { Principal } from "@mycnet/protocols/identity";
 import { checkChain, validFrom } from "./chain.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 import { certificatesIn, keyPairIn } from "./pem.ts";
 import { resolve } from "node:path";
-import type { Settings } from "../../../core/contracts/node.ts";
 
 /** The absolute paths of the three credential files. */
 export interface CredentialPaths {

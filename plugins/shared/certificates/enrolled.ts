@@ -1,7 +1,7 @@
 /**
  * Identifies nodes that got their certificate by enrolment through a platform, such as Kubernetes.
  */
-import type { Identity } from "../../../core/contracts/identity.ts";
+import type { Identity } from "../../../core/mod.ts";
 import { tagsOf } from "./chain.ts";
 import { parsePem } from "./credentials.ts";
 

@@ -1,7 +1,6 @@
 /** Keeps configured credential files out of shared folders. */
 import { resolve } from "node:path";
-import { privatePaths } from "../../../core/contracts/node.ts";
-import type { Needs, Scope } from "../../../core/kernel/plugin.ts";
+import { type Needs, privatePaths, type Scope } from "../../../core/mod.ts";
 
 /** The fields of a configuration that name credential files. */
 export const credentialFields = ["certPath", "keyPath", "caCertPath"] as const;

@@ -11,12 +11,15 @@
  * A poll skips reading if the files' metadata was the same at the last two polls. Two are needed
  * because timestamps are coarse: a file can change again within one tick.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Credentials } from "../../../core/contracts/identity.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { sameRaw } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { FileWatch } from "../../../core/kit/file_watch.ts";
+import {
+  type Credentials,
+  FileWatch,
+  type Host,
+  MycnetError,
+  sameRaw,
+  textOf,
+  type Timer,
+} from "../../../core/mod.ts";
 import {
   checkCredentials,
   type CredentialPaths,

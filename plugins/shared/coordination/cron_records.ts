@@ -1,12 +1,13 @@
 /** The stored form of jobs. Nodes of earlier releases read and write the same records. */
 import { z } from "zod";
-import type {
-  Coordination,
-  CoordinationOptions,
-  TableEntry,
-} from "../../../core/contracts/coordination.ts";
-import type { CronRecord, CronRun } from "../../../core/contracts/cron.ts";
-import { stringUpTo } from "../../../core/kernel/shared_schemas.ts";
+import {
+  type Coordination,
+  type CoordinationOptions,
+  type CronRecord,
+  type CronRun,
+  stringUpTo,
+  type TableEntry,
+} from "../../../core/mod.ts";
 import { tryDecodeAs } from "../encoding/decoding.ts";
 
 /** The table of all jobs. */

@@ -6,7 +6,7 @@
  * writes the record, so a request starts at most one run. Nodes that know no requests ignore the
  * key, and see the run as an ordinary one that they must not overlap.
  */
-import type { TableEntry } from "../../../core/contracts/coordination.ts";
+import type { TableEntry } from "../../../core/mod.ts";
 
 /** A request for a manual run. */
 export interface RunRequest {

@@ -7,15 +7,21 @@
  * A term also ends when a restore raises the epochs, because a system that saw those of the lost
  * cluster would refuse this leader for ever.
  */
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { abortSafely, asPromise } from "../../../core/kernel/callback.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  abortSafely,
+  asPromise,
+  backOff,
+  type Candidacy,
+  codeOf,
+  errorFields,
+  inCleanContext,
+  type Leadership,
+  type Lock,
+  MycnetError,
+} from "../../../core/mod.ts";
 import { decodeFloor, floorRecord } from "../backup/records.ts";
 import { untilEnd } from "./ending.ts";
 import { followKey } from "./follow_key.ts";
-import type { Candidacy, Leadership, Lock } from "../../../core/contracts/locks.ts";
 import { type LockSetup, takeLock } from "./locks.ts";
 import { checkName } from "./names.ts";
 

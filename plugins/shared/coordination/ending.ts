@@ -1,5 +1,5 @@
 /** A bounded wait for a cron job or leader callback, which may ignore its abort signal. */
-import { type Host, type LogFields, raceTimeout } from "../../../core/kernel/host.ts";
+import { type Host, type LogFields, raceTimeout } from "../../../core/mod.ts";
 
 /** How long work has to end once its signal has aborted, in ms. */
 export const endingMs = 5000;

@@ -7,7 +7,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { createHash } from "node:crypto";
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
+import type { TableWrite } from "../../../core/mod.ts";
 
 /** The table of expiry records. */
 export const expiryTable = "expiry";

@@ -1,9 +1,12 @@
 /** Follows one coordination record, through failures of the watch. */
-import type { Coordination, TableWrite } from "../../../core/contracts/coordination.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  codeOf,
+  type Coordination,
+  type Host,
+  type TableWrite,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 
 const retries = { initial: 500, cap: 10_000, least: 0.5 };
 

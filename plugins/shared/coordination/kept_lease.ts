@@ -4,9 +4,7 @@
  * The lease expires when the node cannot renew it, so the minority side of a partition finds out by
  * its own clock.
  */
-import type { Coordination, Lease } from "../../../core/contracts/coordination.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import { backOff, type Coordination, type Host, type Lease } from "../../../core/mod.ts";
 
 const pauses = { initial: 200, cap: 2000, least: 0.5 };
 

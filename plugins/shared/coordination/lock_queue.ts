@@ -1,11 +1,11 @@
 /** One watch of a lock's queue for all waiters of a node. A hand-over wakes only the next holder. */
-import type {
-  Coordination,
-  TableChanges,
-  TableEntry,
-} from "../../../core/contracts/coordination.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import {
+  type Coordination,
+  orAborted,
+  type TableChanges,
+  type TableEntry,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 
 interface Waiter extends PromiseWithResolvers<TableEntry | undefined> {
   /** The revision at which its record was written. The watch may not have reached it yet. */

@@ -10,21 +10,26 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { isRecord } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Coordination,
-  Lease,
-  TableComparison,
-  TableEntry,
-} from "../../../core/contracts/coordination.ts";
-import { tookOver } from "../../../core/contracts/failover.ts";
-import { abortSafely } from "../../../core/kernel/callback.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { backOff } from "../../../core/kit/time.ts";
-import { anySignal, orAborted } from "../../../core/kit/timeout.ts";
-import type { Fence, Lock, LockOptions } from "../../../core/contracts/locks.ts";
+import {
+  abortSafely,
+  anySignal,
+  backOff,
+  codeOf,
+  type Coordination,
+  errorFields,
+  type Fence,
+  type Host,
+  type Lease,
+  type Lock,
+  type LockOptions,
+  MycnetError,
+  orAborted,
+  parseDuration,
+  type TableComparison,
+  type TableEntry,
+  textOf,
+  tookOver,
+} from "../../../core/mod.ts";
 import { hasWaiters, waitForTurn } from "./lock_queue.ts";
 import { tryDecode } from "../encoding/decoding.ts";
 import { checkName } from "./names.ts";

@@ -1,9 +1,14 @@
 /** Starts a job outside its schedule and follows that run, from any node of the cluster. */
-import type { Coordination, TableEntry } from "../../../core/contracts/coordination.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
-import { backOff } from "../../../core/kit/time.ts";
+import {
+  backOff,
+  codeOf,
+  type Coordination,
+  type CronRun,
+  didYouMean,
+  type Host,
+  MycnetError,
+  type TableEntry,
+} from "../../../core/mod.ts";
 import {
   cronPaused,
   cronRecords,
@@ -11,7 +16,6 @@ import {
   cronTable as table,
   readCronRecord,
 } from "./cron_records.ts";
-import type { CronRun } from "../../../core/contracts/cron.ts";
 import { manualTime, requestKey } from "./cron_requests.ts";
 
 /** How long nodes have to claim a requested run, or to take over an orphaned one, in ms. */

@@ -1,5 +1,5 @@
 /** The names of locks, elections, cron jobs and stores. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 
 /**
  * Checks that the name of a lock, election, job or store fits in a table name.

@@ -1,7 +1,6 @@
 /** Key and prefix ranges for an engine that only reads and watches whole tables. */
 import { inRange, selectEntries } from "@mycnet/protocols/coordination/ranges";
-import type { Coordination } from "../../../core/contracts/coordination.ts";
-import { withMembers } from "../../../core/kernel/with_members.ts";
+import { type Coordination, withMembers } from "../../../core/mod.ts";
 
 type Reader = Pick<Coordination, "read" | "watch" | "supportsRanges">;
 

@@ -1,7 +1,7 @@
 /** Decodes MessagePack values that other nodes sent or stored, and that may be malformed. */
 import { decode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
+import { type ErrorCode, MycnetError } from "../../../core/mod.ts";
 
 /** Decodes a value without validating it. Returns undefined if it is malformed. */
 export function tryDecode(bytes: Uint8Array): unknown {

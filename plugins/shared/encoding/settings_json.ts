@@ -1,5 +1,5 @@
 /** Parses settings as deno.json has them: JSON with comments and trailing commas. */
-import { parseJsonInput } from "../../../core/kit/json_input.ts";
+import { parseJsonInput } from "../../../core/mod.ts";
 
 // Each pattern matches strings too, and skips them. An unterminated string or comment matches to
 // the end, which keeps the search linear, and is left for the parser to refuse.

@@ -1,5 +1,5 @@
 /** Validates the keys and names that frames carry as UTF-8. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 
 /** @throws `invalid_argument` for a lone surrogate, which would arrive as U+FFFD. */
 export function checkWellFormed(field: string, text: unknown): void {

@@ -13,10 +13,16 @@
  */
 import { resolve } from "node:path";
 import { z } from "zod";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { privatePaths } from "../../../core/contracts/node.ts";
-import type { Needs, Permissions, Scope } from "../../../core/kernel/plugin.ts";
+import {
+  codeOf,
+  type Host,
+  MycnetError,
+  type Needs,
+  orAborted,
+  type Permissions,
+  privatePaths,
+  type Scope,
+} from "../../../core/mod.ts";
 import { EtcdError, etcdErrorIn, isRevisionGone, needsLogin } from "./errors.ts";
 import {
   HttpClient,
@@ -27,7 +33,6 @@ import {
   serverField,
   tlsFields,
 } from "../http/client.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
 
 /** Settings of a plugin that works with etcd. */
 export const etcdFields = {

@@ -1,5 +1,5 @@
 /** The errors that etcd answers with, in the forms of 3.4 to 3.6. */
-import { type ErrorCode, MycnetError } from "../../../core/kernel/errors.ts";
+import { type ErrorCode, MycnetError } from "../../../core/mod.ts";
 
 const noSpace = /database space exceeded/;
 const commonName = /CommonName of client sending a request against gateway/;

@@ -5,12 +5,17 @@
  * body is counted as it arrives.
  */
 import type { z } from "zod";
-import { textOf } from "@mycnet/protocols/text";
 import { Buffer } from "node:buffer";
-import { codeOf, errorCodes, MycnetError } from "../../../core/kernel/errors.ts";
+import {
+  codeOf,
+  type DecodeOptions,
+  decodeText,
+  errorCodes,
+  MycnetError,
+  parseJsonInput,
+  textOf,
+} from "../../../core/mod.ts";
 import { type FieldIssue, isInternal } from "./problem.ts";
-import { parseJsonInput } from "../../../core/kit/json_input.ts";
-import { type DecodeOptions, decodeText } from "../../../core/kit/text_input.ts";
 
 /** The maximum size of a request body, in bytes. */
 export const maxBodyBytes: number = 1024 * 1024;

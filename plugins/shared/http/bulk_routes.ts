@@ -1,6 +1,6 @@
 /** The admin routes that count or change many jobs or runs. One request works for a bounded time. */
 import { z } from "zod";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 import { accessEntry, type Audit, type Visit } from "./data_routes.ts";
 import { typedRoute } from "./router.ts";
 

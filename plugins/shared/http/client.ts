@@ -6,16 +6,20 @@
  */
 import { resolve } from "node:path";
 import { z } from "zod";
-import { textOf } from "@mycnet/protocols/text";
-import type { Permissions } from "../../../core/kernel/plugin.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { jsonOr } from "../../../core/kit/parsing.ts";
+import {
+  type DecodeOptions,
+  type Host,
+  jsonOr,
+  MycnetError,
+  type Permissions,
+  readEnv,
+  readText,
+  statedReason,
+  textOf,
+  withTimeout,
+} from "../../../core/mod.ts";
 import { clientWithSystemRoots } from "./system_roots.ts";
-import { withTimeout } from "../../../core/kit/timeout.ts";
 import { certificatesIn, keyPairIn, type PemFile } from "../certificates/pem.ts";
-import { type DecodeOptions, readEnv, readText } from "../../../core/kit/text_input.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
 
 /** The largest answer that is read, in bytes. */
 export const maxAnswerBytes = 16 * 1024 * 1024;

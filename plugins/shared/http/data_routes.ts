@@ -1,7 +1,6 @@
 /** The common parts of the admin routes of queues and workflows. */
 import { z } from "zod";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../core/kernel/nearest.ts";
+import { didYouMean, MycnetError } from "../../../core/mod.ts";
 import type { AuditEntry } from "../node/audit.ts";
 import type { AdminRouteInput } from "./router.ts";
 

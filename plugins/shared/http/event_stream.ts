@@ -3,7 +3,7 @@
  * document. Items are pulled as the client reads, so a slow client slows the stream. A periodic
  * comment keeps proxies from closing an idle stream.
  */
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import type { Host, Timer } from "../../../core/mod.ts";
 import type { EventResponse } from "./route_types.ts";
 
 /** How often a comment is sent while no item comes, in ms. */

@@ -16,10 +16,8 @@
  * for it in arrays, maps and sets. Decoding exactly reverses encoding. Other types are rejected
  * with an error that names their path.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { invalidFields, maxBodyBytes } from "./body.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { parseJsonInput, parseJsonUnbounded } from "../../../core/kit/json_input.ts";
+import { MycnetError, parseJsonInput, parseJsonUnbounded, textOf } from "../../../core/mod.ts";
 
 /** How deep values may nest; beyond it recursion could exhaust the stack. */
 const maxDepth = 64;

@@ -5,8 +5,7 @@
  * gateways and all plugin routes respond consistently. An error without one of these codes is
  * internal. Its message goes only to the log, because it may reveal details of this machine.
  */
-import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../../core/kernel/errors.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
+import { codeOf, type ErrorCode, errorCodes, partsOf, statedReason } from "../../../core/mod.ts";
 import type { JsonResponse } from "./route_types.ts";
 
 /** An invalid field of an input. */

@@ -1,5 +1,5 @@
 /** A bound on concurrent admin requests of one kind. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 
 /** Counts the requests in flight, and refuses those above a limit. */
 export class RequestLimit {

@@ -6,15 +6,15 @@
  * including those without an admin endpoint.
  */
 import { PatternRouter } from "hono/router/pattern-router";
-import type {
-  AdminOperation,
-  AdminRoutes,
-  AdminScope,
-  AdminVisitor,
-} from "../../../core/contracts/admin.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Schema } from "../../../core/kernel/schema.ts";
-import { problemsOf } from "../../../core/kit/parsing.ts";
+import {
+  type AdminOperation,
+  type AdminRoutes,
+  type AdminScope,
+  type AdminVisitor,
+  MycnetError,
+  problemsOf,
+  type Schema,
+} from "../../../core/mod.ts";
 import { decodePath, invalidFields, limitBody, readJson } from "./body.ts";
 import { json, noRoute, notAllowed } from "./problem.ts";
 import type { Declares, NoQuery, PlainPath, RoutesOf, RouteType } from "./route_types.ts";

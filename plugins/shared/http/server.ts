@@ -16,14 +16,20 @@
  * would wait for such a stream forever, and cannot be interrupted. But only that shutdown closes
  * the port before the responses finish, so `close` uses it, for callers that end their own streams.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { timingSafeEqual } from "node:crypto";
 import { isIP } from "node:net";
-import type { HealthReport } from "../../../core/contracts/telemetry.ts";
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout, topic } from "../../../core/kernel/host.ts";
-import { formatHostPort, type HostPort, isLoopback } from "../../../core/kit/address.ts";
+import {
+  formatHostPort,
+  type HealthReport,
+  type Host,
+  type HostPort,
+  inCleanContext,
+  isLoopback,
+  MycnetError,
+  raceTimeout,
+  textOf,
+  topic,
+} from "../../../core/mod.ts";
 import { AcceptBackoff, resourcesExhausted } from "../network/listening.ts";
 import { problem, problemResponse } from "./problem.ts";
 import { bearerToken, tokenDigest } from "./token_files.ts";

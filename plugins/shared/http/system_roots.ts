@@ -3,8 +3,7 @@
  * which are Deno's default. Links between nodes never use either.
  */
 import { getCACertificates } from "node:tls";
-import { isLoopback } from "../../../core/kit/address.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
+import { isLoopback, readEnvIfGranted } from "../../../core/mod.ts";
 
 /** The system's root certificates as PEM; none if they cannot be read or Deno is told what to trust. */
 function systemRoots(): string[] {

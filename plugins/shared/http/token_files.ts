@@ -4,8 +4,6 @@
  */
 import { hash } from "node:crypto";
 import { join } from "node:path";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
 import { ignoreFile, ignoreFileOf } from "../storage/git_ignore.ts";
 import {
   clusterPaths,
@@ -16,8 +14,7 @@ import {
   readTextIfExists,
   sealed,
 } from "../storage/state_files.ts";
-import { textOf } from "@mycnet/protocols/text";
-import { readText, unquote } from "../../../core/kit/text_input.ts";
+import { type Host, MycnetError, readText, textOf, unquote } from "../../../core/mod.ts";
 
 /** The address file of a running node's admin endpoint. */
 export interface AdminNote {

@@ -21,10 +21,14 @@
  * torn write. Opening converts the segments that have another form or key, each by an atomic
  * replacement.
  */
-import type { ReservedFile, Store } from "../../../core/contracts/store.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { textOf } from "@mycnet/protocols/text";
+import {
+  codeOf,
+  type Host,
+  MycnetError,
+  type ReservedFile,
+  type Store,
+  textOf,
+} from "../../../core/mod.ts";
 import { GroupCommit } from "../storage/group_commit.ts";
 import type { RecordCipher } from "../storage/record_cipher.ts";
 import { checkGroupFormat, decodeGroup, type Group, GroupWriter, sectorBytes } from "./group.ts";

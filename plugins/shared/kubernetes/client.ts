@@ -5,10 +5,7 @@
  * once: the caller decides about retries. The token is read for each request, because the kubelet
  * rotates it.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { readEnvIfGranted } from "../../../core/kit/text_input.ts";
+import { codeOf, type Host, MycnetError, readEnvIfGranted, textOf } from "../../../core/mod.ts";
 import { HttpClient, type JsonRequest, readSecret } from "../http/client.ts";
 import { type ApiConfig, apiOrigin, serviceAccountDir } from "./config.ts";
 import { StatusError, statusOf } from "./status.ts";

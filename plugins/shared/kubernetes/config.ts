@@ -1,9 +1,6 @@
 /** How a plugin reaches the Kubernetes API server: the `api` option, and its defaults in a pod. */
 import { z } from "zod";
-import type { Permissions } from "../../../core/kernel/plugin.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { formatHostPort } from "../../../core/kit/address.ts";
-import { readEnv } from "../../../core/kit/text_input.ts";
+import { formatHostPort, MycnetError, type Permissions, readEnv } from "../../../core/mod.ts";
 import { httpPermissions, serverField } from "../http/client.ts";
 
 /** Where the kubelet mounts a pod's service account. */

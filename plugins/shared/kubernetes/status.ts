@@ -1,5 +1,5 @@
 /** Failures that the Kubernetes API server reports with a `Status` object. */
-import { type ErrorCode, MycnetError, partsOf } from "../../../core/kernel/errors.ts";
+import { type ErrorCode, MycnetError, partsOf } from "../../../core/mod.ts";
 
 /** The longest `Retry-After` that is honoured, in ms. */
 const maxRetryAfterMs = 60_000;

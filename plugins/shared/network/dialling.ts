@@ -4,10 +4,14 @@
  */
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
+import {
+  codeOf,
+  formatHostPort,
+  type Host,
+  MycnetError,
+  parseHostPort,
+  textOf,
+} from "../../../core/mod.ts";
 import { SlowHandshakeError } from "./handshake_timeout.ts";
 import { isResourceExhausted } from "./listening.ts";
 

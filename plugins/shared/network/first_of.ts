@@ -1,5 +1,5 @@
 /** Staggered connection attempts over several addresses. */
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 
 /** Options of {@linkcode firstOf}. */
 interface FirstOfOptions<W, R> {

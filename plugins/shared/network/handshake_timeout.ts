@@ -5,9 +5,7 @@
  * timeout it would then start handshakes forever and finish none. The number of pending handshakes
  * has its own limit (listening.ts).
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../core/kernel/starvation.ts";
+import { type Host, MycnetError, slowdownOf } from "../../../core/mod.ts";
 
 /** The factor by which a timeout grows after a handshake was too slow. */
 export const slowHandshakeFactor = 4;

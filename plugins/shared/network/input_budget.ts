@@ -19,7 +19,7 @@
  *
  * In virtual time handling takes no time, so the budget has no effect.
  */
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 
 /** The budget of one peer per round, in ms. */
 const peerMs = 5;

@@ -1,6 +1,5 @@
 /** Decides which unprotected connections a node with a certificate may use. */
-import type { Connection } from "../../../core/contracts/transport.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Connection, type Slot, slot } from "../../../core/mod.ts";
 
 /** A transport that may carry links without encryption or authentication. */
 export interface InsecureTransport {

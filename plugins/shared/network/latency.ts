@@ -10,7 +10,7 @@
  * last 30 to 60 s.
  */
 import { typeSlot, typeSlotName, typeSlots } from "@mycnet/protocols/link";
-import type { HistogramValue } from "../../../core/contracts/telemetry.ts";
+import type { HistogramValue } from "../../../core/mod.ts";
 
 /** How long a window is, in ms. */
 export const windowMs = 30_000;

@@ -8,10 +8,16 @@
  * listener scans all existing listeners. Senders without their own signal share one dial, and each
  * checks after waking whether the finder's owner has stopped.
  */
-import type { SendOptions } from "../../../core/contracts/messenger.ts";
-import type { LinkUse, PeerLink, Peers } from "../../../core/contracts/peers.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { abortedError, anySignal } from "../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  anySignal,
+  codeOf,
+  type LinkUse,
+  MycnetError,
+  type PeerLink,
+  type Peers,
+  type SendOptions,
+} from "../../../core/mod.ts";
 
 /** The number of links to try if each breaks before anything was queued on it. */
 const linkAttempts = 3;

@@ -10,24 +10,23 @@
  * Other users of the exhausted resource matter more than unauthenticated clients. Every listener of
  * the node is therefore notified (`resourcesExhausted`), and closes half of its pending handshakes.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { HealthReport } from "../../../core/contracts/telemetry.ts";
-import type { Connection } from "../../../core/contracts/transport.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
 import {
+  backoffMs,
+  codeOf,
+  type Connection,
   errorFields,
+  formatHostPort,
+  type HealthReport,
+  holderOf,
   type Host,
+  type HostPort,
+  MycnetError,
+  parseHostPort,
+  textOf,
   type Timer,
   type Topic,
   topic,
-} from "../../../core/kernel/host.ts";
-import {
-  formatHostPort,
-  holderOf,
-  type HostPort,
-  parseHostPort,
-} from "../../../core/kit/address.ts";
-import { backoffMs } from "../../../core/kit/time.ts";
+} from "../../../core/mod.ts";
 
 /**
  * Emitted when a listener cannot accept connections. Subscribers close some unauthenticated

@@ -1,5 +1,5 @@
 /** Lets a periodic message travel with the answer to a ping. */
-import type { PeerLink } from "../../../core/contracts/peers.ts";
+import type { PeerLink } from "../../../core/mod.ts";
 
 /** A link whose peer may ping it while it is dormant (protocols/link/liveness.ts). */
 export interface PingedLink extends PeerLink {

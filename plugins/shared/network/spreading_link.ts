@@ -1,5 +1,5 @@
 /** Spreads calls that need no order over a peer's call links. */
-import type { PeerLink } from "../../../core/contracts/peers.ts";
+import type { PeerLink } from "../../../core/mod.ts";
 
 /** A link that may share its QUIC connection with call links (plugins/cluster/peers/call_links.ts). */
 export interface SpreadingLink extends PeerLink {

@@ -1,6 +1,6 @@
 /** The slot through which plugins write to the node's audit log. */
 import type { Act } from "@mycnet/protocols/policy";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Slot, slot } from "../../../core/mod.ts";
 
 /** A denied action, or an access to users' data. */
 export interface AuditEntry {

@@ -5,8 +5,7 @@
  * `mycnet upgrade finalize` raises. Until then, nodes write only what the previous release reads.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Capability, capability } from "../../../core/kernel/plugin.ts";
+import { type Capability, capability, MycnetError } from "../../../core/mod.ts";
 import { currentRelease } from "./release.ts";
 
 /** The table and key of the record. */

@@ -1,5 +1,5 @@
 /** Stands in for an object of asynchronous methods whose code is in a deferred part. */
-import { codeOf } from "../../../core/kernel/errors.ts";
+import { codeOf } from "../../../core/mod.ts";
 import type { DeferredPart } from "./deferred_part.ts";
 
 type Method = (...args: unknown[]) => Promise<unknown> & AsyncIterable<unknown>;

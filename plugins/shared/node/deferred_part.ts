@@ -7,12 +7,17 @@
  * the rolling restart whose code they would then lack.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
-import type { ReadinessProbe } from "../../../core/contracts/services.ts";
-import { inCleanContext } from "../../../core/kernel/async_context.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields } from "../../../core/kernel/host.ts";
-import { type Needs, type Scope, type Slot, slot } from "../../../core/kernel/plugin.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import {
+  errorFields,
+  inCleanContext,
+  MycnetError,
+  type Needs,
+  type ReadinessProbe,
+  type Scope,
+  type Slot,
+  slot,
+  withoutCallContext,
+} from "../../../core/mod.ts";
 import type { LazyModule } from "./lazy_module.ts";
 
 type PartScope = Pick<

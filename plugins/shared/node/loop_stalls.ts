@@ -1,5 +1,5 @@
 /** How long this node's own event loop has stalled lately, for `mycnet status`. */
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Slot, slot } from "../../../core/mod.ts";
 
 /** The stalls of the last minute. Both are lower bounds, because late timers measure them. */
 export interface StallSummary {

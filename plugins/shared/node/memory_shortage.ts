@@ -1,8 +1,5 @@
 /** How plugins take part in keeping a node within its memory limit. */
-import { partsOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
-import { statedReason } from "../../../core/kit/error_reason.ts";
+import { type Host, partsOf, type Slot, slot, statedReason } from "../../../core/mod.ts";
 
 /** Each function returns true while this node is short of memory. */
 export const memoryShortages: Slot<() => boolean> = slot("mycnet.memory_shortages");

@@ -1,5 +1,5 @@
 /** The interface of a step in plugins/prepare.ts. */
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host } from "../../../core/mod.ts";
 import type { MycnetConfig, NodeConfig } from "../../../core/node/config/options.ts";
 
 /** What a {@linkcode PrepareStep} is called with. */

@@ -1,6 +1,5 @@
 /** When a starting node is ready: for load balancers, a rolling restart and the other nodes. */
-import type { NodeControl } from "../../../core/contracts/node.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host, NodeControl } from "../../../core/mod.ts";
 
 /** The longest wait for the boot, in ms. A plugin's setup may itself be waiting for the cluster. */
 export const maxBootMs = 3000;

@@ -4,10 +4,8 @@
  */
 import { type CertifiedName, checkRemovals, type RemovedNode } from "@mycnet/protocols/removals";
 import { compareClaims } from "@mycnet/protocols/claims";
-import { textOf } from "@mycnet/protocols/text";
 import { X509Certificate } from "node:crypto";
-import type { Identity, Proof } from "../../../core/contracts/identity.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, type Identity, type Proof, textOf } from "../../../core/mod.ts";
 import { privateMode, readTextIfExists, writeFileAtomic } from "../storage/state_files.ts";
 import { namesIn, unauthenticatedName } from "../certificates/chain.ts";
 import { parsePem } from "../certificates/credentials.ts";

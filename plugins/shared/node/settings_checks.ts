@@ -1,6 +1,5 @@
 /** Checks of node settings that will wait for a restart, so that a bad value is refused at once. */
-import type { Settings } from "../../../core/contracts/node.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Settings, type Slot, slot } from "../../../core/mod.ts";
 
 /** The settings that cannot change while the plugins run. */
 export type FixedSettings = Pick<

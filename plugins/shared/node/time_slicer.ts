@@ -6,8 +6,7 @@
  */
 import { WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
-import type { Host } from "../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../core/kit/call_context.ts";
+import { type Host, withoutCallContext } from "../../../core/mod.ts";
 import { socketTurns } from "../network/input_budget.ts";
 
 /** A slice is as long as the other work before it took, within these bounds, in ms. */

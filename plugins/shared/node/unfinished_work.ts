@@ -1,8 +1,12 @@
 /** Finds the jobs and workflow runs that a standalone node loses when it stops. */
-import { databases } from "../../../core/contracts/store.ts";
-import { metricFamilies } from "../../../core/contracts/telemetry.ts";
-import { type Host, type Topic, topic } from "../../../core/kernel/host.ts";
-import type { Kernel } from "../../../core/kernel/kernel.ts";
+import {
+  databases,
+  type Host,
+  type Kernel,
+  metricFamilies,
+  type Topic,
+  topic,
+} from "../../../core/mod.ts";
 
 /** Emitted when this node stops hosting a workflow, whose runs then leave its metrics. */
 export const workflowUnhosted: Topic<{ readonly name: string; readonly unfinished: number }> =

@@ -1,6 +1,5 @@
 /** One interface over the `pg` and `postgres` drivers, neither of which is imported. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError, raceTimeout } from "../../../core/mod.ts";
 
 /** The result of a statement. */
 export interface PostgresResult<Row> {

@@ -1,6 +1,5 @@
 /** Recognizes the driver of a PostgreSQL client. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Host, MycnetError } from "../../../core/mod.ts";
 import type { PgPool, Pool, PostgresJsClient } from "./connections.ts";
 import { pgPool } from "./pg_pool.ts";
 import { postgresJsPool } from "./postgres_js_pool.ts";

@@ -1,7 +1,5 @@
 /** The adapter for a `Pool` of the `pg` package. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import { type Host, MycnetError, orAborted, raceTimeout } from "../../../core/mod.ts";
 import {
   closeGraceMs,
   type Connection,

@@ -1,7 +1,5 @@
 /** The adapter for a client of the `postgres` package. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import { type Host, MycnetError, orAborted } from "../../../core/mod.ts";
 import {
   closeGraceMs,
   type Connection,

@@ -8,12 +8,16 @@
  */
 import { WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { currentCall } from "../../../core/kit/call_context.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../core/kit/fair_share_quota.ts";
-import { abortedError, onAbort } from "../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  CallError,
+  codeOf,
+  currentCall,
+  FairShareQuota,
+  type Host,
+  onAbort,
+  type Timer,
+} from "../../../core/mod.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 import { ConcurrencyLimit } from "./concurrency_limit.ts";
 

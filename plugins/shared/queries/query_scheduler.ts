@@ -3,9 +3,7 @@
  *
  * A query ends at its first step after its deadline or its cancellation.
  */
-import type { Host } from "../../../core/kernel/host.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import { abortedError } from "../../../core/kit/timeout.ts";
+import { abortedError, CallError, type Host } from "../../../core/mod.ts";
 import { TimeSlicer } from "../node/time_slicer.ts";
 import { QueryAdmission, type QueryRequest, tooManyQueries } from "./query_admission.ts";
 

@@ -1,6 +1,6 @@
 /** The request with which bulk operations change sessions, and the sum of its outcomes. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import type { SessionBulkReport } from "../../../core/contracts/session_bulk.ts";
+import type { SessionBulkReport } from "../../../core/mod.ts";
 import type { VersionedState } from "./history_requests.ts";
 
 const maxNamedFailures = 1000;

@@ -11,7 +11,7 @@
  * and rows of earlier releases need no conversion. A backup file has single rows only.
  */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
-import { copyOf } from "../../../core/kit/slab.ts";
+import { copyOf } from "../../../core/mod.ts";
 import { LruCache } from "../collections/lru_cache.ts";
 import type { Bundling, CallResult, RowWrite, ShardRows } from "./engine.ts";
 

@@ -4,7 +4,7 @@ import type {
   SessionEvent,
   Sessions,
   SubscribeInput,
-} from "../../../core/contracts/sessions.ts";
+} from "../../../core/mod.ts";
 import { keyInShard, type PlacedType } from "./placement.ts";
 
 /** How long a request is tried by default, in ms. */

@@ -6,15 +6,16 @@
  * Its rows are stored as sessions, so replication, repair, encryption and backups need nothing new.
  * The group of each row's key must belong to the engine's shard.
  */
-import type { ReadinessProbe } from "../../../core/contracts/services.ts";
-import type {
-  HostSessionOptions,
-  SessionContext,
-  SessionMethods,
-} from "../../../core/contracts/sessions.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
-import type { SessionCallContext } from "../../../core/kit/session_call.ts";
+import {
+  type HostSessionOptions,
+  MycnetError,
+  type ReadinessProbe,
+  type SessionCallContext,
+  type SessionContext,
+  type SessionMethods,
+  type Slot,
+  slot,
+} from "../../../core/mod.ts";
 import type { PlacedType } from "./placement.ts";
 
 /** A call whose result is stored with its changes, so that a retry does not run it again. */

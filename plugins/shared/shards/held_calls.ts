@@ -1,8 +1,12 @@
 /** The requests that a host holds until it has news. */
-import type { Host } from "../../../core/kernel/host.ts";
-import type { NestedCall, ParentCall } from "../../../core/kit/call_context.ts";
-import type { SessionCallContext } from "../../../core/kit/session_call.ts";
-import { type Deadline, Deadlines } from "../../../core/kit/time.ts";
+import {
+  type Deadline,
+  Deadlines,
+  type Host,
+  type NestedCall,
+  type ParentCall,
+  type SessionCallContext,
+} from "../../../core/mod.ts";
 import { ChurnSet } from "../collections/churn_set.ts";
 
 /** The time that an answer gets to be committed and reach its caller, in ms. */

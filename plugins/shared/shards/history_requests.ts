@@ -1,5 +1,5 @@
 /** What the primary of a shard does for its history. Each request can be repeated. */
-import type { ChangeCause, UndoReport } from "../../../core/contracts/session_history.ts";
+import type { ChangeCause, UndoReport } from "../../../core/mod.ts";
 
 /** The cluster's format from which shards keep histories. */
 export const historyFormat = 6;

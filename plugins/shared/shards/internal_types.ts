@@ -2,7 +2,7 @@
  * The session types that the runtime hosts for itself. Their names and markers are stored, and a
  * node must restore them correctly even if it does not run their plugins.
  */
-import type { TableWrite } from "../../../core/contracts/coordination.ts";
+import type { TableWrite } from "../../../core/mod.ts";
 
 /** A type that full nodes host once its marker exists. */
 export interface InternalType {

@@ -3,25 +3,24 @@ import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
 import {
+  CallError,
+  checkQueue,
+  inputError,
+  invalidOption,
+  jobDelay,
   type JobLimits,
   type JobOptions,
-  type QueueDefinition,
-  queueLimits,
-} from "../../../core/contracts/queues.ts";
-import type { TransactionContext } from "../../../core/contracts/transactions.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { checkQueue, jobDelay } from "../../../core/kit/define_queue.ts";
-import { inputError } from "../../../core/kit/define_service.ts";
-import { CallError } from "../../../core/kit/failure.ts";
-import {
-  invalidOption,
   oneOf,
   option,
   type OptionRule,
   type OptionRules,
+  parseDuration,
+  parseValue,
+  type QueueDefinition,
+  queueLimits,
+  type TransactionContext,
   validateStrictly,
-} from "../../../core/kit/options.ts";
-import { parseValue } from "../../../core/kit/parsing.ts";
+} from "../../../core/mod.ts";
 import type { Watch } from "./watched_jobs.ts";
 import { queuesTypeName } from "./internal_types.ts";
 import {

@@ -1,5 +1,5 @@
 /** Names the data of a replication log. Each drop of a log starts a generation with a new name. */
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../core/mod.ts";
 
 /** Returns the name of a generation in messages and databases. The first has the log's own name. */
 export function generationName(log: string, generation: number): string {

@@ -4,8 +4,7 @@
  * A message is stored with the handler's commit. The sender's primary then delivers the messages of
  * each destination in order, in numbered batches, until the receiver has them.
  */
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { MycnetError, type Slot, slot } from "../../../core/mod.ts";
 import { internalTypes, queuesTypeName } from "./internal_types.ts";
 
 /** A key of a session type. */

@@ -1,5 +1,5 @@
 /** Reads listings that come in pages. */
-import type { OptionRule } from "../../../core/kit/options.ts";
+import type { OptionRule } from "../../../core/mod.ts";
 
 /** The rule of a time that bounds a selection. */
 export const validDate: OptionRule = {

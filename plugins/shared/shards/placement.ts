@@ -6,7 +6,7 @@
  * group, and its callers learn that from its records.
  */
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
-import type { SessionDefinition } from "../../../core/contracts/sessions.ts";
+import type { SessionDefinition } from "../../../core/mod.ts";
 
 /** Whether a whole key selects its shard, or only its group. */
 export type Placement = "key" | "group";

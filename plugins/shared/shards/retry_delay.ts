@@ -1,5 +1,5 @@
 /** The wait between the attempts of a job or a step. */
-import { backoffMs } from "../../../core/kit/time.ts";
+import { backoffMs } from "../../../core/mod.ts";
 
 const maxDelayMs = 3_600_000;
 /** Further doublings change nothing, and would end at infinity. */

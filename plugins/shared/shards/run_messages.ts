@@ -1,6 +1,5 @@
 /** Starts and signals of runs, as transactions and sessions' handlers pass them to a workflow. */
-import type { TransactionContext } from "../../../core/contracts/transactions.ts";
-import type { WorkflowDefinition } from "../../../core/contracts/workflows.ts";
+import type { TransactionContext, WorkflowDefinition } from "../../../core/mod.ts";
 import {
   type BatchNumber,
   type Destination,

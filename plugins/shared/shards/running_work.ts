@@ -1,5 +1,5 @@
 /** How a feature on shards tells stopping nodes that its work still needs them. */
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Slot, slot } from "../../../core/mod.ts";
 
 /**
  * Each function returns true while work that this node is responsible for runs, or its outcome is

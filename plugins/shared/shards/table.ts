@@ -1,7 +1,6 @@
 /** An engine's rows under one prefix, with buffered writes and ordered indexes. */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
-import { shortLived } from "../../../core/kit/short_lived.ts";
-import { copyOf } from "../../../core/kit/slab.ts";
+import { copyOf, shortLived } from "../../../core/mod.ts";
 import type { RowLayout } from "./row_layout.ts";
 import { allPrefetched, type CallResult, type RowWrite, type ShardRows } from "./engine.ts";
 

@@ -1,5 +1,5 @@
 /** Lets a gateway explain why a queue that it lists takes no requests. */
-import { type Capability, capability } from "../../../core/kernel/plugin.ts";
+import { type Capability, capability } from "../../../core/mod.ts";
 
 /** Returns true if this node works a queue of that name without an `authorize` function. */
 export const unpublishedQueues: Capability<(name: string) => boolean> = capability(

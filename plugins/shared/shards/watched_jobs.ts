@@ -5,8 +5,7 @@
  * job and its retention. The watcher's shard fetches the outcomes in order, and acknowledges them
  * once it has committed them. It pulls, so that it can tell when it has all outcomes up to a time.
  */
-import type { JobOptions, QueueDefinition } from "../../../core/contracts/queues.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type JobOptions, type QueueDefinition, type Slot, slot } from "../../../core/mod.ts";
 
 /** The first format that has watched jobs. */
 export const watchedJobsFormat = 5;

@@ -1,6 +1,6 @@
 /** Keeps damaged files of a store for the operator. */
 import { sameBytes } from "@mycnet/protocols/bytes";
-import type { Store } from "../../../core/contracts/store.ts";
+import type { Store } from "../../../core/mod.ts";
 
 /** Starts the name of a damaged file that was replaced. */
 export const damagedPrefix = "damaged-";

@@ -2,8 +2,7 @@
  * The reserve of free space on a node's disk. A deletion needs room too: it is written to the journal
  * and the database before a merge frees anything. So growth stops while that room is still there.
  */
-import type { Databases } from "../../../core/contracts/store.ts";
-import { CallError } from "../../../core/kit/failure.ts";
+import { CallError, type Databases } from "../../../core/mod.ts";
 
 const mebibyte = 1024 * 1024;
 /** Holds a journal between two checkpoints, and the rows that wait in memory. */

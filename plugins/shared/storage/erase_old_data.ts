@@ -5,7 +5,7 @@
  * permissions. With `secure_delete`, SQLite zeroes each page that it frees. So this file has every
  * page freed once: first those that are free already, then those of each table and its indexes.
  */
-import type { SqlDatabase } from "../../../core/contracts/store.ts";
+import type { SqlDatabase } from "../../../core/mod.ts";
 
 const scratch = "mycnet_erase";
 /** The most free pages that one row takes up. */

@@ -5,10 +5,13 @@
  * must not be mistaken for a damaged one. plugins/shared/storage/README.md says where each format
  * keeps its version.
  */
-import type { Databases } from "../../../core/contracts/store.ts";
-import type { HealthReport } from "../../../core/contracts/telemetry.ts";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import type { Logger } from "../../../core/kernel/host.ts";
+import {
+  codeOf,
+  type Databases,
+  type HealthReport,
+  type Logger,
+  MycnetError,
+} from "../../../core/mod.ts";
 
 /** The version of each format that this release writes. */
 export const formatVersions = {

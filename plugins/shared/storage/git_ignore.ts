@@ -1,6 +1,6 @@
 /** Keeps generated secrets out of version control. */
 import { basename, dirname, join } from "node:path";
-import { readText } from "../../../core/kit/text_input.ts";
+import { readText } from "../../../core/mod.ts";
 
 /** The `.gitignore` in the folder of a file. */
 export function ignoreFileOf(path: string): string {

@@ -6,8 +6,7 @@
  * synchronous, as in SQLite. Synchronous commits block the event loop, so slow ones are spaced out
  * to use at most a quarter of its time.
  */
-import type { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import type { Host, MycnetError, Timer } from "../../../core/mod.ts";
 
 /** A commit that takes longer than this is followed by a pause, in ms. */
 const slowCommitMs = 2;

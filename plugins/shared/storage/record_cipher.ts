@@ -5,9 +5,7 @@
  * 0xc1, which MessagePack never uses and which no length prefix reaches. So plain and encrypted records
  * can be told apart, and a release without this module fails to decode an encrypted one.
  */
-import type { Sealer } from "../../../core/contracts/store.ts";
-import { codeOf, type MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { codeOf, type Host, type MycnetError, type Sealer } from "../../../core/mod.ts";
 import { isSecretsOnly, keyIdOf, KeyOpener, sealBytes, sealerFor } from "./sealing.ts";
 
 const mark = Uint8Array.of(0xc1, 0x4d, 0x59, 0x45);

@@ -17,12 +17,15 @@
  */
 import { createCipheriv, createDecipheriv, hkdfSync } from "node:crypto";
 import { join } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import type { Sealer } from "../../../core/contracts/store.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Host,
+  MycnetError,
+  readEnvIfGranted,
+  readTextSync,
+  type Sealer,
+  textOf,
+} from "../../../core/mod.ts";
 import { checkFormat, formatVersions } from "./formats.ts";
-import { readEnvIfGranted, readTextSync } from "../../../core/kit/text_input.ts";
 
 /** The variable that holds the key. */
 export const keyVariable = "MYCNET_STATE_KEY";

@@ -6,10 +6,8 @@
  * are stored as text: a marker word followed by base64.
  */
 import { basename, dirname, join } from "node:path";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { codeOf, type Host, readText } from "../../../core/mod.ts";
 import { checkSealFormat, keyIdOf, KeyOpener, sealerFor } from "./sealing.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 
 /** Readable and writable by the owner alone. */
 export const privateMode = 0o600;

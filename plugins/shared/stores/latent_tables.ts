@@ -9,22 +9,25 @@
  */
 import { inRange, selectEntries } from "@mycnet/protocols/coordination/ranges";
 import { type HeldSpore, sporeLimits, type SporeQuota } from "@mycnet/protocols/spore";
-import type {
-  CoordinationOptions,
-  TableChanges,
-  TableEntry,
-  TableQuery,
-  TableRange,
-  TableView,
-  TableWrite,
-  Transaction,
-} from "../../../core/contracts/coordination.ts";
-import { sporeChanged, type SporeDraft, type Spores } from "../../../core/contracts/spores.ts";
-import type { StoreEngine } from "../../../core/contracts/shared_stores.ts";
-import { parseDuration } from "../../../core/kernel/config.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { orAborted } from "../../../core/kit/timeout.ts";
+import {
+  type CoordinationOptions,
+  type Host,
+  MycnetError,
+  orAborted,
+  parseDuration,
+  raceTimeout,
+  sporeChanged,
+  type SporeDraft,
+  type Spores,
+  type StoreEngine,
+  type TableChanges,
+  type TableEntry,
+  type TableQuery,
+  type TableRange,
+  type TableView,
+  type TableWrite,
+  type Transaction,
+} from "../../../core/mod.ts";
 import { guardedNamesStore } from "../calls/guarded_names.ts";
 
 const kind = "store";

@@ -1,6 +1,5 @@
 /** How an engine's plugin asks the stores plugin to serve its stores on the admin endpoint. */
-import type { StoreEngine, StoreTier } from "../../../core/contracts/shared_stores.ts";
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Slot, slot, type StoreEngine, type StoreTier } from "../../../core/mod.ts";
 
 /** The engine behind the admin routes of one tier. */
 export interface ServedStoreEngine {

@@ -1,7 +1,5 @@
 /** Which stores a node has opened, and the tables that hold them. */
-import type { StoreTier } from "../../../core/contracts/shared_stores.ts";
-import { type Topic, topic } from "../../../core/kernel/host.ts";
-import type { Schema } from "../../../core/kernel/schema.ts";
+import { type Schema, type StoreTier, type Topic, topic } from "../../../core/mod.ts";
 
 /** This node's program has opened a store. */
 export const storeOpened: Topic<{

@@ -1,5 +1,5 @@
 /** What `mycnet status` and the dashboard's overview say about jobs, runs and backups. */
-import { type Slot, slot } from "../../../core/kernel/plugin.ts";
+import { type Slot, slot } from "../../../core/mod.ts";
 import type { ConsumerStatus } from "../shards/history_requests.ts";
 
 /** The states in which a run needs attention. */

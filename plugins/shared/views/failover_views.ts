@@ -1,6 +1,5 @@
 /** The responses of `GET /api/v1/failovers` and `GET /api/v1/cluster/sessions`. */
-import type { FailoverRecord, HeldKind } from "../../../core/contracts/failover.ts";
-import type { LogStatus } from "../../../core/contracts/replication_log.ts";
+import type { FailoverRecord, HeldKind, LogStatus } from "../../../core/mod.ts";
 
 /** Work that no node has taken over yet. */
 export interface PendingWork {

@@ -1,6 +1,5 @@
 /** Adds up the steps of an undo, for programs and the command line. */
-import type { UndoReport } from "../../../core/contracts/session_history.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { MycnetError, type UndoReport } from "../../../core/mod.ts";
 import type { UndoCounts } from "../shards/history_requests.ts";
 import { eachPage } from "../shards/paging.ts";
 

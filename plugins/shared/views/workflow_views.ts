@@ -1,5 +1,5 @@
 /** The responses of the admin routes of workflows. In JSON, their dates are ISO 8601 strings. */
-import type { RunInfo, WorkflowStatus } from "../../../core/contracts/workflows.ts";
+import type { RunInfo, WorkflowStatus } from "../../../core/mod.ts";
 
 /** A workflow with its counts, or with the reason why they are unknown. */
 export interface WorkflowListing extends Partial<WorkflowStatus> {

@@ -15,12 +15,10 @@ import {
   type SporeOutcome,
   type SporeRefusal,
 } from "@mycnet/protocols/spore";
-import type { Spores } from "../../../core/contracts/spores.ts";
+import { codeOf, type Host, type Spores } from "../../../core/mod.ts";
 import { hasher, type NetworkEntry } from "../kinds.ts";
 import { type History, latestNodes, nodeDrafts, ofKind } from "../registry.ts";
 import { sporesPerTurn } from "../spores.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
 import { isFormatTooNew } from "../../shared/storage/formats.ts";
 import { isKeyMissing } from "../../shared/storage/record_cipher.ts";
 import type { SeedStorage } from "./storage.ts";

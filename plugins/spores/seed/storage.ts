@@ -7,15 +7,20 @@
 import { type SignedSpore, sporeLimits } from "@mycnet/protocols/spore";
 import { dirname } from "node:path";
 import { z } from "zod";
-import { codeOf, MycnetError } from "../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../core/kernel/serial_queue.ts";
+import {
+  codeOf,
+  type Host,
+  MycnetError,
+  orAborted,
+  raceTimeout,
+  readText,
+  SerialQueue,
+  withTimeout,
+} from "../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../shared/storage/formats.ts";
 import { type HttpClient, maxAnswerBytes } from "../../shared/http/client.ts";
 import { RecordCipher } from "../../shared/storage/record_cipher.ts";
 import { publicMode, writeFileAtomic } from "../../shared/storage/state_files.ts";
-import { orAborted, withTimeout } from "../../../core/kit/timeout.ts";
-import { readText } from "../../../core/kit/text_input.ts";
 
 /** Files named by a suffix of the location. All methods reject if the storage is unreachable. */
 export interface SeedStorage {

@@ -1,11 +1,11 @@
 /** An authenticated QUIC stream as a `Connection`. */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Connection,
-  ConnectionHandlers,
-  PeerAuthentication,
-} from "../../../core/contracts/transport.ts";
-import type { Timer } from "../../../core/kernel/host.ts";
+import {
+  type Connection,
+  type ConnectionHandlers,
+  type PeerAuthentication,
+  textOf,
+  type Timer,
+} from "../../../core/mod.ts";
 import type { Party, Trust } from "./handshake.ts";
 import { TailLossProbes } from "./probes.ts";
 import type { Session } from "./session.ts";

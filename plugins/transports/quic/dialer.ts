@@ -1,9 +1,13 @@
 /** The dialling side of `quic`: one session per address, and a new stream for every dial. */
 import { isIPv6 } from "node:net";
-import type { Connection } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { isLoopback, parseHostPort } from "../../../core/kit/address.ts";
-import { onAbort, orAborted } from "../../../core/kit/timeout.ts";
+import {
+  type Connection,
+  isLoopback,
+  MycnetError,
+  onAbort,
+  orAborted,
+  parseHostPort,
+} from "../../../core/mod.ts";
 import { attempt, resolveHostPort } from "../../shared/network/dialling.ts";
 import { bootstrapCa, bootstrapName } from "./certificate.ts";
 import { QuicConnection, type QuicContext } from "./connection.ts";

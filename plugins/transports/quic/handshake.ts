@@ -23,10 +23,7 @@ import {
   verify,
   X509Certificate,
 } from "node:crypto";
-import { textOf } from "@mycnet/protocols/text";
-import type { Credentials } from "../../../core/contracts/identity.ts";
-import type { PeerAuthentication } from "../../../core/contracts/transport.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import { type Credentials, type Host, type PeerAuthentication, textOf } from "../../../core/mod.ts";
 import { checkChain } from "../../shared/certificates/chain.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 import { tlsProblem } from "../tls/tls_rules.ts";

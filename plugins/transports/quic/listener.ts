@@ -5,9 +5,7 @@
  * is limited to one stream, has a deadline, and counts towards `maxHandshakes`, like a TLS
  * handshake.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Timer } from "../../../core/kernel/host.ts";
-import { type HostPort, isWildcard, networkOf } from "../../../core/kit/address.ts";
+import { type HostPort, isWildcard, networkOf, textOf, type Timer } from "../../../core/mod.ts";
 import {
   type AcceptQueue,
   type PendingHandshake,

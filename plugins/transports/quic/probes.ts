@@ -5,7 +5,7 @@
  * is lost, it waits for its probe timeout, which includes 25 ms for delayed acknowledgements that
  * Deno does not let us shorten. A datagram shortly after the last write is that later packet.
  */
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import type { Host, Timer } from "../../../core/mod.ts";
 
 /** The pause before each probe, in ms. Later probes cover the loss of an earlier one. */
 export const probeDelaysMs: readonly number[] = [2, 4, 8];

@@ -1,7 +1,13 @@
 /** A QUIC connection with its streams. It is called a session, because a `Connection` is a stream. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { formatHostPort, hasIp, isWildcard, parseHostPort } from "../../../core/kit/address.ts";
+import {
+  formatHostPort,
+  hasIp,
+  type Host,
+  isWildcard,
+  parseHostPort,
+  textOf,
+  type Timer,
+} from "../../../core/mod.ts";
 import { greetingAlpn } from "./greeting.ts";
 import { alpn, printable } from "./handshake.ts";
 import { QuicStream } from "./stream.ts";

@@ -8,7 +8,7 @@
  * A listener is never stopped. Deno 2.9 aborts the process if a packet then arrives for a connection
  * attempt that was still waiting to be accepted. Garbage collection stops a listener too.
  */
-import { formatHostPort, type HostPort, listenAt } from "../../../core/kit/address.ts";
+import { formatHostPort, type HostPort, listenAt } from "../../../core/mod.ts";
 
 /** The most sockets that stay parked. Above it, the oldest is left to the garbage collector. */
 const maxParked = 16;

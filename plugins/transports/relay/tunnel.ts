@@ -7,11 +7,16 @@
  * reset, or the loss of the link, fails the tunnel.
  */
 import type { ResetCode } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import type { Exchange, IncomingHandlers } from "../../../core/contracts/peers.ts";
-import type { Connection, ConnectionHandlers } from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
+import {
+  type Connection,
+  type ConnectionHandlers,
+  type Exchange,
+  type Host,
+  type IncomingHandlers,
+  MycnetError,
+  textOf,
+  type Timer,
+} from "../../../core/mod.ts";
 
 const itemBytes = 64 * 1024;
 const closeTimeoutMs = 2000;

@@ -1,14 +1,17 @@
 /** A UDP and a TCP socket on one port number. */
 import { literalAddress } from "../literal_address.ts";
-import type {
-  Connection,
-  NetworkFault,
-  Port,
-  PortOptions,
-} from "../../../core/contracts/transport.ts";
-import { codeOf } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { formatHostPort, isWildcard, listenAt, parseHostPort } from "../../../core/kit/address.ts";
+import {
+  codeOf,
+  type Connection,
+  formatHostPort,
+  type Host,
+  isWildcard,
+  listenAt,
+  type NetworkFault,
+  parseHostPort,
+  type Port,
+  type PortOptions,
+} from "../../../core/mod.ts";
 import { attempt } from "../../shared/network/dialling.ts";
 import { asListenError } from "../../shared/network/listening.ts";
 import { bindBackend, maxUdpBytes, UdpSocket } from "./udp.ts";

@@ -7,9 +7,13 @@
  */
 import { createSocket, type Socket } from "node:dgram";
 import { isIP } from "node:net";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../core/kernel/host.ts";
-import { formatHostPort, parseHostPort } from "../../../core/kit/address.ts";
+import {
+  errorFields,
+  formatHostPort,
+  type Host,
+  MycnetError,
+  parseHostPort,
+} from "../../../core/mod.ts";
 
 /** The largest payload of a UDP packet over IPv4, in bytes. */
 export const maxUdpBytes = 65_507;

@@ -11,15 +11,16 @@
  * bytes sent to it. The end of the peer's stream is answered in the same way. Both are bounded by a
  * timer.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Connection,
-  ConnectionHandlers,
-  PeerAuthentication,
-} from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { formatHostPort } from "../../../core/kit/address.ts";
+import {
+  type Connection,
+  type ConnectionHandlers,
+  formatHostPort,
+  type Host,
+  MycnetError,
+  type PeerAuthentication,
+  textOf,
+  type Timer,
+} from "../../../core/mod.ts";
 import { yieldToEventLoop } from "../../shared/network/input_budget.ts";
 
 /** The sizes of the read buffer. */

@@ -1,11 +1,8 @@
 /** The dialled and accepted TCP connections of one plugin. Used by `tcp` and `sockets`. */
-import type { Connection } from "../../../core/contracts/transport.ts";
-import type { Host } from "../../../core/kernel/host.ts";
-import { parseHostPort } from "../../../core/kit/address.ts";
+import { type Connection, type Host, onAbort, parseHostPort } from "../../../core/mod.ts";
 import type { Attempt } from "../../shared/network/dialling.ts";
 import { AcceptBackoff, AcceptQueue } from "../../shared/network/listening.ts";
 import { TcpConnection } from "./connection.ts";
-import { onAbort } from "../../../core/kit/timeout.ts";
 
 /** How long an aborted dial may still succeed and be closed, in ms. */
 const abortGraceMs = 50;

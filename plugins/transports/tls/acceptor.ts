@@ -11,9 +11,14 @@
  * descriptors, the interval between checks doubles, up to `maxQuietMs`.
  */
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
-import { type Host, slackFor } from "../../../core/kernel/host.ts";
-import { type HostPort, isWildcard, listenAt } from "../../../core/kit/address.ts";
-import { LazyTimer } from "../../../core/kit/time.ts";
+import {
+  type Host,
+  type HostPort,
+  isWildcard,
+  LazyTimer,
+  listenAt,
+  slackFor,
+} from "../../../core/mod.ts";
 import {
   type AcceptBackoff,
   isResourceExhausted,

@@ -7,8 +7,7 @@
  */
 import type { DetailedPeerCertificate, TLSSocket } from "node:tls";
 import type { X509Certificate } from "node:crypto";
-import type { PeerAuthentication } from "../../../core/contracts/transport.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import type { Host, PeerAuthentication } from "../../../core/mod.ts";
 import { checkChain, maxChainLength } from "../../shared/certificates/chain.ts";
 
 /** The criteria for accepting a peer. */

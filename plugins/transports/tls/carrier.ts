@@ -1,6 +1,5 @@
 /** Adapts a pair of web streams to a connection that TLS can run inside. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Connection, ConnectionHandlers } from "../../../core/contracts/transport.ts";
+import { type Connection, type ConnectionHandlers, textOf } from "../../../core/mod.ts";
 import { plain } from "./reads.ts";
 
 /** A reliable, ordered byte stream in both directions, such as a `Deno.Conn`. */

@@ -8,14 +8,15 @@
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
-import type {
-  Connection,
-  ConnectionHandlers,
-  PeerAuthentication,
-} from "../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { formatHostPort } from "../../../core/kit/address.ts";
+import {
+  type Connection,
+  type ConnectionHandlers,
+  formatHostPort,
+  type Host,
+  MycnetError,
+  type PeerAuthentication,
+  type Timer,
+} from "../../../core/mod.ts";
 import type { PeerTrust } from "./authenticate.ts";
 import { Flow } from "./flow.ts";
 import { receive } from "./reads.ts";

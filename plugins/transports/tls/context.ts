@@ -2,9 +2,7 @@
 import { joinProtocol } from "@mycnet/protocols/joining/token";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { X509Certificate } from "node:crypto";
-import { textOf } from "@mycnet/protocols/text";
-import type { Credentials } from "../../../core/contracts/identity.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
+import { type Credentials, MycnetError, textOf } from "../../../core/mod.ts";
 import { parsePem } from "../../shared/certificates/credentials.ts";
 
 /** The name of our protocol in TLS (ALPN, RFC 7301). */

@@ -1,8 +1,11 @@
 /** The credentials of the TLS transport: its own files if it names any, otherwise the node's. */
-import type { Credentials, Identity } from "../../../core/contracts/identity.ts";
-import type { Settings } from "../../../core/contracts/node.ts";
-import { MycnetError } from "../../../core/kernel/errors.ts";
-import type { Host } from "../../../core/kernel/host.ts";
+import {
+  type Credentials,
+  type Host,
+  type Identity,
+  MycnetError,
+  type Settings,
+} from "../../../core/mod.ts";
 import { credentialPaths } from "../../shared/certificates/credentials.ts";
 import { credentialFields } from "../../shared/certificates/private_files.ts";
 import { type CredentialWatcher, watchCredentials } from "../../shared/certificates/watcher.ts";

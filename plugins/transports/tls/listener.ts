@@ -13,8 +13,7 @@ import {
   type Server as TlsServer,
   type TLSSocket,
 } from "node:tls";
-import type { Host, Timer } from "../../../core/kernel/host.ts";
-import { type HostPort, networkOf } from "../../../core/kit/address.ts";
+import { type Host, type HostPort, networkOf, type Timer } from "../../../core/mod.ts";
 import {
   type AcceptBackoff,
   type PendingHandshake,

@@ -1,7 +1,7 @@
 /** Runs TLS inside another connection, so that a relay can neither read nor forge its data. */
 import { Duplex } from "node:stream";
 import { connect, createServer, type TLSSocket } from "node:tls";
-import type { Connection } from "../../../core/contracts/transport.ts";
+import type { Connection } from "../../../core/mod.ts";
 import { attempt, type AttemptOptions } from "../../shared/network/dialling.ts";
 import type { Underlay } from "./connection.ts";
 import { protocolName, type TlsContext } from "./context.ts";

@@ -1,7 +1,5 @@
 /** etcd's disk space: reporting the NOSPACE alarm, and compacting history. */
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import { codeOf, errorFields, type HealthReport, type Host } from "../../../../core/mod.ts";
 import { type EtcdClient, toEtcd } from "../../../shared/etcd/client.ts";
 import { isNoSpace, isRevisionGone } from "../../../shared/etcd/errors.ts";
 

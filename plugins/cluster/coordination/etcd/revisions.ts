@@ -5,9 +5,13 @@
  * revisions continue at the floor. Earlier ones keep their numbers. So a node that has read these
  * keys can number that many further revisions, and all nodes number a revision alike.
  */
-import type { TableChange, TableEntry } from "../../../../core/contracts/coordination.ts";
-import { orAborted, withTimeout } from "../../../../core/kit/timeout.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type Host,
+  orAborted,
+  type TableChange,
+  type TableEntry,
+  withTimeout,
+} from "../../../../core/mod.ts";
 import type { EtcdTables } from "./tables.ts";
 
 /** The table of the raises. */

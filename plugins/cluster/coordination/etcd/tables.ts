@@ -1,13 +1,13 @@
 /** Coordination tables as ranges of etcd keys: their encoding, paged reads, and change streams. */
 import { inRange, isByKey } from "@mycnet/protocols/coordination";
-import type {
-  TableChange,
-  TableEntry,
-  TableQuery,
-  TableRange,
-  TableView,
-} from "../../../../core/contracts/coordination.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
+import {
+  codeOf,
+  type TableChange,
+  type TableEntry,
+  type TableQuery,
+  type TableRange,
+  type TableView,
+} from "../../../../core/mod.ts";
 import {
   type EtcdClient,
   etcdPrefix,

@@ -5,17 +5,20 @@
  * sends only their ranges. All further ones share one stream of the whole table.
  */
 import { RangeIndex } from "@mycnet/protocols/coordination";
-import type {
-  TableChange,
-  TableChanges,
-  TableRange,
-  TableView,
-} from "../../../../core/contracts/coordination.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { BoundedQueue } from "../../../../core/kit/bounded_queue.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { Condition, onAbort, orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  BoundedQueue,
+  codeOf,
+  Condition,
+  errorFields,
+  type Host,
+  onAbort,
+  orAborted,
+  type TableChange,
+  type TableChanges,
+  type TableRange,
+  type TableView,
+} from "../../../../core/mod.ts";
 import type { EtcdRevisions } from "./revisions.ts";
 import type { EtcdTables } from "./tables.ts";
 

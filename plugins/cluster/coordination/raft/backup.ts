@@ -13,9 +13,8 @@ import {
   SnapshotReader,
   snapshotVersion,
 } from "@mycnet/protocols/coordination";
-import { textOf } from "@mycnet/protocols/text";
 import { crc32 } from "node:zlib";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import {
   cipherOverhead,

@@ -7,11 +7,13 @@
  * that cannot reach each other cannot be kept apart.
  */
 import { z } from "zod";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { Services } from "../../../../core/contracts/services.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { defineService } from "../../../../core/kit/define_service.ts";
+import {
+  defineService,
+  type Host,
+  MycnetError,
+  type Peers,
+  type Services,
+} from "../../../../core/mod.ts";
 
 /** How long a claim has to stand unopposed, in ms. */
 const waitMs = 2000;

@@ -1,5 +1,5 @@
 /** The part of the plugin that calls the Raft group. */
-import { peerDown, peerHealth, type Peers } from "../../../../core/contracts/peers.ts";
+import { peerDown, peerHealth, type Peers } from "../../../../core/mod.ts";
 import type { RaftScope } from "../raft.ts";
 import { GroupClient } from "./client.ts";
 import { followOffers } from "./offers.ts";

@@ -20,25 +20,30 @@ import {
   type Transaction,
   transactionFault,
 } from "@mycnet/protocols/coordination";
-import type {
-  CommitResult,
-  Coordination,
-  CoordinationOptions,
-  CoordinationStatus,
-  Lease,
-  TableChanges,
-  TableView,
-} from "../../../../core/contracts/coordination.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { CallOptions, Client, Services } from "../../../../core/contracts/services.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  backOff,
+  CallError,
+  type CallOptions,
+  type Client,
+  codeOf,
+  type CommitResult,
+  type Coordination,
+  type CoordinationOptions,
+  type CoordinationStatus,
+  Deadlines,
+  type Host,
+  isServiceError,
+  type Lease,
+  MycnetError,
+  onAbort,
+  parseDuration,
+  type Peers,
+  type Services,
+  type TableChanges,
+  type TableView,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
-import { CallError, isServiceError } from "../../../../core/kit/failure.ts";
-import { backOff, Deadlines } from "../../../../core/kit/time.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import { Feed } from "./feed.ts";
 import { type GroupCallOptions, withForwarding } from "./forwarding.ts";
 import { LeaderRoute } from "./leader_route.ts";

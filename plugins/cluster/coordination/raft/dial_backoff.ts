@@ -4,8 +4,7 @@
  * Each message or call to a node without a link dials it. Raft and its clients retry many times a
  * second, so without a backoff they would dial a dead node without pause.
  */
-import type { Host } from "../../../../core/kernel/host.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
+import { backoffMs, type Host } from "../../../../core/mod.ts";
 
 /** The cap is below a restarted member's wait for the other voters. */
 const pauses = { initial: 20, cap: 2000, least: 0.5 };

@@ -27,10 +27,7 @@ import type {
   RaftWrite,
   SnapshotPiece,
 } from "@mycnet/protocols/raft";
-import type { Store } from "../../../../core/contracts/store.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
+import { type Host, MycnetError, SerialQueue, type Store } from "../../../../core/mod.ts";
 import { Journal } from "../../../shared/journal/journal.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import { joinedMark, noQuorumRemedy as remedy } from "./repair.ts";

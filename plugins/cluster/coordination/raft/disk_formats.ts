@@ -2,7 +2,7 @@
 import { crc32 } from "node:zlib";
 import { codecLimits } from "@mycnet/protocols/codec";
 import { snapshotVersion } from "@mycnet/protocols/coordination";
-import type { Store } from "../../../../core/contracts/store.ts";
+import type { Store } from "../../../../core/mod.ts";
 import { checkFormat, isFormatTooNew } from "../../../shared/storage/formats.ts";
 import { checkGroupFormat, decodeGroup } from "../../../shared/journal/group.ts";
 import { recordLabel } from "../../../shared/journal/reencode.ts";

@@ -1,6 +1,5 @@
 /** Reports the Raft elections that this node wins, for metrics and failover records. */
-import { tookOver } from "../../../../core/contracts/failover.ts";
-import { type Host, type Topic, topic } from "../../../../core/kernel/host.ts";
+import { type Host, tookOver, type Topic, topic } from "../../../../core/mod.ts";
 
 /** Emitted when this node becomes the Raft leader. */
 export const electionWon: Topic<undefined> = topic("raft.election_won");

@@ -14,12 +14,14 @@ import {
   type TableChange,
   type TableRange,
 } from "@mycnet/protocols/coordination";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { isServiceError } from "../../../../core/kit/failure.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  type Host,
+  isServiceError,
+  MycnetError,
+  onAbort,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import {
   coordinationService,
   indexRanges,

@@ -1,7 +1,6 @@
 /** How the Raft group sets and enforces the cluster's format. */
 import type { CoordinationSnapshot, TableEntry, Transaction } from "@mycnet/protocols/coordination";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, type Peers } from "../../../../core/mod.ts";
 import {
   baseFormat,
   decodeFormat,

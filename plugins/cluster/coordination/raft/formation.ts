@@ -5,8 +5,7 @@
  * steps one after the other, so it ends with the same voters.
  */
 import type { RaftMember } from "@mycnet/protocols/raft";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { type Capability, capability } from "../../../../core/kernel/plugin.ts";
+import { type Capability, capability, type Host } from "../../../../core/mod.ts";
 
 /** One full node's view of the group's membership. */
 export interface MembershipView {

@@ -8,14 +8,20 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import { callRefusal } from "@mycnet/protocols/policy";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { Identity, Policy } from "../../../../core/contracts/identity.ts";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
-import type { CallOptions, Client } from "../../../../core/contracts/services.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { CallError, isServiceError, serviceError } from "../../../../core/kit/failure.ts";
+import {
+  CallError,
+  type CallOptions,
+  type Client,
+  codeOf,
+  type Host,
+  type Identity,
+  isServiceError,
+  type Messenger,
+  type Policy,
+  serviceError,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { coordinationHandlers } from "./handlers.ts";
 import type { Member } from "./member.ts";
 import { coordinationService } from "./service.ts";

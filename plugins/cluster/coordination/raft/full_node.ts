@@ -1,13 +1,16 @@
 /** A full node's part of the `raft` plugin: it can be a member of the group. */
-import type { Store } from "../../../../core/contracts/store.ts";
-import { adminRoutes } from "../../../../core/contracts/admin.ts";
-import { holders } from "../../../../core/contracts/holders.ts";
-import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
-import { shardsTable } from "../../../../core/contracts/replication_log.ts";
+import {
+  adminRoutes,
+  healthSources,
+  holders,
+  metricsSources,
+  reloadGuards,
+  shardsTable,
+  type Store,
+} from "../../../../core/mod.ts";
 import { sweepExpiredKeys } from "../expiry_sweeper.ts";
 import { KeptLease } from "../../../shared/coordination/kept_lease.ts";
 import type { RaftScope } from "../raft.ts";
-import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import {
   clusterPaths,

@@ -17,13 +17,17 @@ import {
 } from "@mycnet/protocols/coordination";
 import type { Principal } from "@mycnet/protocols/identity";
 import { defaultRaftConfig, type RaftMember } from "@mycnet/protocols/raft";
-import type { TableView } from "../../../../core/contracts/coordination.ts";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import { removedMemoriesKey } from "../../../../core/contracts/memory.ts";
-import { shardsTable } from "../../../../core/contracts/replication_log.ts";
-import type { Handlers, ServiceDefinition } from "../../../../core/contracts/services.ts";
-import { CallError, serviceError } from "../../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import {
+  CallError,
+  FairShareQuota,
+  type Handlers,
+  type Policy,
+  removedMemoriesKey,
+  type ServiceDefinition,
+  serviceError,
+  shardsTable,
+  type TableView,
+} from "../../../../core/mod.ts";
 import { backupsTable, raiseFormat } from "../../../shared/backup/records.ts";
 import { formatRecord, notFinalized } from "../../../shared/node/cluster_format.ts";
 import { formatOf, isOutdatedWrite } from "./format.ts";

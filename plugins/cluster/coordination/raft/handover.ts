@@ -12,9 +12,7 @@ import {
   type PlacementPolicy,
 } from "@mycnet/protocols/coordination";
 import { z } from "zod";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { codeOf, type Host, type Messenger, MycnetError } from "../../../../core/mod.ts";
 import type { Member } from "./member.ts";
 
 const messageName = "consensus.message/coordination/handover";

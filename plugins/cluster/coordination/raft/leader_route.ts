@@ -4,7 +4,7 @@
  * A call to a node that has died waits for that node until its timeout. So a leader whose link was
  * lost is probed in the background, and no request waits for it.
  */
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import { DialBackoff } from "./dial_backoff.ts";
 import type { Forwarding } from "./forwarding.ts";
 

@@ -28,10 +28,7 @@ import {
   type RaftOutput,
   type RaftStored,
 } from "@mycnet/protocols/raft";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import { CallError, errorFields, type Host, LazyTimer, onAbort } from "../../../../core/mod.ts";
 import type { RaftDisk } from "./disk.ts";
 import { ElectionObserver } from "./election_observer.ts";
 

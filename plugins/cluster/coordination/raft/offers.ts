@@ -1,7 +1,10 @@
 /** Follows which nodes offer the Raft group's service in the directory. */
-import type { ServiceRecord, Services } from "../../../../core/contracts/services.ts";
-import { sporeChanged } from "../../../../core/contracts/spores.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type Host,
+  type ServiceRecord,
+  type Services,
+  sporeChanged,
+} from "../../../../core/mod.ts";
 import { coordinationService } from "./service.ts";
 
 /** Calls `heard` for each node in the directory, and then for each change of a record, until disposed. */

@@ -1,8 +1,6 @@
 /** Detects a second Raft group in the cluster, as there is after a recovery or a second bootstrap. */
 import { formerSession } from "@mycnet/protocols/coordination";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { ServiceRecord, Services } from "../../../../core/contracts/services.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, Peers, ServiceRecord, Services } from "../../../../core/mod.ts";
 import type { GroupClient } from "./client.ts";
 import type { Member } from "./member.ts";
 import { coordinationService } from "./service.ts";

@@ -7,10 +7,7 @@ import {
   usualVoters,
   type VoterPlace,
 } from "@mycnet/protocols/coordination";
-import type { Identity } from "../../../../core/contracts/identity.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { Services } from "../../../../core/contracts/services.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, Identity, Peers, Services } from "../../../../core/mod.ts";
 import { isOutdatedNode } from "./format.ts";
 import type { Member } from "./member.ts";
 

@@ -1,7 +1,5 @@
 /** Notices when a full node cannot reach a quorum. */
-import { quorumChanged } from "../../../../core/contracts/coordination.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type HealthReport, type Host, quorumChanged } from "../../../../core/mod.ts";
 
 /** How long a node waits for a new lease before it checks for unreachable voters, in ms. */
 const quorumCheckMs = 2000;

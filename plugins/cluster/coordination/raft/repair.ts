@@ -5,11 +5,7 @@
  * broken: to Raft, the old one has failed for good. Its files are moved away only once the others have
  * shown that they form a quorum without it. Until then they may be the only copy, and stay untouched.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import type { Store } from "../../../../core/contracts/store.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { codeOf, type Coordination, type Host, type Store, textOf } from "../../../../core/mod.ts";
 import { damagedPrefix, keepDamaged } from "../../../shared/storage/damaged_files.ts";
 
 /** An empty file that outlives the Raft files, so that their loss is not taken for a first start. */

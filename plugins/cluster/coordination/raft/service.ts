@@ -18,9 +18,7 @@ import {
 import { isNodeId } from "@mycnet/protocols/identity";
 import type { RaftMember } from "@mycnet/protocols/raft";
 import { z } from "zod";
-import type { TableView } from "../../../../core/contracts/coordination.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { defineService } from "../../../../core/kit/define_service.ts";
+import { defineService, hasTrait, type TableView } from "../../../../core/mod.ts";
 
 /** The highest floor of revisions. It leaves room for them to stay safe integers. */
 const maxFloor = restoreFloor(Infinity);

@@ -7,13 +7,16 @@ import {
   type Transaction,
   transactionSize,
 } from "@mycnet/protocols/coordination";
-import { textOf } from "@mycnet/protocols/text";
-import type { CommitResult } from "../../../../core/contracts/coordination.ts";
-import type { CallOptions, Client } from "../../../../core/contracts/services.ts";
+import {
+  CallError,
+  type CallOptions,
+  type Client,
+  type CommitResult,
+  type Host,
+  MycnetError,
+  textOf,
+} from "../../../../core/mod.ts";
 import { LocalLease } from "../lease.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
 import { coordinationService } from "./service.ts";
 import { isAwaited, Wait } from "./wait.ts";
 

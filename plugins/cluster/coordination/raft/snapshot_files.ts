@@ -5,7 +5,7 @@
  * file is a sequence of records of 64 KiB of plain bytes each; only the last may be shorter. Each is
  * authenticated with the file's name and its position.
  */
-import type { FilePart, Store } from "../../../../core/contracts/store.ts";
+import type { FilePart, Store } from "../../../../core/mod.ts";
 import {
   cipherOverhead,
   isEncrypted,

@@ -6,8 +6,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { membersWithSubstitute } from "@mycnet/protocols/coordination";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, Messenger } from "../../../../core/mod.ts";
 import { rolesOf } from "./handover.ts";
 import type { Member } from "./member.ts";
 import type { Placement } from "./placement.ts";

@@ -22,17 +22,20 @@ import {
   type RaftMessage,
   type RaftStored,
 } from "@mycnet/protocols/raft";
-import { textOf } from "@mycnet/protocols/text";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
-import { drained } from "../../../../core/contracts/node.ts";
-import { peerDown } from "../../../../core/contracts/peers.ts";
-import type { Store } from "../../../../core/contracts/store.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { orAborted, withTimeout } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  drained,
+  errorFields,
+  type HealthReport,
+  type Messenger,
+  MycnetError,
+  orAborted,
+  peerDown,
+  type Policy,
+  type Store,
+  textOf,
+  withTimeout,
+} from "../../../../core/mod.ts";
 import { claimBootstrap } from "./bootstrap_claim.ts";
 import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";

@@ -1,7 +1,5 @@
 /** A node's Raft vote as a holder. */
-import type { Holder, Holding } from "../../../../core/contracts/holders.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type Holder, type Holding, MycnetError, type Peers } from "../../../../core/mod.ts";
 import type { RaftSupervisor } from "./supervisor.ts";
 
 const name = "a Raft vote";

@@ -2,9 +2,7 @@
  * A workload's requests to running nodes: to get its certificate, and to find out whether any run.
  */
 import type { JoinGrant } from "@mycnet/protocols/joining";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { codeOf, type Host, MycnetError, partsOf, textOf } from "../../../../core/mod.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import { JoinConversation, type JoinDial, type UnsignedRequest } from "../join_conversation.ts";
 

@@ -10,15 +10,19 @@ import { claimOf } from "@mycnet/protocols/claims";
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { JoinGrant } from "@mycnet/protocols/joining";
 import { Removals } from "@mycnet/protocols/removals";
-import { textOf } from "@mycnet/protocols/text";
 import { join } from "node:path";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { backOff } from "../../../../core/kit/time.ts";
+import {
+  backOff,
+  codeOf,
+  hasTrait,
+  type Host,
+  MycnetError,
+  onAbort,
+  parseDuration,
+  partsOf,
+  RateLimitedLogger,
+  textOf,
+} from "../../../../core/mod.ts";
 import { dateProblem, namesIn, removalsOf } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import { readRemoved } from "../../../shared/node/removed_nodes.ts";

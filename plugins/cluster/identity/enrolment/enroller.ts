@@ -1,13 +1,19 @@
 /** The sclerotium's side of enrolment: checks a workload's credential, and certifies it. */
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import type { EnrolRequest } from "@mycnet/protocols/joining";
-import { textOf } from "@mycnet/protocols/text";
-import type { Identity, IssuedCertificate, Issuer } from "../../../../core/contracts/identity.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
-import { networkOf, parseHostPort } from "../../../../core/kit/address.ts";
+import {
+  codeOf,
+  type Host,
+  type Identity,
+  type IssuedCertificate,
+  type Issuer,
+  MycnetError,
+  networkOf,
+  parseHostPort,
+  type Peers,
+  SerialQueue,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { AuditLog } from "../audit.ts";
 import { type Enroller, enrolmentTag } from "./slots.ts";
 import type { TrustSource, Workload } from "./trust_source.ts";

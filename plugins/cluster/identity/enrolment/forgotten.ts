@@ -1,7 +1,12 @@
 /** Keeps a departed workload's records and membership entries from outliving it. */
-import { memberEvent, type Membership } from "../../../../core/contracts/membership.ts";
-import { type MemberStates, type NodeState, peerUp } from "../../../../core/contracts/peers.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type Host,
+  memberEvent,
+  type Membership,
+  type MemberStates,
+  type NodeState,
+  peerUp,
+} from "../../../../core/mod.ts";
 
 /** The most ids that are remembered. */
 export const maxForgotten = 10_000;

@@ -8,8 +8,7 @@
  */
 import { isNodeId, type Principal } from "@mycnet/protocols/identity";
 import { createPrivateKey } from "node:crypto";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { jsonFields, jsonOr } from "../../../../core/kit/parsing.ts";
+import { jsonFields, jsonOr, MycnetError } from "../../../../core/mod.ts";
 import { dateProblem } from "../../../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../../../shared/certificates/credentials.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";

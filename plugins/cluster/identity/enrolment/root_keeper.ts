@@ -4,9 +4,7 @@
  * It publishes the CA again if that was emptied, keeps the stored gossip keys current, and renews
  * the node's intermediate CA from the stored root key, which is on no node's disk.
  */
-import type { Identity } from "../../../../core/contracts/identity.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { HealthReport, Host, Identity } from "../../../../core/mod.ts";
 import { removalsOf, validFrom, validUntil } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import {

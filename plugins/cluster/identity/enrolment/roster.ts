@@ -1,7 +1,5 @@
 /** The workloads that a sclerotium knows, from gossip and from the certificates that it issued. */
-import type { Member, Membership } from "../../../../core/contracts/membership.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, Member, Membership, Peers } from "../../../../core/mod.ts";
 import type { EnrolmentRecord } from "./slots.ts";
 
 export interface RosterDependencies {

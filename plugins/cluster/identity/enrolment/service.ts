@@ -1,15 +1,26 @@
 /** The part of an enrolment plugin that runs with the node, whatever the platform. */
-import { textOf } from "@mycnet/protocols/text";
-import { coordination } from "../../../../core/contracts/coordination.ts";
-import { identity, invitations, issuer } from "../../../../core/contracts/identity.ts";
-import { gossipKeys, type Membership, membership } from "../../../../core/contracts/membership.ts";
-import { holders } from "../../../../core/contracts/holders.ts";
-import { settings } from "../../../../core/contracts/node.ts";
-import { memberStates, peers } from "../../../../core/contracts/peers.ts";
-import { healthSources } from "../../../../core/contracts/telemetry.ts";
-import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { type Capability, capability, live, type Scope } from "../../../../core/kernel/plugin.ts";
+import {
+  type Capability,
+  capability,
+  coordination,
+  gossipKeys,
+  healthSources,
+  holders,
+  type Host,
+  identity,
+  invitations,
+  issuer,
+  live,
+  type Membership,
+  membership,
+  memberStates,
+  MycnetError,
+  partsOf,
+  peers,
+  type Scope,
+  settings,
+  textOf,
+} from "../../../../core/mod.ts";
 import { fingerprint } from "../../../shared/certificates/chain.ts";
 import { nodePaths } from "../../../shared/storage/state_files.ts";
 import { auditLogs } from "../../../shared/node/audit.ts";

@@ -1,7 +1,6 @@
 /** How an enrolment plugin connects to the `invitations` and `certificates` plugins. */
 import type { EnrolRequest } from "@mycnet/protocols/joining";
-import type { IssuedCertificate } from "../../../../core/contracts/identity.ts";
-import { type Slot, slot } from "../../../../core/kernel/plugin.ts";
+import { type IssuedCertificate, type Slot, slot } from "../../../../core/mod.ts";
 
 export { enrolmentTag } from "../../../shared/certificates/enrolled.ts";
 

@@ -1,7 +1,6 @@
 /** The code shared by the prepare steps of all enrolment plugins. */
 import { resolve } from "node:path";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { formatIssue, parseWith, type Schema } from "../../../../core/kernel/schema.ts";
+import { formatIssue, MycnetError, parseWith, type Schema } from "../../../../core/mod.ts";
 import type { NodeConfig } from "../../../../core/node/config/options.ts";
 import type { PrepareContext } from "../../../shared/node/prepare_step.ts";
 import { enrol, type EnrolOptions } from "./enrol.ts";

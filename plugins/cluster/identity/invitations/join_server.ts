@@ -21,21 +21,26 @@ import {
   readReachRequest,
   readRequest,
 } from "@mycnet/protocols/joining";
-import { textOf } from "@mycnet/protocols/text";
 import { Buffer } from "node:buffer";
 import { createHash, createPublicKey, verify } from "node:crypto";
 import { connect } from "node:net";
-import type { Identity, IssuedCertificate, Issuer } from "../../../../core/contracts/identity.ts";
-import type { Connection } from "../../../../core/contracts/transport.ts";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
 import {
+  codeOf,
+  type Connection,
   formatHostPort,
   holderOf,
+  type Host,
+  type Identity,
+  type IssuedCertificate,
+  type Issuer,
+  MycnetError,
   networkOf,
   parseHostPort,
-} from "../../../../core/kit/address.ts";
+  partsOf,
+  RateLimitedLogger,
+  SerialQueue,
+  textOf,
+} from "../../../../core/mod.ts";
 import { Conversation } from "../conversation.ts";
 import { attempt } from "../../../shared/network/dialling.ts";
 import {
@@ -43,7 +48,6 @@ import {
   PendingHandshakes,
   resourcesExhausted,
 } from "../../../shared/network/listening.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import { namesIn } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";

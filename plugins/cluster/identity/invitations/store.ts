@@ -7,9 +7,13 @@
 import { createHash, timingSafeEqual } from "node:crypto";
 import type { NodeType } from "@mycnet/protocols/identity";
 import type { Invitation as Terms } from "@mycnet/protocols/joining";
-import type { Databases, OpenedDatabase, SqlRow } from "../../../../core/contracts/store.ts";
-import type { Invitation } from "../../../../core/contracts/identity.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import {
+  type Databases,
+  type Invitation,
+  MycnetError,
+  type OpenedDatabase,
+  type SqlRow,
+} from "../../../../core/mod.ts";
 
 /** Maximum active tokens. */
 export const maxInvitations = 1000;

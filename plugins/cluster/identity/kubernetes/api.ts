@@ -1,7 +1,5 @@
 /** The requests of `kubernetes-join` to the API server. Each failure is retryable, and has a remedy. */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, MycnetError, textOf } from "../../../../core/mod.ts";
 import { readSecret } from "../../../shared/http/client.ts";
 import { KubeClient } from "../../../shared/kubernetes/client.ts";
 import { type ApiConfig, serviceAccountDir } from "../../../shared/kubernetes/config.ts";

@@ -1,7 +1,7 @@
 /** The configuration of `kubernetes-join`. */
 import type { NodeType } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import { duration } from "../../../../core/kernel/config.ts";
+import { duration } from "../../../../core/mod.ts";
 import { type ApiConfig, apiField, labelField } from "../../../shared/kubernetes/config.ts";
 
 /** The parsed configuration. */

@@ -5,10 +5,12 @@
  * that, shows that the pod is deleted or has ended. No list or cache is used, and an error ends the
  * sweep. A sclerotium must also be beyond the replicas of the StatefulSet, or it will be recreated.
  */
-import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import type { Holder } from "../../../../core/contracts/holders.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  type Coordination,
+  type Holder,
+  type Host,
+  RateLimitedLogger,
+} from "../../../../core/mod.ts";
 import { leaveHandoverMs, releaseNode } from "../../../../core/node/handover.ts";
 import type { Roster } from "../enrolment/roster.ts";
 import type { JoinApi, Pod } from "./api.ts";

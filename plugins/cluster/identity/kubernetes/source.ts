@@ -1,7 +1,5 @@
 /** Kubernetes as a source of trust: TokenReview, a Secret for the root, a ConfigMap for the CA. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { formatHostPort } from "../../../../core/kit/address.ts";
+import { formatHostPort, type Host, MycnetError } from "../../../../core/mod.ts";
 import { readSecret } from "../../../shared/http/client.ts";
 import { withQuery } from "../../../shared/kubernetes/client.ts";
 import {

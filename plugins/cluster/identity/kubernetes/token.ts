@@ -1,7 +1,6 @@
 /** Reads the claims of service account tokens, and interprets their TokenReview results. */
 import { isNodeId } from "@mycnet/protocols/identity";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { jsonFields } from "../../../../core/kit/parsing.ts";
+import { jsonFields, MycnetError } from "../../../../core/mod.ts";
 import type { Workload } from "../enrolment/trust_source.ts";
 import type { JoinConfig } from "./config.ts";
 

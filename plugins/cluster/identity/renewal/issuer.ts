@@ -9,17 +9,6 @@
  */
 import { Buffer } from "node:buffer";
 import { createPublicKey, X509Certificate } from "node:crypto";
-import type { Databases, OpenedDatabase } from "../../../../core/contracts/store.ts";
-import type {
-  CertificateRequest,
-  CertifiedNode,
-  Identity,
-  IssuedCertificate,
-  Issuer,
-} from "../../../../core/contracts/identity.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
 import {
   type ClusterPaths,
   type NodePaths,
@@ -33,7 +22,19 @@ import {
   type Principal,
 } from "@mycnet/protocols/identity";
 import { claimOf } from "@mycnet/protocols/claims";
-import { textOf } from "@mycnet/protocols/text";
+import {
+  bindMethods,
+  type CertificateRequest,
+  type CertifiedNode,
+  type Databases,
+  type Host,
+  type Identity,
+  type IssuedCertificate,
+  type Issuer,
+  MycnetError,
+  type OpenedDatabase,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { SigningAuthority } from "../certificates.ts";
 import { fingerprint, tagsProblem, validUntil } from "../../../shared/certificates/chain.ts";
 import { type EnrolmentRecord, enrolmentTag } from "../enrolment/slots.ts";

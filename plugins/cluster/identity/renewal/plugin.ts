@@ -3,18 +3,26 @@
  * certificates to other nodes.
  */
 import { z } from "zod";
-import { adminRoutes } from "../../../../core/contracts/admin.ts";
-import { holders } from "../../../../core/contracts/holders.ts";
-import { identity, type Issuer, issuer } from "../../../../core/contracts/identity.ts";
-import { messenger } from "../../../../core/contracts/messenger.ts";
-import { settings } from "../../../../core/contracts/node.ts";
-import { peers } from "../../../../core/contracts/peers.ts";
-import { services } from "../../../../core/contracts/services.ts";
-import { databases } from "../../../../core/contracts/store.ts";
-import { type HealthReport, healthSources } from "../../../../core/contracts/telemetry.ts";
-import { duration, liveConfig } from "../../../../core/kernel/config.ts";
-import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
+import {
+  adminRoutes,
+  databases,
+  definePlugin,
+  duration,
+  type HealthReport,
+  healthSources,
+  holders,
+  identity,
+  type Issuer,
+  issuer,
+  live,
+  liveConfig,
+  messenger,
+  peers,
+  type Plugin,
+  SerialQueue,
+  services,
+  settings,
+} from "../../../../core/mod.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { checkDatabaseFormat } from "../../../shared/storage/formats.ts";
 import { clusterPaths, nodePaths } from "../../../shared/storage/state_files.ts";

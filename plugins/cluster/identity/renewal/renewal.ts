@@ -15,16 +15,24 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { samePrincipal } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
 import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { type Identity, nodesRemoved } from "../../../../core/contracts/identity.ts";
-import type { MessageContext, Messenger } from "../../../../core/contracts/messenger.ts";
-import { linkUp, type Peers } from "../../../../core/contracts/peers.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
+import {
+  backoffMs,
+  codeOf,
+  type Host,
+  type Identity,
+  linkUp,
+  type MessageContext,
+  type Messenger,
+  MycnetError,
+  nodesRemoved,
+  type Peers,
+  stringUpTo,
+  textOf,
+  type Timer,
+} from "../../../../core/mod.ts";
 import {
   clusterPaths,
   nodePaths,
@@ -34,7 +42,6 @@ import {
   writeFileAtomic,
   writeSecret,
 } from "../../../shared/storage/state_files.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
 import {
   claimIn,
   clockToleranceMs,

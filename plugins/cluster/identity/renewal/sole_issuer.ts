@@ -5,13 +5,19 @@
  * An issuer asks the linked full nodes until one is an issuer too, and again when that one goes.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { Absence, Handover, Holder, Holding } from "../../../../core/contracts/holders.ts";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
-import { peerDown, type Peers } from "../../../../core/contracts/peers.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
+import {
+  type Absence,
+  anySignal,
+  codeOf,
+  type Handover,
+  type HealthReport,
+  type Holder,
+  type Holding,
+  type Host,
+  type Messenger,
+  peerDown,
+  type Peers,
+} from "../../../../core/mod.ts";
 import type { NodeIssuer } from "./issuer.ts";
 
 const messageName = "certificate.renew/available";

@@ -1,6 +1,6 @@
 /** The configuration of `volume-join`. */
 import { z } from "zod";
-import { duration } from "../../../../core/kernel/config.ts";
+import { duration } from "../../../../core/mod.ts";
 
 /** The parsed configuration. */
 export interface VolumeConfig {

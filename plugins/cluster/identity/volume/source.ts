@@ -5,12 +5,9 @@
  * shared one has `ca.pem` and the secret of all other nodes. Writers hold a lock in the private one.
  */
 import type { EnrolRequest } from "@mycnet/protocols/joining";
-import { textOf } from "@mycnet/protocols/text";
 import { createHash, timingSafeEqual } from "node:crypto";
 import { join, resolve } from "node:path";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { jsonFields } from "../../../../core/kit/parsing.ts";
+import { type Host, jsonFields, MycnetError, textOf } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import {
   privateMode,

@@ -1,6 +1,6 @@
 /** The step of `volume-join` that gets a node its keys before its plugins start. */
 import { idProblem, isNodeId } from "@mycnet/protocols/identity";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type { PrepareStep } from "../../../shared/node/prepare_step.ts";
 import { enrolInStep, parseStepConfig } from "../enrolment/step.ts";
 import type { JoinDial } from "../join_conversation.ts";

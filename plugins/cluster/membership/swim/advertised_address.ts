@@ -4,10 +4,14 @@
  * The peers plugin chooses among the machine's addresses. Gossip carries the address as bytes, so a
  * host name is resolved, and again every minute. A changed address is announced to the members.
  */
-import { addressesChanged, type Peers } from "../../../../core/contracts/peers.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { formatHostPort, parseHostPort } from "../../../../core/kit/address.ts";
+import {
+  addressesChanged,
+  formatHostPort,
+  type Host,
+  MycnetError,
+  parseHostPort,
+  type Peers,
+} from "../../../../core/mod.ts";
 
 /** How often an advertised host name is resolved. */
 const resolveMs = 60_000;

@@ -4,10 +4,7 @@
  * When many nodes start at once, some broadcasts end before every newcomer is known as a target. The
  * periodic push/pull would fill the gaps, but in a large cluster only after minutes.
  */
-import { memberEvent } from "../../../../core/contracts/membership.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../../core/kernel/starvation.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import { type Host, LazyTimer, memberEvent, slowdownOf } from "../../../../core/mod.ts";
 
 /** This many joins, none further apart than the pause, are a burst. */
 const burstJoins = 16;

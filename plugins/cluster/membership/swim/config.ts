@@ -4,8 +4,13 @@
  */
 import type { SwimConfig } from "@mycnet/protocols/swim";
 import { z } from "zod";
-import { duration, requiredDuration } from "../../../../core/kernel/config.ts";
-import { boundedInt, nonEmptyString, stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
+import {
+  boundedInt,
+  duration,
+  nonEmptyString,
+  requiredDuration,
+  stringUpTo,
+} from "../../../../core/mod.ts";
 import { parseKey } from "./key_text.ts";
 
 const address = stringUpTo(300)

@@ -15,15 +15,21 @@
  */
 import { SerfError } from "@mycnet/protocols/serf";
 import type { SwimStream } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
-import type { Connection, Port } from "../../../../core/contracts/transport.ts";
-import { type ErrorCode, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host, type Timer } from "../../../../core/kernel/host.ts";
-import { holderOf } from "../../../../core/kit/address.ts";
+import {
+  type Connection,
+  type ErrorCode,
+  errorFields,
+  holderOf,
+  type Host,
+  LazyTimer,
+  MycnetError,
+  type Port,
+  textOf,
+  type Timer,
+} from "../../../../core/mod.ts";
 import { socketTurns } from "../../../shared/network/input_budget.ts";
 import { PendingHandshakes, resourcesExhausted } from "../../../shared/network/listening.ts";
 import { LoopStalls } from "../../../shared/node/loop_stalls.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
 import type { GossipPort } from "./failover_port.ts";
 import type { Layer } from "./layer.ts";
 

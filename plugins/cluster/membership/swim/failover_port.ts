@@ -11,9 +11,14 @@
  * are known from the link to it instead.
  */
 import { isIP } from "node:net";
-import type { Connection, Port } from "../../../../core/contracts/transport.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { formatHostPort, isLoopback, parseHostPort } from "../../../../core/kit/address.ts";
+import {
+  type Connection,
+  formatHostPort,
+  type Host,
+  isLoopback,
+  parseHostPort,
+  type Port,
+} from "../../../../core/mod.ts";
 import { firstOf } from "../../../shared/network/first_of.ts";
 import type { LayerMember } from "./layer.ts";
 import { readTags } from "./tags.ts";

@@ -8,26 +8,29 @@
 import type { SerfJoinReply, SerfQuery } from "@mycnet/protocols/serf";
 import type { GossipKeyring } from "@mycnet/protocols/swim";
 import {
+  bindMethods,
+  clusterEvents,
   type CoalesceTimes,
+  didYouMean,
+  errorFields,
   type GossipMessage,
+  type Host,
+  inCleanContext,
   type KeyringReply,
   type Member,
   type MemberChanges,
   type MemberEvent,
   memberEvent,
   type Membership,
+  type MemberStates,
+  MycnetError,
+  type NodeState,
   type QueryOptions,
   type QueryReply,
+  RateLimitedLogger,
+  runCallback,
   userEvent,
-} from "../../../../core/contracts/membership.ts";
-import type { MemberStates, NodeState } from "../../../../core/contracts/peers.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { runCallback } from "../../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
-import { clusterEvents, RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+} from "../../../../core/mod.ts";
 import type { GossipDriver } from "./driver.ts";
 import type { FailoverPort } from "./failover_port.ts";
 import { parseKey } from "./key_text.ts";

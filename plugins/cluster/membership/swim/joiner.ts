@@ -15,13 +15,18 @@
  */
 import type { SerfJoinReply, SerfMember } from "@mycnet/protocols/serf";
 import { foreignKey } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
-import type { DiscoveredNode, Discovery } from "../../../../core/contracts/discovery.ts";
-import type { PeerInfo } from "../../../../core/contracts/peers.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../../core/kernel/starvation.ts";
-import { formatHostPort, parseHostPort } from "../../../../core/kit/address.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
+import {
+  backoffMs,
+  type DiscoveredNode,
+  type Discovery,
+  formatHostPort,
+  type Host,
+  parseHostPort,
+  type PeerInfo,
+  slowdownOf,
+  textOf,
+  type Timer,
+} from "../../../../core/mod.ts";
 import type { Layer } from "./layer.ts";
 import { smallClusterNodes } from "../../../shared/node/cluster_size.ts";
 

@@ -9,13 +9,15 @@
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { resolve } from "node:path";
 import { type GossipCipher, type GossipKeyring, maxKeys } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
-import type { GossipKeys } from "../../../../core/contracts/membership.ts";
-import type { Settings } from "../../../../core/contracts/node.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  bindMethods,
+  type GossipKeys,
+  type Host,
+  MycnetError,
+  type Settings,
+  textOf,
+} from "../../../../core/mod.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
 import {
   clusterPaths,
   privateMode,

@@ -19,8 +19,7 @@ import {
   type SwimMachine,
   type SwimStream,
 } from "@mycnet/protocols/swim";
-import type { MemberEvent } from "../../../../core/contracts/membership.ts";
-import { parseHostPort } from "../../../../core/kit/address.ts";
+import { type MemberEvent, parseHostPort } from "../../../../core/mod.ts";
 import type { TagAnnouncement, Tags } from "./tags.ts";
 
 /** The fields of a member that both layers know. */

@@ -1,33 +1,35 @@
 /** Starts the gossip of a full node or a worker. */
 import { GossipKeyring } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
 import { resolve } from "node:path";
-import { adminRoutes } from "../../../../core/contracts/admin.ts";
-import { type Identity, selfChanged } from "../../../../core/contracts/identity.ts";
-import { gossipKeys, type Membership, servicesTag } from "../../../../core/contracts/membership.ts";
-import {
-  drained,
-  privatePaths,
-  runtimeVersion,
-  type Settings,
-} from "../../../../core/contracts/node.ts";
 import {
   addressesChanged,
+  adminRoutes,
   announcedGossip,
-  memberStates,
-  type Peers,
-  peerUp,
-} from "../../../../core/contracts/peers.ts";
-import {
+  codeOf,
+  drained,
+  gossipKeys,
   type HealthReport,
   healthSources,
+  type Host,
+  type Identity,
+  type Membership,
+  memberStates,
   metricsSources,
-} from "../../../../core/contracts/telemetry.ts";
-import type { Port, Sockets } from "../../../../core/contracts/transport.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../../core/kernel/starvation.ts";
-import { parseHostPort } from "../../../../core/kit/address.ts";
+  MycnetError,
+  parseHostPort,
+  type Peers,
+  peerUp,
+  type Port,
+  privatePaths,
+  raceTimeout,
+  runtimeVersion,
+  selfChanged,
+  servicesTag,
+  type Settings,
+  slowdownOf,
+  type Sockets,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { SwimScope } from "../swim.ts";
 import { catchUpAfterJoins } from "./catch_up.ts";
 import type { SwimPluginConfig } from "./config.ts";

@@ -19,8 +19,7 @@ import {
   type SwimMember,
   type Versions,
 } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { formatKey } from "./key_text.ts";
 import {
   datacenterOf,

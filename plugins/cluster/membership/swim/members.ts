@@ -8,23 +8,26 @@ import {
   type SerfQueryHandle,
   type SerfQueryListener,
 } from "@mycnet/protocols/serf";
-import { textOf } from "@mycnet/protocols/text";
 import { isIP } from "node:net";
 import {
   type CoalesceTimes,
+  errorFields,
+  formatHostPort,
+  type Host,
+  inCleanContext,
+  LazyTimer,
+  type Logger,
   type Member,
   type MemberChanges,
   memberEvent,
   type MemberNode,
+  MycnetError,
+  parseHostPort,
+  type PeerHint,
   type QueryReply,
-} from "../../../../core/contracts/membership.ts";
-import type { PeerHint } from "../../../../core/contracts/peers.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { runCallback } from "../../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host, type Logger } from "../../../../core/kernel/host.ts";
-import { formatHostPort, parseHostPort } from "../../../../core/kit/address.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+  runCallback,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { LayerMember } from "./layer.ts";
 import { readTags } from "./tags.ts";
 

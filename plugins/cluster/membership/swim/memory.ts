@@ -15,12 +15,8 @@
  */
 import { isCount } from "@mycnet/protocols/identity";
 import type { SerfClocks } from "@mycnet/protocols/serf";
-import type { Store } from "../../../../core/contracts/store.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { textOf } from "@mycnet/protocols/text";
-import { jsonFields } from "../../../../core/kit/parsing.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import { type Host, jsonFields, LazyTimer, type Store, textOf } from "../../../../core/mod.ts";
 
 /** Maximum remembered members. The least recently seen is evicted first. */
 export const maxKnown = 1024;

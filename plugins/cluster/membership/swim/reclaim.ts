@@ -6,8 +6,7 @@
  * therefore keeps asking members by push/pull. A member that has the other process alive says so
  * again each time. When several in a row do not, this node raises its generation above the other's.
  */
-import type { Host } from "../../../../core/kernel/host.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import { type Host, LazyTimer } from "../../../../core/mod.ts";
 
 /** The pause between two push/pulls, in ms. */
 const pauseMs = 3000;

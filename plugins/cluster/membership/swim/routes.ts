@@ -2,10 +2,13 @@
 import { z } from "zod";
 import { json, problemOf, problemResponse } from "../../../shared/http/problem.ts";
 import { eventResponse } from "../../../shared/http/event_stream.ts";
-import type { Membership, QueryReply } from "../../../../core/contracts/membership.ts";
-import { requiredDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type Host,
+  type Membership,
+  MycnetError,
+  type QueryReply,
+  requiredDuration,
+} from "../../../../core/mod.ts";
 import { noMember } from "./gossip.ts";
 import {
   type AdminRouteInput,

@@ -7,8 +7,7 @@ import {
   type SerfMember,
 } from "@mycnet/protocols/serf";
 import { SwimMachine } from "@mycnet/protocols/swim";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 import {
   datacenterOf,
   endpointOf,

@@ -17,9 +17,7 @@
  * them. Values that do not parse are ignored.
  */
 import { isNodeId, isNodeType, type NodeCapacity, type NodeType } from "@mycnet/protocols/identity";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { parseHostPort } from "../../../../core/kit/address.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { type Host, MycnetError, parseHostPort, type Timer } from "../../../../core/mod.ts";
 import { currentRelease, releaseTag } from "../../../shared/node/release.ts";
 
 /** Tags by name. */

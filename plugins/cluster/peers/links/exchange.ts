@@ -9,15 +9,16 @@
  */
 import { type MessageFields, noFields, type ResetCode } from "@mycnet/protocols/frame";
 import type { Streams } from "@mycnet/protocols/link";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  ExchangeHandlers,
-  IncomingExchange,
-  IncomingHandlers,
-  PeerLink,
-} from "../../../../core/contracts/peers.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
+import {
+  codeOf,
+  copyOf,
+  type ExchangeHandlers,
+  type IncomingExchange,
+  type IncomingHandlers,
+  MycnetError,
+  type PeerLink,
+  textOf,
+} from "../../../../core/mod.ts";
 
 /** The part of a link that its exchanges use. */
 export interface ExchangeLink extends PeerLink {

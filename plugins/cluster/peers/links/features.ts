@@ -2,7 +2,7 @@
 import { samePrincipal } from "@mycnet/protocols/identity";
 import type { LinkOptions, LinkSigner } from "@mycnet/protocols/link";
 import type { LinkCapabilities } from "@mycnet/protocols/negotiation";
-import type { Identity } from "../../../../core/contracts/identity.ts";
+import type { Identity } from "../../../../core/mod.ts";
 import { blockCodec, blockCodecNames } from "../../../shared/encoding/block_codecs.ts";
 
 /** Returns the signer for encryption level `high`, or undefined if the node has no keys. */

@@ -6,9 +6,8 @@
  * whatever the transport had already read. The connection's close event waits behind the queue, so
  * that a departing peer's last messages are not lost.
  */
-import type { Connection } from "../../../../core/contracts/transport.ts";
+import { type Connection, maxSlabMessageBytes, stagedOf } from "../../../../core/mod.ts";
 import type { InputBudget, InputReader, PeerInput } from "../../../shared/network/input_budget.ts";
-import { maxSlabMessageBytes, stagedOf } from "../../../../core/kit/slab.ts";
 
 interface IntakeSetup {
   readonly connection: Connection;

@@ -21,21 +21,24 @@ import {
   type LinkOptions,
 } from "@mycnet/protocols/link";
 import type { Hello, NegotiatedProfile } from "@mycnet/protocols/negotiation";
-import type { Identity } from "../../../../core/contracts/identity.ts";
-import type { ExchangeHandlers, LinkInfo, PeerLink } from "../../../../core/contracts/peers.ts";
-import type { Connection } from "../../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import {
   backgroundSlackMs,
+  CachedClock,
+  type Connection,
   errorFields,
+  type ExchangeHandlers,
   type Host,
+  type Identity,
+  LazyTimer,
+  type LinkInfo,
   type Logger,
+  MycnetError,
+  type PeerLink,
+  slowdownOf,
   type Timer,
-} from "../../../../core/kernel/host.ts";
-import { slowdownOf } from "../../../../core/kernel/starvation.ts";
+} from "../../../../core/mod.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
-import { CachedClock, LazyTimer } from "../../../../core/kit/time.ts";
 import { isBackground, sporeGossip } from "./background.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";

@@ -3,14 +3,15 @@ import { messageClassOf, type MessageFields, type ResetCode } from "@mycnet/prot
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkCloseReason, LinkHandler } from "@mycnet/protocols/link";
 import type { Hello, NegotiatedProfile } from "@mycnet/protocols/negotiation";
-import type { Policy } from "../../../../core/contracts/identity.ts";
 import {
+  errorFields,
   type ExchangeHandlers,
+  type HealthStatus,
+  type Logger,
   type MessageHandler,
+  type Policy,
   sequencedMessages,
-} from "../../../../core/contracts/peers.ts";
-import type { HealthStatus } from "../../../../core/contracts/telemetry.ts";
-import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
+} from "../../../../core/mod.ts";
 import type { LatencyMeter } from "../../../shared/network/latency.ts";
 import { sporeGossip } from "./background.ts";
 import { type ExchangeLink, LinkExchange } from "./exchange.ts";

@@ -18,9 +18,7 @@
  * gives a third more calls per second. On a shared core it gains nothing, and may cost a sixth of
  * the CPU time.
  */
-import type { Connection } from "../../../../core/contracts/transport.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { type Connection, type Host, MycnetError, type Timer } from "../../../../core/mod.ts";
 
 /** The part of the link machine that the writer uses. */
 export interface OutputSource {

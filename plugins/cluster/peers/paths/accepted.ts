@@ -1,13 +1,11 @@
 /** The acceptor's side of the paths of one peer. It answers, and never dials or decides. */
 import type { ChannelMessage, PathReport } from "@mycnet/protocols/resume";
-import type { PathInfo } from "../../../../core/contracts/peers.ts";
-import type { Timer } from "../../../../core/kernel/host.ts";
+import { hostOf, type PathInfo, type Timer } from "../../../../core/mod.ts";
 import { mismatch } from "./admission.ts";
 import type { Channel } from "./channel.ts";
 import type { PathsContext } from "./context.ts";
 import { LinkGroup, type RouteChange } from "./group.ts";
 import { pathKeyOf } from "./networks.ts";
-import { hostOf } from "../../../../core/kit/address.ts";
 
 /** Channels per peer, besides one for each link that is moving. */
 const maxChannels = 12;

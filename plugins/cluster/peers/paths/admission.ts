@@ -1,6 +1,6 @@
 /** The checks that a connection must pass before it may serve an existing link. */
 import { samePrincipal } from "@mycnet/protocols/identity";
-import type { Connection } from "../../../../core/contracts/transport.ts";
+import type { Connection } from "../../../../core/mod.ts";
 
 /** Returns why `next` is not authenticated exactly as `current` is, or undefined if it is. */
 export function mismatch(current: Connection, next: Connection): string | undefined {

@@ -1,6 +1,6 @@
 /** A path channel: the standby connection of a path, which carries probes and acknowledgements. */
 import { type ChannelMessage, ChannelReader, encodeChannelMessage } from "@mycnet/protocols/resume";
-import { textOf } from "@mycnet/protocols/text";
+import { textOf } from "../../../../core/mod.ts";
 import type { SwitchableConnection } from "./switchable_connection.ts";
 
 /** A peer that leaves this much unread loses the channel. */

@@ -1,9 +1,13 @@
 /** The settings under `mycnet.plugins.peers.paths`. */
 import { isIP } from "node:net";
 import { z } from "zod";
-import { duration } from "../../../../core/kernel/config.ts";
-import { boundedInt, boundedNumber } from "../../../../core/kernel/shared_schemas.ts";
-import { isFullAddress, isWildcard } from "../../../../core/kit/address.ts";
+import {
+  boundedInt,
+  boundedNumber,
+  duration,
+  isFullAddress,
+  isWildcard,
+} from "../../../../core/mod.ts";
 
 const address = z.string().refine(
   (it) => isIP(it) === 0 ? isFullAddress(it) : !isWildcard(it),

@@ -1,7 +1,6 @@
 /** What the path management needs from the rest of the peers plugin. */
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import type { Connection, NetworkFault, Transport } from "../../../../core/contracts/transport.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Connection, Host, NetworkFault, Transport } from "../../../../core/mod.ts";
 import type { Link } from "../links/link.ts";
 import type { Peer } from "../peer.ts";
 import type { PathsConfig } from "./config.ts";

@@ -1,11 +1,14 @@
 /** The dialler's side of the paths to one peer: it probes them, and moves the links. */
 import { type LinkMove, PathSelector, type PlacedLink } from "@mycnet/protocols/paths";
 import type { PathReport } from "@mycnet/protocols/resume";
-import { textOf } from "@mycnet/protocols/text";
-import type { PathInfo } from "../../../../core/contracts/peers.ts";
-import type { Timer } from "../../../../core/kernel/host.ts";
-import { backoffMs, LazyTimer } from "../../../../core/kit/time.ts";
-import { withTimeout } from "../../../../core/kit/timeout.ts";
+import {
+  backoffMs,
+  LazyTimer,
+  type PathInfo,
+  textOf,
+  type Timer,
+  withTimeout,
+} from "../../../../core/mod.ts";
 import type { PathsContext } from "./context.ts";
 import { LinkGroup, type ResumableLink, type RouteChange } from "./group.ts";
 import { moveLink } from "./move.ts";

@@ -1,6 +1,6 @@
 /** The state that both ends keep for the links that one node has dialled to another. */
 import type { ChannelMessage, MoveCause, ReceivedCounts } from "@mycnet/protocols/resume";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import type { Link } from "../links/link.ts";
 import type { Channel } from "./channel.ts";
 import type { PathsConfig } from "./config.ts";

@@ -7,8 +7,7 @@
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { headerBytes, messageTypes, readHeader } from "@mycnet/protocols/frame";
 import { decodeHello, type Hello } from "@mycnet/protocols/negotiation";
-import { parseAddress, transportsFor } from "../../../../core/kit/address.ts";
-import { orAborted, withTimeout } from "../../../../core/kit/timeout.ts";
+import { orAborted, parseAddress, transportsFor, withTimeout } from "../../../../core/mod.ts";
 import { mismatch } from "./admission.ts";
 import { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";

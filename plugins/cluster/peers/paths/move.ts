@@ -1,6 +1,6 @@
 /** Moves one link to another path. */
 import type { MoveCause } from "@mycnet/protocols/resume";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import { onAbort } from "../../../../core/mod.ts";
 import { mismatch } from "./admission.ts";
 import type { Channel } from "./channel.ts";
 import type { LinkGroup, ResumableLink } from "./group.ts";

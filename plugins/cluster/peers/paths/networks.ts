@@ -1,6 +1,11 @@
 /** Finds the networks over which a peer may be reachable. */
-import type { Connection } from "../../../../core/contracts/transport.ts";
-import { hasIp, hostOf, parseAddress, transportsFor } from "../../../../core/kit/address.ts";
+import {
+  type Connection,
+  hasIp,
+  hostOf,
+  parseAddress,
+  transportsFor,
+} from "../../../../core/mod.ts";
 import type { PathsContext } from "./context.ts";
 import type { ResumableLink } from "./group.ts";
 

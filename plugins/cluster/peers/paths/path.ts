@@ -1,8 +1,7 @@
 /** One path to a peer, on the dialler's side. */
 import type { PathMonitor } from "@mycnet/protocols/paths";
 import type { ChannelMessage } from "@mycnet/protocols/resume";
-import type { Connection } from "../../../../core/contracts/transport.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
+import { backoffMs, type Connection } from "../../../../core/mod.ts";
 import type { Channel } from "./channel.ts";
 import type { PathsContext } from "./context.ts";
 import type { LinkGroup } from "./group.ts";

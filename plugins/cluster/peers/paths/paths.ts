@@ -7,9 +7,12 @@
 import { Buffer } from "node:buffer";
 import type { Hello } from "@mycnet/protocols/negotiation";
 import type { ChannelMessage } from "@mycnet/protocols/resume";
-import { type PathInfo, routeChanged } from "../../../../core/contracts/peers.ts";
-import type { Connection } from "../../../../core/contracts/transport.ts";
-import { parseAddress } from "../../../../core/kit/address.ts";
+import {
+  type Connection,
+  parseAddress,
+  type PathInfo,
+  routeChanged,
+} from "../../../../core/mod.ts";
 import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import type { Link } from "../links/link.ts";
 import type { AcceptedPaths } from "./accepted.ts";

@@ -1,6 +1,6 @@
 /** Decides when relays are worth measuring as paths to a peer. */
 import { minRouteGainMs } from "@mycnet/protocols/paths";
-import { parseAddress, parseRelayed } from "../../../../core/kit/address.ts";
+import { parseAddress, parseRelayed } from "../../../../core/mod.ts";
 import type { PathsContext } from "./context.ts";
 import { relayKeyOf } from "./networks.ts";
 

@@ -1,6 +1,6 @@
 /** The connection beneath a link, which outlives the transport connections that carry it. */
 import { channelMagic, ResumableStream } from "@mycnet/protocols/resume";
-import type { Connection, ConnectionHandlers } from "../../../../core/contracts/transport.ts";
+import type { Connection, ConnectionHandlers } from "../../../../core/mod.ts";
 import { type ConnectionConsumer, SwitchableConnection } from "./switchable_connection.ts";
 
 const replayBytes = 256 * 1024;

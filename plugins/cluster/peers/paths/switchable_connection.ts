@@ -1,6 +1,6 @@
 /** A transport connection that can pass from one user to the next. */
 import { joinBytes } from "@mycnet/protocols/bytes";
-import type { Connection, ConnectionHandlers } from "../../../../core/contracts/transport.ts";
+import type { Connection, ConnectionHandlers } from "../../../../core/mod.ts";
 
 /** The current user of a carrier. */
 export interface ConnectionConsumer extends ConnectionHandlers {

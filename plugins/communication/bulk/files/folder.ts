@@ -12,10 +12,9 @@
  *
  * The node's private files are excluded wherever they are: see {@linkcode PrivateFiles}.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { createHash, type Hash } from "node:crypto";
 import { basename, dirname, join, relative, resolve } from "node:path";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { codeOf, MycnetError, textOf } from "../../../../core/mod.ts";
 import { lstatIfExists } from "../../../shared/storage/state_files.ts";
 
 /** The suffix of partial files. */

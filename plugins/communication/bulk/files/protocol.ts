@@ -16,7 +16,7 @@
  * (cli/commands/cp/tree.ts).
  */
 import { z } from "zod";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { isName } from "./folder.ts";
 import { decodeAs } from "../../../shared/encoding/decoding.ts";

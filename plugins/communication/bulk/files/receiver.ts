@@ -13,10 +13,13 @@
  */
 import type { Hash } from "node:crypto";
 import { dirname, join } from "node:path";
-import type { IncomingBulk } from "../../../../core/contracts/bulk.ts";
-import type { Databases } from "../../../../core/contracts/store.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import {
+  type Databases,
+  errorFields,
+  type Host,
+  type IncomingBulk,
+  MycnetError,
+} from "../../../../core/mod.ts";
 import { lstatIfExists, syncFolder } from "../../../shared/storage/state_files.ts";
 import { diskOf, WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
 import {

@@ -17,10 +17,16 @@
  */
 import { z } from "zod";
 import { limitBody, readChecked, uploadOf } from "../../../shared/http/body.ts";
-import type { Bulk, IncomingBulk } from "../../../../core/contracts/bulk.ts";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type Bulk,
+  codeOf,
+  type Host,
+  type IncomingBulk,
+  linkDown,
+  type Messenger,
+  MycnetError,
+  onAbort,
+} from "../../../../core/mod.ts";
 import {
   type Answer,
   getPrefix,
@@ -32,9 +38,7 @@ import {
   transferId,
   written,
 } from "./protocol.ts";
-import { linkDown } from "../../../../core/contracts/peers.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
 import type { RoutesOf, RouteType } from "../../../shared/http/route_types.ts";
 
 const root = "/api/v1/files";

@@ -5,12 +5,9 @@
  * never mixes two versions. The SHA-256 of a file sent from offset 0 is cached; otherwise `digest`
  * reads the file again.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
-import type { Bulk } from "../../../../core/contracts/bulk.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Bulk, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
 import { lstatIfExists } from "../../../shared/storage/state_files.ts";
 import {
   diskError,

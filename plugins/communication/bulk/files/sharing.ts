@@ -1,7 +1,6 @@
 /** Answers other nodes' requests for the files of a shared folder. */
 import { resolve } from "node:path";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import { FairShareQuota, MycnetError } from "../../../../core/mod.ts";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Files, FilesScope } from "../files.ts";
 import { Folder, PrivateFiles } from "./folder.ts";

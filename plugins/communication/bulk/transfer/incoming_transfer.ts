@@ -9,19 +9,24 @@
  * exactly what was sent. The receipt is sent once the data has ended and the handler has resolved.
  */
 import type { Principal } from "@mycnet/protocols/identity";
-import type { BulkHandler, IncomingBulk } from "../../../../core/contracts/bulk.ts";
-import type { IncomingExchange, IncomingHandlers } from "../../../../core/contracts/peers.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { abortSafely } from "../../../../core/kernel/callback.ts";
-import { codeOf, errorCodes, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
 import {
+  abortSafely,
+  bindMethods,
+  type BulkHandler,
+  codeOf,
   encodeFailure,
+  errorCodes,
+  errorFields,
   type ExchangeLoss,
   failureOf,
+  inCleanContext,
+  type IncomingBulk,
+  type IncomingExchange,
+  type IncomingHandlers,
+  type Logger,
   lossError,
-} from "../../../../core/kit/failure.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
+  MycnetError,
+} from "../../../../core/mod.ts";
 import {
   decodeTrailer,
   difference,

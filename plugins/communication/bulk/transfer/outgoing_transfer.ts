@@ -10,17 +10,23 @@
  * The idle timeout applies to a slow receiver, not to a slow source.
  */
 import type { MessageFields, ResetCode } from "@mycnet/protocols/frame";
-import type { BulkOptions, BulkResult, BulkSource } from "../../../../core/contracts/bulk.ts";
-import type { Exchange, ExchangeHandlers } from "../../../../core/contracts/peers.ts";
 import {
   type AsyncContext,
+  type BulkOptions,
+  type BulkResult,
+  type BulkSource,
   currentContext,
+  decodeFailure,
+  errorFields,
+  type Exchange,
+  type ExchangeHandlers,
+  type ExchangeLoss,
+  type Host,
   inContext,
-} from "../../../../core/kernel/async_context.ts";
-import { runCallback } from "../../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { decodeFailure, type ExchangeLoss, lossError } from "../../../../core/kit/failure.ts";
+  lossError,
+  MycnetError,
+  runCallback,
+} from "../../../../core/mod.ts";
 import { decodeOffset, decodeTrailer, Digest, encodeTrailer } from "./wire.ts";
 
 /**

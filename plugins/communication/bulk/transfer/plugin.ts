@@ -9,31 +9,31 @@
 import { type MessageFields, messageTypes, type Priority } from "@mycnet/protocols/frame";
 import { z } from "zod";
 import {
+  bindMethods,
+  boundedInt,
   type Bulk,
   bulk,
   type BulkHandler,
   type BulkOptions,
   type BulkResult,
   type BulkSource,
-} from "../../../../core/contracts/bulk.ts";
-import {
+  definePlugin,
+  duration,
+  encodeFailure,
+  failureOf,
+  FairShareQuota,
+  type Host,
   type IncomingExchange,
   type IncomingHandlers,
+  metricsSources,
+  MycnetError,
   type PeerLink,
   type Peers,
   peers,
-} from "../../../../core/contracts/peers.ts";
-import { metricsSources } from "../../../../core/contracts/telemetry.ts";
-import { duration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
-import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
-import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { repeatEvery } from "../../../../core/kit/time.ts";
+  type Plugin,
+  reloadGuards,
+  repeatEvery,
+} from "../../../../core/mod.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { IncomingTransfer } from "./incoming_transfer.ts";
 import { OutgoingTransfer } from "./outgoing_transfer.ts";

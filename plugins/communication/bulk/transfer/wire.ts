@@ -11,8 +11,7 @@
  * MessagePack maps, and unknown keys are ignored.
  */
 import { isCount } from "@mycnet/protocols/identity";
-import type { BulkMetadata } from "../../../../core/contracts/bulk.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type BulkMetadata, MycnetError } from "../../../../core/mod.ts";
 import { decode, defined, encode } from "@mycnet/protocols/codec";
 import { createHash, type Hash } from "node:crypto";
 import { crc32 } from "node:zlib";

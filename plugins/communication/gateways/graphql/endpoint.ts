@@ -1,18 +1,21 @@
 /** GraphQL over HTTP: authorization, limits and error masking. */
-import { textOf } from "@mycnet/protocols/text";
 import { getOperationAST, GraphQLError } from "graphql";
 import { createLRUCache, createYoga, type Plugin } from "graphql-yoga";
 import { invalidFields, limitBody, readBodyText } from "../../../shared/http/body.ts";
 import { eventHeaders } from "../../../shared/http/event_stream.ts";
 import { problemOf } from "../../../shared/http/problem.ts";
-import type { AdminRoutes, AdminVisitor } from "../../../../core/contracts/admin.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import {
+  type AdminRoutes,
+  type AdminVisitor,
+  errorFields,
+  FairShareQuota,
+  MycnetError,
+  parseJsonInput,
+  RateLimitedLogger,
+  textOf,
+} from "../../../../core/mod.ts";
 import { type CostLimits, parseWithin } from "./cost.ts";
 import { clusterSchema, type Context, type Sources } from "./schema.ts";
-import { parseJsonInput } from "../../../../core/kit/json_input.ts";
 
 const maxBodyBytes = 64 * 1024;
 /** How many parsed documents are kept. */

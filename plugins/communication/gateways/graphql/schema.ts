@@ -2,16 +2,17 @@
 import type { GraphQLSchema } from "graphql";
 import { createSchema } from "graphql-yoga";
 import { invalidFields } from "../../../shared/http/body.ts";
-import type { AdminVisitor } from "../../../../core/contracts/admin.ts";
-import type { NodeControl } from "../../../../core/contracts/node.ts";
-import type {
-  ClusterEvent,
-  ClusterNode,
-  ClusterView,
-  NodeAction,
-  Views,
-} from "../../../../core/contracts/views.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import {
+  type AdminVisitor,
+  type ClusterEvent,
+  type ClusterNode,
+  type ClusterView,
+  errorFields,
+  type Host,
+  type NodeAction,
+  type NodeControl,
+  type Views,
+} from "../../../../core/mod.ts";
 import { typeDefs } from "./type_defs.ts";
 
 /** The dependencies of the resolvers. */

@@ -7,10 +7,9 @@
  * - Any keys, with their case preserved, may share one header in URL query syntax:
  *   `mycnet-metadata: tenantId=acme&plan=gold`.
  */
-import type { NamedCallOptions } from "../../../../core/contracts/services.ts";
+import { type NamedCallOptions, parseDuration } from "../../../../core/mod.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import type { Encoding } from "../../../shared/http/json_values.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
 import type { Priority } from "@mycnet/protocols/frame";
 
 /** The prefix of headers that carry one metadata key each. */

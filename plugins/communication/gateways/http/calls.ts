@@ -38,18 +38,23 @@ import {
   problemOf,
   problemResponse,
 } from "../../../shared/http/problem.ts";
-import type {
-  MethodDescription,
-  ServiceListing,
-  Services,
-} from "../../../../core/contracts/services.ts";
-import { errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { CallError, unknownServiceRemedy } from "../../../../core/kit/failure.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { requestIdKey } from "../../../../core/kit/request_id.ts";
+import {
+  CallError,
+  didYouMean,
+  errorCodes,
+  errorFields,
+  errorReason,
+  type Host,
+  type MethodDescription,
+  MycnetError,
+  partsOf,
+  RateLimitedLogger,
+  requestIdKey,
+  type ServiceListing,
+  type Services,
+  unknownServiceRemedy,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { carryTrace, parseTraceparent } from "../../../shared/calls/tracing.ts";
 import {
   type Encoding,
@@ -71,7 +76,6 @@ import { type InFlightCall, InFlightCalls, type InFlightLimits } from "./in_flig
 import { enterKey, replayedResponse, scopedKey, scopeOf } from "./idempotency.ts";
 import { callIdKey, shortDigest } from "../../../shared/calls/gateway_client.ts";
 import type { KeyedRequest, KeyedRequests } from "../../../shared/calls/keyed.ts";
-import { errorReason } from "../../../../core/kit/error_reason.ts";
 
 type Limits = InFlightLimits & { readonly maxBodyBytes: number };
 

@@ -1,10 +1,6 @@
 /** Looks up methods in the service directory, and chooses which versions a call may go to. */
 import { isDeepStrictEqual } from "node:util";
-import type {
-  MethodDescription,
-  ServiceDescription,
-  Services,
-} from "../../../../core/contracts/services.ts";
+import type { MethodDescription, ServiceDescription, Services } from "../../../../core/mod.ts";
 
 /** A method as the gateway publishes it. */
 export interface PublishedMethod {

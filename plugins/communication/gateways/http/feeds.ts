@@ -14,17 +14,20 @@
  * A feed is read as fast as its fastest client reads. A client that falls far behind gets a feed of
  * its own again, where the link's flow control and the owner's limit on lag apply to it alone.
  */
-import type { Services } from "../../../../core/contracts/services.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { isFeedInterrupted } from "../../../../core/kit/session_call.ts";
+import {
+  backoffMs,
+  codeOf,
+  hasTrait,
+  type Host,
+  inCleanContext,
+  isFeedInterrupted,
+  partsOf,
+  type Services,
+} from "../../../../core/mod.ts";
 import { type FollowedFeed, Follower } from "./follower.ts";
 import type { StreamRequest } from "./response_stream.ts";
 import { StreamItem, type StreamItems } from "./stream_item.ts";
 import { isUndecided } from "../../../shared/calls/recheck.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
 
 /** A feed pauses while each of its followers has this much unread, in bytes. */
 const pauseBytes = 256 * 1024;

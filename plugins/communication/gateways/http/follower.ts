@@ -1,11 +1,8 @@
 /** One client's subscription to a session: the events that it has yet to read. */
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
+import { CallError, codeOf, type Host, inCleanContext, type Timer } from "../../../../core/mod.ts";
 import type { StreamRequest } from "./response_stream.ts";
 import { StreamItem, type StreamItems } from "./stream_item.ts";
 import { isRefusalCode, Recheck } from "../../../shared/calls/recheck.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
 
 /** The source of a follower's events. */
 export interface FollowedFeed {

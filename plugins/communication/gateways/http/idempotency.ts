@@ -12,8 +12,7 @@
  */
 import { createHash } from "node:crypto";
 import { json, problemResponse } from "../../../shared/http/problem.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
+import { CallError, type Host } from "../../../../core/mod.ts";
 import { claimsDigest } from "../../../shared/calls/gateway_client.ts";
 import {
   inputBytes,

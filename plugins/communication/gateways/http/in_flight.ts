@@ -13,11 +13,16 @@ import {
   IntrusiveSet,
   type IntrusiveSetMember,
 } from "../../../shared/collections/intrusive_set.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout, type Timer } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { type Deadline, Deadlines } from "../../../../core/kit/time.ts";
+import {
+  CallError,
+  type Deadline,
+  Deadlines,
+  FairShareQuota,
+  type Host,
+  MycnetError,
+  raceTimeout,
+  type Timer,
+} from "../../../../core/mod.ts";
 import { maxDrainMs } from "./limits.ts";
 import { type StreamLimits, StreamQuota } from "./stream_quota.ts";
 import { Sweep } from "./sweep.ts";

@@ -1,7 +1,6 @@
 /** The settings that bound a gateway's calls. */
 import { maxBodyBytes } from "../../../shared/http/body.ts";
-import { duration } from "../../../../core/kernel/config.ts";
-import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
+import { boundedInt, duration } from "../../../../core/mod.ts";
 import { defaultMaxStreams } from "./stream_quota.ts";
 
 /** The longest time for which a stopping gateway waits for sockets and calls together, in ms. */

@@ -1,7 +1,5 @@
 /** The part of the `http-gateway` plugin that answers operators' calls. */
-import type { AdminVisitor } from "../../../../core/contracts/admin.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { requestIdHeader } from "../../../../core/kit/request_id.ts";
+import { type AdminVisitor, MycnetError, requestIdHeader } from "../../../../core/mod.ts";
 import type { HttpGatewayScope } from "../http.ts";
 import { callOptions } from "./call_options.ts";
 import { type Caller, HttpCalls } from "./calls.ts";

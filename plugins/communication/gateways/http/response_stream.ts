@@ -1,6 +1,5 @@
 /** A response stream on its way to a client, as server-sent events or over a WebSocket. */
-import type { NamedCallOptions, Services } from "../../../../core/contracts/services.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, NamedCallOptions, Services } from "../../../../core/mod.ts";
 import { eventHeaders, eventStream } from "../../../shared/http/event_stream.ts";
 import type { Encoding } from "../../../shared/http/json_values.ts";
 import type { Problem } from "../../../shared/http/problem.ts";

@@ -1,5 +1,5 @@
 /** Parses the paths under `/services`. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import { decodePath } from "../../../shared/http/body.ts";
 
 /** The path of a method. */

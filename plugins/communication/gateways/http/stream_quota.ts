@@ -1,5 +1,5 @@
 /** A gateway's limit on what clients keep open: response streams, or WebSockets. */
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import { FairShareQuota } from "../../../../core/mod.ts";
 
 /** Room for 5,000 pages with five streams each, and for some of them to load again. */
 export const defaultMaxStreams = 32_768;

@@ -1,6 +1,5 @@
 /** Runs many periodic tasks on a few timers. */
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { type Host, inCleanContext, type Timer } from "../../../../core/mod.ts";
 
 /** The most tasks on one timer, which bounds how long they hold the event loop. */
 const maxBatchSize = 512;

@@ -1,6 +1,5 @@
 /** Checks that the way in which a request came can carry the method's response. */
-import type { MethodDescription } from "../../../../core/contracts/services.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type MethodDescription, MycnetError } from "../../../../core/mod.ts";
 
 const eventStreamType = "text/event-stream";
 

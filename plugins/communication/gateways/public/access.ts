@@ -23,18 +23,22 @@ import { isIP } from "node:net";
 import { isDeepStrictEqual } from "node:util";
 import { invalidFields } from "../../../shared/http/body.ts";
 import { hostCheck } from "../../../shared/http/server.ts";
-import type { Authenticate, GatewayClient } from "../../../../core/contracts/gateway.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { networkOf, parseHostPort } from "../../../../core/kit/address.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
+import {
+  type Authenticate,
+  CallError,
+  clientMetadata,
+  FairShareQuota,
+  type GatewayClient,
+  type Host,
+  MycnetError,
+  networkOf,
+  parseHostPort,
+} from "../../../../core/mod.ts";
 import { callOptions, type MutableOptions, type OptionHeaders } from "../http/call_options.ts";
 import type { Caller } from "../http/calls.ts";
 import { authorizationOf, type Config, covers } from "./config.ts";
 import { jwtClients, Tokens, unauthenticated } from "./credentials.ts";
 import { isFromForeignPage } from "./cross_origin.ts";
-import { clientMetadata } from "../../../../core/kit/gateway_call.ts";
 
 /** The timeout for authentication, in ms. */
 const authenticationMs = 5000;

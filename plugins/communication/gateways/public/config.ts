@@ -1,10 +1,15 @@
 /** The configuration of the public gateway. */
 import { z } from "zod";
 import { isToken } from "../../../shared/http/token_files.ts";
-import { duration, requiredDuration } from "../../../../core/kernel/config.ts";
-import { bindField, isLoopback, parseHostPort } from "../../../../core/kit/address.ts";
+import {
+  bindField,
+  duration,
+  isLoopback,
+  type NamedCallOptions,
+  parseHostPort,
+  requiredDuration,
+} from "../../../../core/mod.ts";
 import { recheckLimits } from "../../../shared/calls/recheck.ts";
-import type { NamedCallOptions } from "../../../../core/contracts/services.ts";
 import { limitsConfig } from "../http/limits.ts";
 
 const names = z.array(

@@ -1,12 +1,16 @@
 /** Verifies `Authorization: Bearer` credentials: configured tokens and JSON Web Tokens. */
-import { textOf } from "@mycnet/protocols/text";
 import type { JWTPayload, JWTVerifyGetKey, JWTVerifyOptions } from "jose";
 import { resolve } from "node:path";
 import { bearerToken, loadToken, tokenHashOf } from "../../../shared/http/token_files.ts";
-import type { Authenticate, GatewayClient } from "../../../../core/contracts/gateway.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  type Authenticate,
+  errorFields,
+  type GatewayClient,
+  type Host,
+  MycnetError,
+  RateLimitedLogger,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { Config } from "./config.ts";
 import { IssuerKeys } from "./issuer_keys.ts";
 

@@ -1,5 +1,5 @@
 /** CORS for the listed origins, and protection against cross-site request forgery (CSRF). */
-import { requestIdHeader } from "../../../../core/kit/request_id.ts";
+import { requestIdHeader } from "../../../../core/mod.ts";
 
 /**
  * True if a browser sent a request without `Origin` for a page that is not known to be the

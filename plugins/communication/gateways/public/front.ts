@@ -8,14 +8,18 @@
  * A new connection is always accepted. If that exceeds the limit, the address with the most
  * connections loses its least recently used one, preferring idle connections.
  */
-import type { Host } from "../../../../core/kernel/host.ts";
-import { formatHostPort, type HostPort, networkOf } from "../../../../core/kit/address.ts";
+import {
+  FairShareQuota,
+  formatHostPort,
+  type Host,
+  type HostPort,
+  networkOf,
+} from "../../../../core/mod.ts";
 import {
   AcceptBackoff,
   asListenError,
   resourcesExhausted,
 } from "../../../shared/network/listening.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import type { Peer } from "./access.ts";
 
 /** The address of the HTTP server behind the proxy. */

@@ -4,8 +4,7 @@
  * A gateway of release 5 scopes it to the address. Until the upgrade is finalized, all gateways must
  * do so, or a retry that moves between the releases would change its session twice.
  */
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
+import { type Host, inCleanContext, raceTimeout } from "../../../../core/mod.ts";
 import type { Upgrade } from "../../../shared/node/cluster_format.ts";
 
 const guestKeysFormat = 6;

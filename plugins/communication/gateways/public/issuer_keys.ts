@@ -1,10 +1,13 @@
 /** The cache of a JWT issuer's public keys (JWKS). */
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { parseJsonInput } from "../../../../core/kit/json_input.ts";
+import {
+  errorFields,
+  type Host,
+  parseJsonInput,
+  RateLimitedLogger,
+  readTextStream,
+} from "../../../../core/mod.ts";
 import { fetchWithSystemRoots } from "../../../shared/http/system_roots.ts";
-import { readTextStream } from "../../../../core/kit/text_input.ts";
 
 /** How long the issuer may take to give its keys, in ms. */
 const fetchMs = 3000;

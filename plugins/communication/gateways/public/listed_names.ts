@@ -1,7 +1,10 @@
 /** Warns of likely mistakes in a gateway's `services`, which show only once the servers are up. */
-import type { ServiceDescription, Services } from "../../../../core/contracts/services.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
+import {
+  didYouMean,
+  type Host,
+  type ServiceDescription,
+  type Services,
+} from "../../../../core/mod.ts";
 import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
 import { type Config, covers } from "./config.ts";
 

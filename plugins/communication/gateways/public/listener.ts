@@ -11,20 +11,24 @@
  * The certificate's files are checked every two seconds and reloaded when they match. Until then the
  * old ones are used, and health says why.
  */
-import { textOf } from "@mycnet/protocols/text";
 import { resolve } from "node:path";
 import { AdminServer, type KeyPair } from "../../../shared/http/server.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { sameRaw } from "../../../../core/kernel/config.ts";
-import { formatHostPort, type HostPort, parseHostPort } from "../../../../core/kit/address.ts";
+import {
+  formatHostPort,
+  type HealthReport,
+  type Host,
+  type HostPort,
+  MycnetError,
+  parseHostPort,
+  readTextSync,
+  sameRaw,
+  textOf,
+} from "../../../../core/mod.ts";
 import { checkFree } from "../../../shared/network/listening.ts";
 import type { Peer } from "./access.ts";
 import type { Config } from "./config.ts";
 import { backendAddress, ConnectionLimiter } from "./front.ts";
 import { keyPairIn } from "../../../shared/certificates/pem.ts";
-import { readTextSync } from "../../../../core/kit/text_input.ts";
 
 /** Answers a request. Never rejects. */
 export type Answer = (request: Request, peer: Peer) => Promise<Response>;

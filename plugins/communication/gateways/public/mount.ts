@@ -1,9 +1,12 @@
 /** Lets the gateway and the application's routes share a port, whichever of them owns it. */
-import type { PublicGateway } from "../../../../core/contracts/gateway.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  errorFields,
+  type Host,
+  inCleanContext,
+  MycnetError,
+  type PublicGateway,
+  RateLimitedLogger,
+} from "../../../../core/mod.ts";
 import { problemOf, problemResponse } from "../../../shared/http/problem.ts";
 import { pathOf } from "../http/routes.ts";
 import { isHandshake } from "../socket/messages.ts";

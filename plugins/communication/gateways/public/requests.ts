@@ -1,8 +1,11 @@
 /** Answers the public gateway's requests, and counts the responses by status. */
-import type { NodeControl } from "../../../../core/contracts/node.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { requestIdHeader } from "../../../../core/kit/request_id.ts";
+import {
+  errorFields,
+  type Host,
+  type NodeControl,
+  RateLimitedLogger,
+  requestIdHeader,
+} from "../../../../core/mod.ts";
 import { requestError } from "../../../shared/http/body.ts";
 import { isInternal, problemOf, problemResponse } from "../../../shared/http/problem.ts";
 import { isReady } from "../../../shared/node/readiness.ts";

@@ -5,7 +5,7 @@
  * client's memory is bounded. A client may refill without reading, so all streams also pause while
  * the socket's own buffer is full. A socket whose client has stopped answering pings is closed.
  */
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import type { Host, Timer } from "../../../../core/mod.ts";
 import { type Problem, problem } from "../../../shared/http/problem.ts";
 import type { ResponseStream } from "../http/response_stream.ts";
 import { type Head, maxHeadLength, openedId, parseMessage } from "./messages.ts";

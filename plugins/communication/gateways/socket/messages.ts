@@ -1,8 +1,6 @@
 /** Reads what clients send over a WebSocket. See docs/reference/http-protocol.md. */
 import { z } from "zod";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { parseJsonInput } from "../../../../core/kit/json_input.ts";
-import { decodeText } from "../../../../core/kit/text_input.ts";
+import { decodeText, MycnetError, parseJsonInput } from "../../../../core/mod.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 
 /** The name of the subprotocol. */

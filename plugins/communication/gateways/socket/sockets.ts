@@ -7,11 +7,16 @@
  * stream is not authenticated a second time, because its credentials may be single-use.
  */
 import { isDeepStrictEqual } from "node:util";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  codeOf,
+  FairShareQuota,
+  type Host,
+  MycnetError,
+  partsOf,
+  raceTimeout,
+  RateLimitedLogger,
+  textOf,
+} from "../../../../core/mod.ts";
 import { invalidFields } from "../../../shared/http/body.ts";
 import type { Caller, HttpCalls } from "../http/calls.ts";
 import type { ResponseStream } from "../http/response_stream.ts";

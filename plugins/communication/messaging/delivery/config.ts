@@ -1,7 +1,6 @@
 /** The configuration and the counters of the delivery plugin. */
 import { z } from "zod";
-import { duration } from "../../../../core/kernel/config.ts";
-import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
+import { boundedInt, duration } from "../../../../core/mod.ts";
 
 const mebibyte = 1024 * 1024;
 

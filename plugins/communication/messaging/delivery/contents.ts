@@ -12,10 +12,15 @@
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { DeliveredFields } from "../../../../core/contracts/messenger.ts";
-import type { OpenedDatabase, Sealer, SqlRow, SqlValue } from "../../../../core/contracts/store.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type DeliveredFields,
+  type Host,
+  type OpenedDatabase,
+  type Sealer,
+  type SqlRow,
+  type SqlValue,
+  textOf,
+} from "../../../../core/mod.ts";
 import { eraseOldData } from "../../../shared/storage/erase_old_data.ts";
 import { keyMissing } from "../../../shared/storage/sealing.ts";
 import { readText, selectText } from "./text_columns.ts";

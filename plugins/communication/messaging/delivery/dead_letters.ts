@@ -14,22 +14,24 @@
 import { lanes } from "@mycnet/protocols/delivery";
 import { messageTypeName } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  ArrivedMessage,
-  DeadLetter,
-  DeadReason,
-  MessageVerdict,
-  RetriedLetter,
-} from "../../../../core/contracts/messenger.ts";
-import type { SqlDatabase, SqlRow } from "../../../../core/contracts/store.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { statedReason } from "../../../../core/kit/error_reason.ts";
+import {
+  type ArrivedMessage,
+  backoffMs,
+  codeOf,
+  type DeadLetter,
+  type DeadReason,
+  FairShareQuota,
+  hasTrait,
+  type Host,
+  type MessageVerdict,
+  MycnetError,
+  type RetriedLetter,
+  type SqlDatabase,
+  type SqlRow,
+  statedReason,
+  textOf,
+} from "../../../../core/mod.ts";
 import { isShortage } from "../../../shared/node/memory_shortage.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import type { DeliveryConfig } from "./config.ts";
 import { contentColumns, type Contents, selectedContents } from "./contents.ts";

@@ -1,14 +1,16 @@
 /** Delivery on a client, which loads it when the first acknowledged message leaves or arrives. */
-import type {
-  ArrivedMessage,
-  Delivery,
-  MessageVerdict,
-  RetriedLetter,
-  WaitingMessages,
-} from "../../../../core/contracts/messenger.ts";
-import { linkDown, type Peers, sequencedMessages } from "../../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type ArrivedMessage,
+  type Delivery,
+  type Host,
+  linkDown,
+  type MessageVerdict,
+  MycnetError,
+  type Peers,
+  type RetriedLetter,
+  sequencedMessages,
+  type WaitingMessages,
+} from "../../../../core/mod.ts";
 import { copyData } from "../../../shared/node/deferred_methods.ts";
 import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import type { NodeDelivery } from "./delivery.ts";

@@ -13,36 +13,35 @@
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
 import { messageClassOf, type MessageFields } from "@mycnet/protocols/frame";
 import { isNodeId } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import { memberEvent } from "../../../../core/contracts/membership.ts";
 import {
+  abortedError,
   type AcknowledgedLevel,
   type ArrivedMessage,
+  CachedClock,
+  copyOf,
+  type Databases,
   type DeadLetter,
   type DeliveredFields,
   type Delivery,
-  maxGuaranteedBytes,
-  type MessageVerdict,
-  type RetriedLetter,
-  type SendOptions,
-  type WaitingMessages,
-} from "../../../../core/contracts/messenger.ts";
-import {
+  type HealthReport,
+  type Host,
   linkDown,
   linkUp,
+  maxGuaranteedBytes,
+  memberEvent,
+  type MessageVerdict,
+  MycnetError,
+  parseDuration,
   type PeerLink,
   type Peers,
+  type Policy,
+  type RetriedLetter,
+  type SendOptions,
   sequencedMessages,
-} from "../../../../core/contracts/peers.ts";
-import type { Databases } from "../../../../core/contracts/store.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
-import { CachedClock } from "../../../../core/kit/time.ts";
-import { abortedError } from "../../../../core/kit/timeout.ts";
+  textOf,
+  type Timer,
+  type WaitingMessages,
+} from "../../../../core/mod.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { Counters, type DeliveryConfig, fileName } from "./config.ts";
 import { DeadLetters } from "./dead_letters.ts";

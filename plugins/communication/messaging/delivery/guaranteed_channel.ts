@@ -25,18 +25,21 @@
 import { ReceiveChannel } from "@mycnet/protocols/delivery";
 import { type MessageFields, messageTypeName } from "@mycnet/protocols/frame";
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import type {
-  ArrivedMessage,
-  DeadReason,
-  MessageVerdict,
-} from "../../../../core/contracts/messenger.ts";
-import type { PeerLink } from "../../../../core/contracts/peers.ts";
-import type { SqlDatabase } from "../../../../core/contracts/store.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host, type Timer } from "../../../../core/kernel/host.ts";
-import type { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
+import {
+  type ArrivedMessage,
+  backoffMs,
+  codeOf,
+  copyOf,
+  type DeadReason,
+  errorFields,
+  type FairShareQuota,
+  type Host,
+  type MessageVerdict,
+  MycnetError,
+  type PeerLink,
+  type SqlDatabase,
+  type Timer,
+} from "../../../../core/mod.ts";
 import { lossLimits, setAsideReason, type Suspects } from "../../../shared/calls/suspects.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { type DeadLetters, firstRetryMs, hasKilledOthers, isTransient } from "./dead_letters.ts";

@@ -11,9 +11,14 @@
  * without a link are forgotten. Only guaranteed messages are buffered, within the limits in
  * guaranteed_channel.ts.
  */
-import type { ArrivedMessage, MessageVerdict } from "../../../../core/contracts/messenger.ts";
-import type { PeerLink, Peers } from "../../../../core/contracts/peers.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type ArrivedMessage,
+  FairShareQuota,
+  type Host,
+  type MessageVerdict,
+  type PeerLink,
+  type Peers,
+} from "../../../../core/mod.ts";
 import {
   encodeNotices,
   lanes,
@@ -24,7 +29,6 @@ import {
   Senders,
 } from "@mycnet/protocols/delivery";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import type { DeadLetters } from "./dead_letters.ts";

@@ -1,6 +1,5 @@
 /** Keeps a node from leaving with guaranteed messages that were never handled. */
-import type { Absence, Handover, Holder, Holding } from "../../../../core/contracts/holders.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Absence, Handover, Holder, Holding, Host } from "../../../../core/mod.ts";
 import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import type { NodeDelivery } from "./delivery.ts";
 

@@ -10,10 +10,16 @@
  * others. Guaranteed messages are retried indefinitely, with backoff.
  */
 import { encodeNotices, type Notice } from "@mycnet/protocols/delivery";
-import type { PeerLink, Peers } from "../../../../core/contracts/peers.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
-import { backoffMs, LazyTimer } from "../../../../core/kit/time.ts";
+import {
+  backoffMs,
+  codeOf,
+  type Host,
+  LazyTimer,
+  MycnetError,
+  type PeerLink,
+  type Peers,
+  type Timer,
+} from "../../../../core/mod.ts";
 import type { DeadLetters } from "./dead_letters.ts";
 import {
   type ChannelSetup,

@@ -5,7 +5,13 @@
  * wait in memory and block their senders. Further guaranteed messages wait on disk, and are loaded
  * as the window empties.
  */
-import type { DeliveredFields } from "../../../../core/contracts/messenger.ts";
+import {
+  abortedError,
+  copyOf,
+  type DeliveredFields,
+  type Host,
+  MycnetError,
+} from "../../../../core/mod.ts";
 import type { Priority } from "@mycnet/protocols/frame";
 import {
   type GiveUpReason,
@@ -13,10 +19,6 @@ import {
   SendChannel,
   type SequenceSpace,
 } from "@mycnet/protocols/delivery";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
-import { abortedError } from "../../../../core/kit/timeout.ts";
 import type { Counters, DeliveryConfig } from "./config.ts";
 import { waiterBytes } from "./waiting.ts";
 import type { DeadLetters } from "./dead_letters.ts";

@@ -1,13 +1,19 @@
 /** The `delivery` plugin: acknowledged messages over the node's links. */
-import { holders } from "../../../../core/contracts/holders.ts";
-import { identity, policy } from "../../../../core/contracts/identity.ts";
-import { type Delivery, delivery } from "../../../../core/contracts/messenger.ts";
-import { peers } from "../../../../core/contracts/peers.ts";
-import { databases } from "../../../../core/contracts/store.ts";
-import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
-import { liveConfig } from "../../../../core/kernel/config.ts";
-import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
+import {
+  databases,
+  definePlugin,
+  type Delivery,
+  delivery,
+  healthSources,
+  holders,
+  identity,
+  liveConfig,
+  metricsSources,
+  peers,
+  type Plugin,
+  policy,
+  reloadGuards,
+} from "../../../../core/mod.ts";
 import { suspects } from "../../../shared/calls/suspects.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";

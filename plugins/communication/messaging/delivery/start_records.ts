@@ -4,8 +4,7 @@
  * A record is stored before a handler starts, and taken back when it ends. One that is found later
  * therefore shows a loss. The records are rows of the table `meta`, where release 4 ignores them.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, textOf } from "../../../../core/mod.ts";
 import {
   isolationOf,
   lossesIfLost,

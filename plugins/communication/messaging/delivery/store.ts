@@ -11,22 +11,23 @@
  * follows the monotonic clock and ignores changes to the wall clock. For the time that it was
  * closed, it advances by the wall clock, but by at most a day.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Databases,
-  OpenedDatabase,
-  SqlDatabase,
-  SqlRow,
-  SqlStatement,
-  SqlValue,
-} from "../../../../core/contracts/store.ts";
-import { asPromise } from "../../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import {
+  asPromise,
+  type Databases,
+  FairShareQuota,
+  type Host,
+  MycnetError,
+  type OpenedDatabase,
+  type SqlDatabase,
+  type SqlRow,
+  type SqlStatement,
+  type SqlValue,
+  textOf,
+  type Timer,
+} from "../../../../core/mod.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import { remedyFor } from "../../../shared/storage/sqlite_errors.ts";
 import { type CommitCallback, GroupCommit } from "../../../shared/storage/group_commit.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
 import { WriteAllowance } from "../../../shared/storage/disk_reserve.ts";
 import { fileName, type OutboxConfig } from "./config.ts";
 import {

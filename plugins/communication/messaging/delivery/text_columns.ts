@@ -1,5 +1,5 @@
 /** Reads text columns as bytes, because node:sqlite ends a text at its first NUL character. */
-import type { SqlValue } from "../../../../core/contracts/store.ts";
+import type { SqlValue } from "../../../../core/mod.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 

@@ -6,12 +6,14 @@
  * messages to the others. Senders to one destination are served in FIFO order, and each takes its
  * space before the next is considered.
  */
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import type { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { abortedError } from "../../../../core/kit/timeout.ts";
+import {
+  abortedError,
+  didYouMean,
+  type FairShareQuota,
+  type Host,
+  MycnetError,
+  type Peers,
+} from "../../../../core/mod.ts";
 import type { DeliveryConfig } from "./config.ts";
 import type { DeliveryStore } from "./store.ts";
 

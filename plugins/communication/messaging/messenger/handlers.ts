@@ -12,26 +12,25 @@
  * finish.
  */
 import { type MessageFields, messageTypeName, type ResolvedType } from "@mycnet/protocols/frame";
-import type {
-  ArrivedMessage,
-  Delivery,
-  MessageVerdict,
-  NamedHandler,
-} from "../../../../core/contracts/messenger.ts";
-import type {
-  IncomingExchange,
-  IncomingHandlers,
-  PeerLink,
-  Peers,
-} from "../../../../core/contracts/peers.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type ArrivedMessage,
+  codeOf,
+  type Deadlines,
+  type Delivery,
+  FairShareQuota,
+  type Host,
+  type IncomingExchange,
+  type IncomingHandlers,
+  type MessageVerdict,
+  MycnetError,
+  type NamedHandler,
+  ownedBytes,
+  type PeerLink,
+  type Peers,
+  RateLimitedLogger,
+} from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import type { KeyedRequests } from "../../../shared/calls/keyed.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { ownedBytes } from "../../../../core/kit/slab.ts";
-import type { Deadlines } from "../../../../core/kit/time.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
 import { holdRequest } from "./held_request.ts";

@@ -1,5 +1,5 @@
 /** Requests that arrive after a silence, and wait in case their cancellation follows. */
-import type { IncomingHandlers } from "../../../../core/contracts/peers.ts";
+import type { IncomingHandlers } from "../../../../core/mod.ts";
 
 /**
  * Starts a request once its link has caught up, and forwards the events of its exchange.

@@ -2,33 +2,34 @@
 import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  ArrivedMessage,
-  MessageContext,
-  NamedHandler,
-} from "../../../../core/contracts/messenger.ts";
-import type {
-  IncomingExchange,
-  IncomingHandlers,
-  PeerLink,
-} from "../../../../core/contracts/peers.ts";
-import type { SqlDatabase } from "../../../../core/contracts/store.ts";
-import type { Span } from "../../../../core/contracts/telemetry.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { abortSafely, asPromise } from "../../../../core/kernel/callback.ts";
-import { codeOf, errorCodes, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
-import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import {
+  abortSafely,
+  type ArrivedMessage,
+  asPromise,
+  bindMethods,
+  codeOf,
   codeOfReset,
+  type Deadline,
+  type Deadlines,
   encodeFailure,
+  errorCodes,
+  errorFields,
   type ExchangeLoss,
   failureOf,
-} from "../../../../core/kit/failure.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import type { Deadline, Deadlines } from "../../../../core/kit/time.ts";
+  inCleanContext,
+  type IncomingExchange,
+  type IncomingHandlers,
+  type Logger,
+  type MessageContext,
+  MycnetError,
+  type NamedHandler,
+  type PeerLink,
+  RateLimitedLogger,
+  type Span,
+  type SqlDatabase,
+  textOf,
+} from "../../../../core/mod.ts";
+import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import { currentSlot } from "../../../shared/calls/suspects.ts";
 

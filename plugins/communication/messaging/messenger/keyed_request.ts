@@ -1,14 +1,14 @@
 /** Handles a request with an idempotency key: runs its handler once, and replays the response. */
-import type { NamedHandler } from "../../../../core/contracts/messenger.ts";
-import type { IncomingHandlers } from "../../../../core/contracts/peers.ts";
-import { asPromise } from "../../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import {
+  asPromise,
   decodeFailure,
   encodeFailure,
   type ExchangeLoss,
   failureOf,
-} from "../../../../core/kit/failure.ts";
+  type IncomingHandlers,
+  MycnetError,
+  type NamedHandler,
+} from "../../../../core/mod.ts";
 import type { KeyedRequest, Replay } from "../../../shared/calls/keyed.ts";
 import { type Invocation, nothing } from "./invocation.ts";
 

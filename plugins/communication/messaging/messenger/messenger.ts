@@ -22,33 +22,38 @@ import {
   resolveMessageType,
 } from "@mycnet/protocols/frame";
 import type { ReliabilityLevel } from "@mycnet/protocols/negotiation";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  AcknowledgedLevel,
-  Delivery,
-  Messenger,
-  NamedHandler,
-  Reply,
-  RequestOptions,
-  SendOptions,
-} from "../../../../core/contracts/messenger.ts";
-import type {
-  Exchange,
-  ExchangeHandlers,
-  PeerLink,
-  Peers,
-} from "../../../../core/contracts/peers.ts";
-import type { Span } from "../../../../core/contracts/telemetry.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, type ErrorCode, errorCodes, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { decodeFailure, type ExchangeLoss, lossError } from "../../../../core/kit/failure.ts";
-import { bindAndCacheMethods } from "../../../../core/kit/bind_methods.ts";
+import {
+  type AcknowledgedLevel,
+  anySignal,
+  bindAndCacheMethods,
+  codeOf,
+  type Deadline,
+  Deadlines,
+  decodeFailure,
+  defaultTimeoutMs,
+  type Delivery,
+  type ErrorCode,
+  errorCodes,
+  type Exchange,
+  type ExchangeHandlers,
+  type ExchangeLoss,
+  type Host,
+  lossError,
+  type Messenger,
+  MycnetError,
+  type NamedHandler,
+  ownedBytes,
+  parseDuration,
+  type PeerLink,
+  type Peers,
+  type Reply,
+  type RequestOptions,
+  type SendOptions,
+  type Span,
+  textOf,
+} from "../../../../core/mod.ts";
 import { checkIdempotencyKey, KeyedRequests } from "../../../shared/calls/keyed.ts";
-import { ownedBytes } from "../../../../core/kit/slab.ts";
-import { type Deadline, Deadlines, defaultTimeoutMs } from "../../../../core/kit/time.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
 import { LinkFinder } from "../../../shared/network/link_finder.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";

@@ -1,12 +1,19 @@
 /** The `messenger` plugin: named messages over the node's links. */
 import { z } from "zod";
-import { delivery, type Messenger, messenger } from "../../../../core/contracts/messenger.ts";
-import { peers } from "../../../../core/contracts/peers.ts";
-import { metricsSources, tracer } from "../../../../core/contracts/telemetry.ts";
-import { duration } from "../../../../core/kernel/config.ts";
-import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { reloadGuards } from "../../../../core/kernel/reload_guard.ts";
-import { boundedInt } from "../../../../core/kernel/shared_schemas.ts";
+import {
+  boundedInt,
+  definePlugin,
+  delivery,
+  duration,
+  live,
+  type Messenger,
+  messenger,
+  metricsSources,
+  peers,
+  type Plugin,
+  reloadGuards,
+  tracer,
+} from "../../../../core/mod.ts";
 import { defaultResultLimits, KeyedRequests } from "../../../shared/calls/keyed.ts";
 import { Tracing } from "../../../shared/calls/tracing.ts";
 import { NodeMessenger } from "./messenger.ts";

@@ -1,7 +1,6 @@
 /** The admin routes of `mycnet authorize`. */
 import { z } from "zod";
-import type { Logger } from "../../../../core/kernel/host.ts";
-import { stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
+import { type Logger, stringUpTo } from "../../../../core/mod.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { GuardedNames } from "./guarded_names.ts";
 

@@ -4,15 +4,19 @@
  * The function is registered together with the handlers, so no request can arrive before it, and it
  * holds for every gateway, whatever program that runs.
  */
-import type { UntypedAuthorize } from "../../../../core/contracts/gateway.ts";
-import type { ServiceDefinition } from "../../../../core/contracts/services.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import type { SchemaResult } from "../../../../core/kernel/schema.ts";
-import { inputError } from "../../../../core/kit/define_service.ts";
-import { CallError, type Failure } from "../../../../core/kit/failure.ts";
-import { clientOf } from "../../../../core/kit/gateway_call.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  CallError,
+  clientOf,
+  errorFields,
+  type Failure,
+  type Host,
+  inputError,
+  parseValue,
+  RateLimitedLogger,
+  type SchemaResult,
+  type ServiceDefinition,
+  type UntypedAuthorize,
+} from "../../../../core/mod.ts";
 import { isRefusalCode } from "../../../shared/calls/recheck.ts";
 import { declaredErrorOf } from "../server/declared_error.ts";
 import { meantForCaller } from "../server/handler_errors.ts";

@@ -1,7 +1,5 @@
 /** The steps that only an incoming call from a gateway has. */
-import type { SchemaResult } from "../../../../core/kernel/schema.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { BackgroundCall, runIn } from "../../../../core/kit/call_context.ts";
+import { BackgroundCall, CallError, runIn, type SchemaResult } from "../../../../core/mod.ts";
 import { type CallCheck, lacksAuthorize } from "./call_check.ts";
 import { undeclaredFailure } from "../server/call_failures.ts";
 import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";

@@ -14,13 +14,17 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Spore } from "@mycnet/protocols/spore";
 import { z } from "zod";
-import type { ServiceRecord } from "../../../../core/contracts/services.ts";
-import { sporeChanged, type Spores } from "../../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  CallError,
+  didYouMean,
+  errorFields,
+  type Host,
+  MycnetError,
+  RateLimitedLogger,
+  type ServiceRecord,
+  sporeChanged,
+  type Spores,
+} from "../../../../core/mod.ts";
 import {
   authorizeRegistered,
   type GuardedName,

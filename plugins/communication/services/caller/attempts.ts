@@ -3,24 +3,30 @@
  */
 import type { LatencyQuantile, RetryAllowance, RoutedCall } from "@mycnet/protocols/balancing";
 import type { NodeRef, Priority } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import type { ExchangeHandlers } from "../../../../core/contracts/peers.ts";
-import type {
-  Balancer,
-  CallOptions,
-  MethodDescription,
-  Selection,
-} from "../../../../core/contracts/services.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { CallError, codeOfReset, type Failure } from "../../../../core/kit/failure.ts";
+import {
+  backoffMs,
+  type Balancer,
+  type CachedClock,
+  CallError,
+  type CallOptions,
+  codeOf,
+  codeOfReset,
+  type Deadlines,
+  type ErrorCode,
+  type ExchangeHandlers,
+  type Failure,
+  type GatewayTerms,
+  hasTrait,
+  type Host,
+  type MethodDescription,
+  type ParentCall,
+  type Selection,
+  type SessionAddress,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { LruCache } from "../../../shared/collections/lru_cache.ts";
-import { backoffMs, type CachedClock, type Deadlines } from "../../../../core/kit/time.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
-import type { ParentCall } from "../../../../core/kit/call_context.ts";
-import type { SessionAddress } from "../../../../core/kit/session_call.ts";
 import type { RelatedCalls } from "./failover.ts";
 import type { RoutingTarget } from "../routing/ranking.ts";
 import type { Routing } from "../routing/routing.ts";
@@ -28,7 +34,6 @@ import type { RoutedMethod, RuleRouter } from "../rules/method_routes.ts";
 import type { ServerNode } from "../routing/server_node.ts";
 import { callErrorOf } from "../wire.ts";
 import type { SessionTarget } from "../sessions/session_target.ts";
-import type { GatewayTerms } from "../../../../core/kit/gateway_call.ts";
 
 /** Counts of outgoing calls since the node started. */
 export interface CallCounts {

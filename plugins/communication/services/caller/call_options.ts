@@ -1,6 +1,5 @@
 /** Validates and normalizes the options of a call. */
-import type { CallOptions } from "../../../../core/contracts/services.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
+import { type CallOptions, parseDuration } from "../../../../core/mod.ts";
 import { checkIdempotencyKey } from "../../../shared/calls/keyed.ts";
 import type { CallPlan, MethodTarget } from "./attempts.ts";
 import { invalid } from "../wire.ts";

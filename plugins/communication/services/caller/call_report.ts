@@ -1,10 +1,12 @@
 /** What metrics, traces and events learn of an outgoing call. */
 import type { TraceContext } from "@mycnet/protocols/frame";
-import { tookOver } from "../../../../core/contracts/failover.ts";
-import { callRetried } from "../../../../core/contracts/services.ts";
-import type { Span } from "../../../../core/contracts/telemetry.ts";
-import type { ErrorCode } from "../../../../core/kernel/errors.ts";
-import type { CallError } from "../../../../core/kit/failure.ts";
+import {
+  type CallError,
+  callRetried,
+  type ErrorCode,
+  type Span,
+  tookOver,
+} from "../../../../core/mod.ts";
 import type { CallDependencies, CallPlan } from "./attempts.ts";
 
 /** Reports one call. Create it in the caller's async context, because attempts may start in another. */

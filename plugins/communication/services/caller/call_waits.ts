@@ -1,5 +1,5 @@
 /** What an outgoing call waits for between its attempts. Most calls never wait. */
-import type { Deadline } from "../../../../core/kit/time.ts";
+import type { Deadline } from "../../../../core/mod.ts";
 import type { CallDependencies, CallPlan, ParkedCall } from "./attempts.ts";
 
 /** The timers and listeners of one call. Disposing of it ends them all. */

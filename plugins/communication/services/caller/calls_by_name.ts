@@ -1,17 +1,22 @@
 /** Calls a service by name, without its definition, and waits for a service to appear. */
-import { textOf } from "@mycnet/protocols/text";
-import type { MethodDescription } from "../../../../core/contracts/services.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { errorCodes } from "../../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { type Deadlines, defaultTimeoutMs } from "../../../../core/kit/time.ts";
+import {
+  CallError,
+  CancellableIterator,
+  type Deadlines,
+  defaultTimeoutMs,
+  didYouMean,
+  errorCodes,
+  type GatewayTerms,
+  keyProblem,
+  makingCalls,
+  type MethodDescription,
+  parseDuration,
+  sourceOnDemand,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { CallArguments, MethodTarget } from "./attempts.ts";
-import { makingCalls } from "../../../../core/kit/call_context.ts";
 import type { Directory } from "../directory/directory.ts";
-import { CancellableIterator, sourceOnDemand } from "../../../../core/kit/item_source.ts";
 import type { Routing } from "../routing/routing.ts";
-import { keyProblem } from "../../../../core/kit/session_call.ts";
 import { namedSessionTarget } from "../sessions/session_target.ts";
 import {
   Caller,
@@ -21,7 +26,6 @@ import {
   type StreamOptions,
 } from "./client.ts";
 import type { GuardedNames } from "../authorization/guarded_names.ts";
-import type { GatewayTerms } from "../../../../core/kit/gateway_call.ts";
 
 interface CallsByNameDependencies {
   readonly caller: Caller;

@@ -9,44 +9,49 @@
  */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Balancer,
-  CallOptions,
-  Client,
-  ErrorSchemas,
-  MethodDescription,
-  Methods,
-  MiddlewareCall,
-  NamedCallOptions,
-  RouteExplanation,
-  RouteOptions,
-  ServiceDefinition,
-} from "../../../../core/contracts/services.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, type ErrorCode, partsOf } from "../../../../core/kernel/errors.ts";
-import type { LiveList } from "../../../../core/kernel/plugin.ts";
+import {
+  type Balancer,
+  CallError,
+  type CallOptions,
+  CancellableIterator,
+  type Client,
+  codeOf,
+  currentCall,
+  defaultTimeoutMs,
+  type ErrorCode,
+  type ErrorSchemas,
+  kindOf,
+  type LiveList,
+  makingCalls,
+  type MethodDescription,
+  type Methods,
+  type MiddlewareCall,
+  type NamedCallOptions,
+  type ParentCall,
+  parseDuration,
+  partsOf,
+  type RouteExplanation,
+  type RouteOptions,
+  type ServiceDefinition,
+  type SessionAddress,
+  sourceOnDemand,
+  textOf,
+  validateOptions,
+} from "../../../../core/mod.ts";
 import { adaptiveExponents, byCost } from "../../../shared/calls/balancing.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { validateOptions } from "../../../../core/kit/options.ts";
-import { defaultTimeoutMs } from "../../../../core/kit/time.ts";
 import * as optionRules from "../../../../core/node/option_rules.ts";
 import type { ProgramClientOptions, TakeOver } from "../../../../core/node/program.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
 import { type CallArguments, type CallPlan, type MethodTarget, takenOver } from "./attempts.ts";
-import { currentCall, makingCalls, type ParentCall } from "../../../../core/kit/call_context.ts";
-import { kindOf } from "../../../../core/kit/define_service.ts";
 import { type Failover, failoverOf } from "./failover.ts";
 import { hedgedCall } from "./hedged_call.ts";
 import { ItemQueue } from "../items.ts";
-import { CancellableIterator, sourceOnDemand } from "../../../../core/kit/item_source.ts";
 import type { MiddlewareChain } from "../middleware.ts";
 import { StreamCall } from "./stream_call.ts";
 import { startUnaryCall } from "./observed_call.ts";
 import { routingTarget } from "../routing/ranking.ts";
 import { RouteProbe } from "../routing/route_probe.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
-import type { SessionAddress } from "../../../../core/kit/session_call.ts";
 import type { SessionCallDependencies } from "../sessions/outgoing_session_call.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "../sessions/session_calls.ts";
 import { sessionTarget } from "../sessions/session_target.ts";

@@ -8,9 +8,7 @@
  * `{ wait }` is for nodes that come back soon, and have state that other nodes would have to
  * rebuild.
  */
-import type { ClientOptions } from "../../../../core/contracts/services.ts";
-import { durationMs } from "../../../../core/kernel/config.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
+import { CallError, type ClientOptions, durationMs } from "../../../../core/mod.ts";
 
 /** A client's parsed `failover` option. */
 export interface Failover {

@@ -3,15 +3,16 @@
  * subclass, so that calls with other balancers carry no state for it.
  */
 import type { MessageFields } from "@mycnet/protocols/frame";
-import type {
-  AttemptOutcome,
-  Balancer,
-  Candidate,
-  Selection,
-} from "../../../../core/contracts/services.ts";
-import { asPromise } from "../../../../core/kernel/callback.ts";
-import { type CallError, decodeFailure } from "../../../../core/kit/failure.ts";
-import { defaultTimeoutMs } from "../../../../core/kit/time.ts";
+import {
+  asPromise,
+  type AttemptOutcome,
+  type Balancer,
+  type CallError,
+  type Candidate,
+  decodeFailure,
+  defaultTimeoutMs,
+  type Selection,
+} from "../../../../core/mod.ts";
 import {
   type CallArguments,
   type CallDependencies,

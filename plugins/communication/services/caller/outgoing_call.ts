@@ -26,14 +26,22 @@
  * server. The stream then lasts until one side ends it or the link is lost.
  */
 import { type MessageFields, messageTypes, type ResetCode } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
 import { AsyncLocalStorage } from "node:async_hooks";
-import type { Exchange, ExchangeHandlers, PeerLink } from "../../../../core/contracts/peers.ts";
-import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
-import { statedReason } from "../../../../core/kit/error_reason.ts";
-import { type CallError, decodeFailure } from "../../../../core/kit/failure.ts";
-import { type Deadline, defaultTimeoutMs } from "../../../../core/kit/time.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  type CallError,
+  codeOf,
+  type Deadline,
+  decodeFailure,
+  defaultTimeoutMs,
+  type ErrorCode,
+  type Exchange,
+  type ExchangeHandlers,
+  type NestedCall,
+  onAbort,
+  type PeerLink,
+  statedReason,
+  textOf,
+} from "../../../../core/mod.ts";
 import {
   type AttemptFailure,
   type CallArguments,
@@ -50,7 +58,6 @@ import {
   Retries,
   wireDeadline,
 } from "./attempts.ts";
-import type { NestedCall } from "../../../../core/kit/call_context.ts";
 import { spreadCall } from "../../../shared/network/spreading_link.ts";
 import { CallReport } from "./call_report.ts";
 import { CallWaits } from "./call_waits.ts";

@@ -1,5 +1,5 @@
 /** An outgoing call that yields a stream of items. */
-import type { CallError } from "../../../../core/kit/failure.ts";
+import type { CallError } from "../../../../core/mod.ts";
 import type { CallArguments, CallDependencies, CallPlan } from "./attempts.ts";
 import { ItemQueue } from "../items.ts";
 import { decodeBody } from "../wire.ts";

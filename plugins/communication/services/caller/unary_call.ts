@@ -1,5 +1,5 @@
 /** An outgoing call that resolves to a single response. */
-import type { CallError } from "../../../../core/kit/failure.ts";
+import type { CallError } from "../../../../core/mod.ts";
 import { type CallArguments, type CallDependencies, type CallPlan, takenOver } from "./attempts.ts";
 import type { FirstAttempt } from "./candidates.ts";
 import { decodeBody } from "../wire.ts";

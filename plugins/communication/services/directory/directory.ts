@@ -14,15 +14,15 @@
  */
 import { defined, encode } from "@mycnet/protocols/codec";
 import { type HeldSpore, sporeLimits } from "@mycnet/protocols/spore";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type {
-  ServiceDescription,
-  ServiceListing,
-  ServiceRecord,
-} from "../../../../core/contracts/services.ts";
-import type { Spores } from "../../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type Host,
+  MycnetError,
+  type Policy,
+  type ServiceDescription,
+  type ServiceListing,
+  type ServiceRecord,
+  type Spores,
+} from "../../../../core/mod.ts";
 import { serviceKindOf } from "./name_clash.ts";
 import type { Offer, Offers } from "./offers.ts";
 import { nodeDetails } from "../rules/node_details.ts";

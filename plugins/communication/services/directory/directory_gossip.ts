@@ -12,11 +12,16 @@
  * owner that does not answer is retried a few times. The pause between fetches of one node doubles
  * while they fail. Anything missed is left to anti-entropy over links.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { type GossipTag, type Member, servicesTag } from "../../../../core/contracts/membership.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { LatentExchange } from "../../../../core/contracts/spores.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import {
+  type GossipTag,
+  type Host,
+  type LatentExchange,
+  type Member,
+  type Peers,
+  servicesTag,
+  textOf,
+  type Timer,
+} from "../../../../core/mod.ts";
 import { type Directory, recordKey } from "./directory.ts";
 import { smallClusterNodes } from "../../../shared/node/cluster_size.ts";
 

@@ -2,7 +2,7 @@
  * Finds a name that nodes use for different kinds of things. That is reported and not refused,
  * because two nodes may start before either has the other's record.
  */
-import type { ServiceDescription } from "../../../../core/contracts/services.ts";
+import type { ServiceDescription } from "../../../../core/mod.ts";
 import type { Offers, ServiceKind } from "./offers.ts";
 
 export function serviceKindOf({ session, workflow }: ServiceDescription): ServiceKind {

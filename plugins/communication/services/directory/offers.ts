@@ -1,6 +1,5 @@
 /** The view of the service directory that routing uses. */
-import type { MethodDescription } from "../../../../core/contracts/services.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
+import type { HealthReport, MethodDescription } from "../../../../core/mod.ts";
 
 /** The directory as routing sees it. */
 export interface Offers {

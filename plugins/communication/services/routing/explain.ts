@@ -1,6 +1,5 @@
 /** Describes a ranked server for `Services.explain`. */
-import type { HealthStatistics } from "../../../../core/contracts/peers.ts";
-import type { RouteCandidate } from "../../../../core/contracts/services.ts";
+import type { HealthStatistics, RouteCandidate } from "../../../../core/mod.ts";
 import { avoidedRank, lackingRank, type RankedNode, rankLabels } from "./ranking.ts";
 
 /** What routing knows of a server besides its rank. */

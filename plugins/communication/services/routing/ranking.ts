@@ -1,5 +1,5 @@
 /** Ranks of servers, and the calculations on a ranked list that routing.ts chooses from. */
-import type { Selection } from "../../../../core/contracts/services.ts";
+import type { Selection } from "../../../../core/mod.ts";
 import type { Offer } from "../directory/offers.ts";
 import { otherDatacenterDistance, type ServerNode } from "./server_node.ts";
 

@@ -1,13 +1,13 @@
 /** Routes a described call without making it, for `Services.route` and `Services.explain`. */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Balancer,
-  RouteCandidate,
-  RouteExplanation,
-  RouteOptions,
-  RuleExplanation,
-  Selection,
-} from "../../../../core/contracts/services.ts";
+import {
+  type Balancer,
+  type RouteCandidate,
+  type RouteExplanation,
+  type RouteOptions,
+  type RuleExplanation,
+  type Selection,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { CallDependencies } from "../caller/attempts.ts";
 import type { Offer } from "../directory/offers.ts";
 import { type RoutingTarget, routingTarget } from "./ranking.ts";

@@ -1,7 +1,6 @@
 /** The balancer, weights and routing rules of each service, merged from their sources. */
 import { type BreakerConfig, type RoutingRule, RuleTable } from "@mycnet/protocols/balancing";
-import type { ListedRule, RouteRule } from "../../../../core/contracts/services.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type ListedRule, MycnetError, type RouteRule } from "../../../../core/mod.ts";
 import { defaultHotSpotRate } from "./hot_spot.ts";
 
 /** The load balancing settings of the configuration. */

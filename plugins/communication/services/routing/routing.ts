@@ -28,18 +28,25 @@ import { BreakerGroup, cheaperOfTwo, subset } from "@mycnet/protocols/balancing"
 import type { NodeRef } from "@mycnet/protocols/frame";
 import { shareOf } from "@mycnet/protocols/health";
 import type { NodeDescription } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
-import type { PeerLink, Peers } from "../../../../core/contracts/peers.ts";
-import type { Balancer, RouteExplanation, Selection } from "../../../../core/contracts/services.ts";
-import { asPromise } from "../../../../core/kernel/callback.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
+import {
+  asPromise,
+  backoffMs,
+  type Balancer,
+  codeOf,
+  errorFields,
+  FairShareQuota,
+  type Host,
+  MycnetError,
+  type PeerLink,
+  type Peers,
+  RateLimitedLogger,
+  type RouteExplanation,
+  type Selection,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { adaptiveExponents } from "../../../shared/calls/balancing.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
 import { worse } from "../../../../core/node/control.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import type { Offer, Offers } from "../directory/offers.ts";
 import {
   assumeLatencies,

@@ -11,9 +11,7 @@
  * against the server: the next dial shows whether it is down.
  */
 import { Breaker, type BreakerGroup, hashText, PeakEwma, score } from "@mycnet/protocols/balancing";
-import type { PeerLink } from "../../../../core/contracts/peers.ts";
-import type { Candidate } from "../../../../core/contracts/services.ts";
-import type { HealthStatus } from "../../../../core/contracts/telemetry.ts";
+import type { Candidate, HealthStatus, PeerLink } from "../../../../core/mod.ts";
 import { HotSpotDetector } from "./hot_spot.ts";
 
 /** The value of the frame's load field for a fully loaded node. */

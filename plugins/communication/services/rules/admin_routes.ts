@@ -1,8 +1,7 @@
 /** The admin routes that list routing rules and set them for the cluster. */
 import { type RoutingRule, RuleTable } from "@mycnet/protocols/balancing";
 import { z } from "zod";
-import type { Logger } from "../../../../core/kernel/host.ts";
-import { stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
+import { type Logger, stringUpTo } from "../../../../core/mod.ts";
 import type { Offers } from "../directory/offers.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
 import type { ClusterRules } from "./cluster_rules.ts";

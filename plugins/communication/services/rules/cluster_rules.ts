@@ -14,10 +14,14 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { Spore } from "@mycnet/protocols/spore";
 import { z } from "zod";
-import { sporeChanged, type Spores } from "../../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import {
+  errorFields,
+  type Host,
+  MycnetError,
+  RateLimitedLogger,
+  sporeChanged,
+  type Spores,
+} from "../../../../core/mod.ts";
 import { formatVersions } from "../../../shared/storage/formats.ts";
 import { maxRoutes, type RouteRules } from "../routing/route_rules.ts";
 import { jsonRules, serviceProblem } from "./schema.ts";

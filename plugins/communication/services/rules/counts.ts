@@ -1,6 +1,6 @@
 /** Counts the calls that this node has routed, by rule and destination. */
 import type { NodeGroup } from "@mycnet/protocols/balancing";
-import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
+import type { MetricFamily } from "../../../../core/mod.ts";
 
 /** One series of the metric. */
 export interface RuleCount {

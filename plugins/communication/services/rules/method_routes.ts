@@ -8,7 +8,7 @@
  * the other 95% of the calls still have servers.
  */
 import type { NodeGroup, RoutedCall, RuleTable } from "@mycnet/protocols/balancing";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import type { Offer } from "../directory/offers.ts";
 import {
   type RankedNode,

@@ -3,7 +3,7 @@ import { decode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { withoutCodegen } from "../../../../core/kernel/shared_schemas.ts";
+import { withoutCodegen } from "../../../../core/mod.ts";
 import { namesIn } from "../../../shared/certificates/chain.ts";
 import type { NodeDetails } from "../directory/offers.ts";
 

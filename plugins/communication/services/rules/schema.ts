@@ -1,14 +1,14 @@
 /** Validates routing rules from the configuration, the admin API, other nodes and programs. */
 import { type RoutingRule, totalPercent } from "@mycnet/protocols/balancing";
 import { z } from "zod";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
 import {
   boundedInt,
   boundedNumber,
+  MycnetError,
   nonEmptyString,
+  serviceName,
   stringUpTo,
-} from "../../../../core/kernel/shared_schemas.ts";
-import { serviceName } from "../../../../core/kit/define_service.ts";
+} from "../../../../core/mod.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 
 const maxRules = 100;

@@ -13,11 +13,15 @@
  */
 import { type WorkItem, WorkQueue } from "@mycnet/protocols/balancing";
 import type { Priority } from "@mycnet/protocols/frame";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import {
+  type CachedClock,
+  type Deadlines,
+  type Host,
+  ownedBytes,
+  type Timer,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
-import { ownedBytes } from "../../../../core/kit/slab.ts";
-import type { CachedClock, Deadlines } from "../../../../core/kit/time.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 import type { ServedCall } from "./served_call.ts";
 
 /** No further handler starts once the handlers of one turn have run for this long. */

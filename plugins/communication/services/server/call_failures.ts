@@ -1,8 +1,13 @@
 /** Turns what a handler throws or returns wrongly into the failure that its caller sees. */
-import { errorFields, type LogFields } from "../../../../core/kernel/host.ts";
-import type { SchemaIssue, SchemaResult } from "../../../../core/kernel/schema.ts";
-import type { Failure } from "../../../../core/kit/failure.ts";
-import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
+import {
+  errorFields,
+  type Failure,
+  formatIssues,
+  type LogFields,
+  parseValue,
+  type SchemaIssue,
+  type SchemaResult,
+} from "../../../../core/mod.ts";
 import { type DeclaredError, declaredErrorOf, howToDeclare } from "./declared_error.ts";
 import type { IncomingCall } from "./incoming_call.ts";
 import { hidesCause, meantForCaller } from "./handler_errors.ts";

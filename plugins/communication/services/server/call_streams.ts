@@ -1,8 +1,12 @@
 /** The response stream and the upload of a served call. */
-import type { AnySchema } from "../../../../core/contracts/services.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
-import { isMarker } from "../../../../core/kit/session_call.ts";
+import {
+  type AnySchema,
+  CallError,
+  isMarker,
+  parseValue,
+  type Source,
+  sourceOf,
+} from "../../../../core/mod.ts";
 import { badOutput } from "./call_failures.ts";
 import {
   type IncomingCall,
@@ -11,7 +15,6 @@ import {
   type ServerExchange,
 } from "./incoming_call.ts";
 import { ItemQueue, ParsedUpload } from "../items.ts";
-import { type Source, sourceOf } from "../../../../core/kit/item_source.ts";
 import { decodeBody, encodeBody } from "../wire.ts";
 import { Recheck } from "../../../shared/calls/recheck.ts";
 

@@ -11,16 +11,20 @@
  * are part of starting, and do not count against its later health.
  */
 import { type HealthLimits, HealthTracker } from "@mycnet/protocols/health";
-import { textOf } from "@mycnet/protocols/text";
-import type { ServeOptions } from "../../../../core/contracts/services.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { abortSafely, asPromise } from "../../../../core/kernel/callback.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { repeatEvery } from "../../../../core/kit/time.ts";
+import {
+  abortSafely,
+  asPromise,
+  errorFields,
+  type HealthReport,
+  type Host,
+  inCleanContext,
+  MycnetError,
+  repeatEvery,
+  type ServeOptions,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { maxReason } from "../../../shared/calls/service_record.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
 
 /** The settings of service health checks. */
 export interface CheckSettings {

@@ -1,6 +1,5 @@
 /** Recognizes a declared error that a handler threw, or let pass from a nested call. */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
+import { codeOf, partsOf, textOf } from "../../../../core/mod.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 
 /** A declared error, of any service. */

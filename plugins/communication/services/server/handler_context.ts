@@ -1,18 +1,19 @@
 /** The views of a served call that its handler and its middleware receive. */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import type {
-  CallContext,
-  HandlerLog,
-  MiddlewareCall,
-} from "../../../../core/contracts/services.ts";
-import { bindMethods } from "../../../../core/kit/bind_methods.ts";
-import type { ParentCall } from "../../../../core/kit/call_context.ts";
-import type { SessionCall, SessionCallContext } from "../../../../core/kit/session_call.ts";
-import type { Logger } from "../../../../core/kernel/host.ts";
+import {
+  bindMethods,
+  type CallContext,
+  clientOf,
+  type HandlerLog,
+  type Logger,
+  type MiddlewareCall,
+  type ParentCall,
+  type SessionCall,
+  type SessionCallContext,
+} from "../../../../core/mod.ts";
 import { ParsedUpload } from "../items.ts";
 import type { ServedMethod } from "./served_method.ts";
-import { clientOf } from "../../../../core/kit/gateway_call.ts";
 
 /** The fields of a served call that its contexts expose. */
 interface ContextSource extends ParentCall, Omit<CallContext, "service" | "method"> {

@@ -1,9 +1,15 @@
 /** Decides how much of a handler's error is revealed to the caller. */
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, type ErrorCode, errorCodes, partsOf } from "../../../../core/kernel/errors.ts";
-import { statedReason } from "../../../../core/kit/error_reason.ts";
-import { type Failure, ownRemedy } from "../../../../core/kit/failure.ts";
-import { isNotOwner } from "../../../../core/kit/session_call.ts";
+import {
+  codeOf,
+  type ErrorCode,
+  errorCodes,
+  type Failure,
+  isNotOwner,
+  ownRemedy,
+  partsOf,
+  statedReason,
+  textOf,
+} from "../../../../core/mod.ts";
 
 /** The runtime's advice for a code does not apply to an error that a service has created. */
 const serviceErrorRemedy = "";

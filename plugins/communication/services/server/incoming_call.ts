@@ -1,12 +1,18 @@
 /** What the parts of a served call see of the call, its exchange and its server. */
 import type { Principal } from "@mycnet/protocols/identity";
-import type { IncomingExchange, PeerLink } from "../../../../core/contracts/peers.ts";
-import type { Host, Logger } from "../../../../core/kernel/host.ts";
-import type { SchemaResult } from "../../../../core/kernel/schema.ts";
-import type { ParentCall } from "../../../../core/kit/call_context.ts";
-import type { CallError, Failure } from "../../../../core/kit/failure.ts";
-import type { SessionCall } from "../../../../core/kit/session_call.ts";
-import type { CachedClock, Deadlines } from "../../../../core/kit/time.ts";
+import type {
+  CachedClock,
+  CallError,
+  Deadlines,
+  Failure,
+  Host,
+  IncomingExchange,
+  Logger,
+  ParentCall,
+  PeerLink,
+  SchemaResult,
+  SessionCall,
+} from "../../../../core/mod.ts";
 import type { ServedMethod } from "./served_method.ts";
 import type { CallTurns } from "../sessions/call_turns.ts";
 import type { MiddlewareChain } from "../middleware.ts";

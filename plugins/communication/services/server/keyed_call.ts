@@ -9,9 +9,7 @@
  * middleware returns, the first call's response is sent.
  */
 import type { MessageFields } from "@mycnet/protocols/frame";
-import type { IncomingHandlers } from "../../../../core/contracts/peers.ts";
-import type { Schema } from "../../../../core/kernel/schema.ts";
-import { encodeFailure } from "../../../../core/kit/failure.ts";
+import { encodeFailure, type IncomingHandlers, type Schema } from "../../../../core/mod.ts";
 import {
   abandonedRefusal,
   inputBytes,

@@ -1,5 +1,5 @@
 /** Measures the CPU load that a server reports in its responses. */
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import { fullLoad } from "../routing/server_node.ts";
 
 /** How long a reading of the CPU time is cached. A reading costs about 15 µs. */

@@ -12,11 +12,16 @@
  * work would reuse that. So a shortage that lasts with little in use ends, and the next one begins
  * halfway to the limit, or after one more step of growth if that is later, but always below it.
  */
-import type { HealthReport, MetricFamily } from "../../../../core/contracts/telemetry.ts";
-import { backgroundSlackMs, type Host, type MemoryUsage } from "../../../../core/kernel/host.ts";
-import { mebibyte } from "../../../../core/kit/byte_size.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import {
+  backgroundSlackMs,
+  type HealthReport,
+  type Host,
+  LazyTimer,
+  mebibyte,
+  type MemoryUsage,
+  type MetricFamily,
+  RateLimitedLogger,
+} from "../../../../core/mod.ts";
 
 /** The shares of the limit from which garbage is collected, and from which work is refused. */
 const collectShare = 0.8;

@@ -8,8 +8,7 @@
  *
  * Labels come only from definitions and the table of error codes, so no caller can add a series.
  */
-import type { MethodStatistics } from "../../../../core/contracts/services.ts";
-import type { MetricFamily, MetricSample } from "../../../../core/contracts/telemetry.ts";
+import type { MethodStatistics, MetricFamily, MetricSample } from "../../../../core/mod.ts";
 import { Histogram, histogramValue, RecentDurations } from "../../../shared/network/latency.ts";
 
 /** The number of calls per millisecond that are always timed. */

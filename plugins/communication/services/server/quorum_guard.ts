@@ -1,9 +1,12 @@
 /** `requires: "quorum"`: admits calls only while this node holds a lease from the majority. */
-import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import type { CallContext } from "../../../../core/contracts/services.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  type CallContext,
+  CallError,
+  type Coordination,
+  type Host,
+  orAborted,
+  raceTimeout,
+} from "../../../../core/mod.ts";
 import { KeptLease } from "../../../shared/coordination/kept_lease.ts";
 
 /** Why a call is refused. */

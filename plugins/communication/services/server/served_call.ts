@@ -14,30 +14,34 @@
  */
 import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import type { IncomingHandlers } from "../../../../core/contracts/peers.ts";
-import type { Span } from "../../../../core/contracts/telemetry.ts";
-import { abortSafely, asPromise } from "../../../../core/kernel/callback.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
-import type { SchemaResult } from "../../../../core/kernel/schema.ts";
-import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import {
+  abortSafely,
+  asPromise,
   CallError,
+  codeOf,
   codeOfReset,
+  controlMethod,
+  copyOf,
+  type Deadline,
   encodeFailure,
+  errorFields,
   type ExchangeLoss,
   type Failure,
-} from "../../../../core/kit/failure.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
-import type { Deadline } from "../../../../core/kit/time.ts";
-import {
+  handlerLog,
+  type IncomingHandlers,
+  inputError,
+  isNotOwner,
+  type Logger,
   type NestedCall,
   type ParentCall,
+  parseValue,
+  requestIdOf,
+  type SchemaResult,
   serveWithin,
-} from "../../../../core/kit/call_context.ts";
-import { inputError } from "../../../../core/kit/define_service.ts";
-import { controlMethod, isNotOwner, type SessionCall } from "../../../../core/kit/session_call.ts";
+  type SessionCall,
+  type Span,
+} from "../../../../core/mod.ts";
+import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
 import { GatewayRequest } from "../authorization/gateway_request.ts";
 import { badOutput, failureOf } from "./call_failures.ts";
@@ -46,8 +50,6 @@ import type { IncomingCall, ServedCallOwner, ServerExchange } from "./incoming_c
 import { ServedSessionCall } from "../sessions/served_session_call.ts";
 import { isSessionCall } from "../sessions/session_wire.ts";
 import { ParsedUpload } from "../items.ts";
-import { handlerLog } from "../../../../core/kit/handler_log.ts";
-import { requestIdOf } from "../../../../core/kit/request_id.ts";
 import { decodeBody, encodeBodyShared, responseQueueFull } from "../wire.ts";
 import { contextOf, middlewareCallOf } from "./handler_context.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";

@@ -3,8 +3,8 @@ import type {
   MethodDefinition,
   MiddlewareCall,
   ServiceDefinition,
-} from "../../../../core/contracts/services.ts";
-import type { SessionAdmission } from "../../../../core/kit/session_call.ts";
+  SessionAdmission,
+} from "../../../../core/mod.ts";
 import type { CallCheck } from "../authorization/call_check.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 

@@ -14,34 +14,39 @@ import { type Rate, RateLimiter } from "@mycnet/protocols/balancing";
 import type { MessageFields, Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import { type AllowedCaller, callRefusal } from "@mycnet/protocols/policy";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type {
-  IncomingHandlers,
-  MessageHandler,
-  PeerLink,
-} from "../../../../core/contracts/peers.ts";
-import type {
-  MethodStatistics,
-  ServeOptions,
-  ServiceDefinition,
-} from "../../../../core/contracts/services.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { type ErrorCode, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  admissionKey,
+  type CachedClock,
+  type Deadlines,
+  encodeFailure,
+  type ErrorCode,
+  type Failure,
+  FairShareQuota,
+  type Host,
+  inCleanContext,
+  type IncomingHandlers,
+  isSessionType,
+  kindOf,
+  maxBodyBytes,
+  type MessageHandler,
+  type MethodStatistics,
+  MycnetError,
+  ownedBytes,
+  type PeerLink,
+  type Policy,
+  serveOnStack,
+  type ServeOptions,
+  serveWithin,
+  type ServiceDefinition,
+  type SessionAdmission,
+} from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
-import { encodeFailure, type Failure, maxBodyBytes } from "../../../../core/kit/failure.ts";
 import type { KeyedRequests, ResultLimits } from "../../../shared/calls/keyed.ts";
-import { FairShareQuota } from "../../../../core/kit/fair_share_quota.ts";
-import type { CachedClock, Deadlines } from "../../../../core/kit/time.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
-import { ownedBytes } from "../../../../core/kit/slab.ts";
 import { mayBeLate } from "../../../shared/calls/late_request.ts";
 import { claimsDigest } from "../../../shared/calls/gateway_client.ts";
 import { CallCheck } from "../authorization/call_check.ts";
 import { Backlog } from "./backlog.ts";
-import { serveOnStack, serveWithin } from "../../../../core/kit/call_context.ts";
-import { isSessionType, kindOf } from "../../../../core/kit/define_service.ts";
-import { admissionKey, type SessionAdmission } from "../../../../core/kit/session_call.ts";
 import type { ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { CallTurns } from "../sessions/call_turns.ts";
 import { type MemoryGuard, memoryRemedy } from "./memory_guard.ts";

@@ -7,8 +7,7 @@
  * - Until either happens, the loss is unconfirmed.
  */
 import type { NodeRef } from "@mycnet/protocols/frame";
-import { linkUp, peerDown, type Peers } from "../../../../core/contracts/peers.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, linkUp, peerDown, type Peers } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 
 /** How many processes, and how many interrupted transactions, a node remembers. */

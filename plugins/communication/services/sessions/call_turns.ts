@@ -7,8 +7,7 @@
  * also has at most one call in the queue of a key's lock, and cannot crowd out other callers.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { SessionCall } from "../../../../core/kit/session_call.ts";
+import type { Host, SessionCall } from "../../../../core/mod.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 
 /** Calls that start each other yield to the event loop after this long, in ms. */

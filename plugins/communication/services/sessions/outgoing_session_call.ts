@@ -9,17 +9,27 @@
  * kept apart from other suspects after the second (suspect_turns.ts), and fails after the fourth.
  */
 import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import type { Exchange, ExchangeHandlers, PeerLink } from "../../../../core/contracts/peers.ts";
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
-import type { NestedCall } from "../../../../core/kit/call_context.ts";
-import { errorReason } from "../../../../core/kit/error_reason.ts";
-import { type CallError, decodeFailure, type Failure } from "../../../../core/kit/failure.ts";
-import { storedKeyOf } from "../../../../core/kit/marked_keys.ts";
-import { controlMethod, isNotOwner, type SessionCall } from "../../../../core/kit/session_call.ts";
-import { backoffMs, type Deadline } from "../../../../core/kit/time.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  backoffMs,
+  type CallError,
+  codeOf,
+  controlMethod,
+  type Deadline,
+  decodeFailure,
+  type ErrorCode,
+  errorReason,
+  type Exchange,
+  type ExchangeHandlers,
+  type Failure,
+  isNotOwner,
+  type NestedCall,
+  onAbort,
+  type PeerLink,
+  type SessionCall,
+  sessionLimits,
+  storedKeyOf,
+  textOf,
+} from "../../../../core/mod.ts";
 import { type Isolation, isolationOf, lossLimits } from "../../../shared/calls/suspects.ts";
 import {
   type CallArguments,

@@ -1,7 +1,6 @@
 /** The steps that only an incoming call of a session has. */
 import { inputBytes } from "../../../shared/calls/keyed.ts";
-import { serveOnStack } from "../../../../core/kit/call_context.ts";
-import { outOfTurn, type SessionCall } from "../../../../core/kit/session_call.ts";
+import { outOfTurn, serveOnStack, type SessionCall } from "../../../../core/mod.ts";
 import type { IncomingCall, ServedCallOwner } from "../server/incoming_call.ts";
 import type { CallTurn } from "./call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";

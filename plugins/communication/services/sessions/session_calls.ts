@@ -1,13 +1,15 @@
 /** The two kinds of outgoing session calls: unary calls and subscriptions. */
-import type { SessionEvent } from "../../../../core/contracts/sessions.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import type { CallError } from "../../../../core/kit/failure.ts";
-import { CancellableIterator, sourceOf, sourceOnDemand } from "../../../../core/kit/item_source.ts";
 import {
+  type CallError,
+  CancellableIterator,
+  codeOf,
   feedInterrupted,
   isMarker,
+  type SessionEvent,
+  sourceOf,
+  sourceOnDemand,
   type SubscriptionMarker,
-} from "../../../../core/kit/session_call.ts";
+} from "../../../../core/mod.ts";
 import type { TakeOver } from "../../../../core/node/program.ts";
 import { type CallArguments, type CallPlan, takenOver } from "../caller/attempts.ts";
 import { ItemQueue } from "../items.ts";

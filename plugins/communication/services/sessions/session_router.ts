@@ -3,13 +3,17 @@
  * the order of calls to one key.
  */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
-import { textOf } from "@mycnet/protocols/text";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type { PeerLink, Peers } from "../../../../core/contracts/peers.ts";
-import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import {
+  type Host,
+  type LogRoutes,
+  type PeerLink,
+  type Peers,
+  type Policy,
+  type ReplicationLog,
+  sessionLimits,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { IntrusiveSet } from "../../../shared/collections/intrusive_set.ts";
 import { LossTracker } from "./call_losses.ts";
 import type { Offer, Offers } from "../directory/offers.ts";

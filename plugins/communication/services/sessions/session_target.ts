@@ -1,8 +1,11 @@
 /** The caller's description of a session's method, from a definition or from the directory. */
-import type { MethodDescription, ServiceDefinition } from "../../../../core/contracts/services.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { describeMethod } from "../../../../core/kit/define_service.ts";
-import { controlMethod } from "../../../../core/kit/session_call.ts";
+import {
+  controlMethod,
+  describeMethod,
+  type MethodDescription,
+  type ServiceDefinition,
+  type SessionDefinition,
+} from "../../../../core/mod.ts";
 import { type Placement, placementOf } from "../../../shared/shards/placement.ts";
 import type { MethodSchemas } from "./session_versions.ts";
 

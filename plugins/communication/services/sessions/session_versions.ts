@@ -5,7 +5,7 @@
  * promises. The two versions' JSON Schemas are compared. A difference that this code does not
  * understand counts as a change, which costs a move of the shard but never loses an input.
  */
-import type { JsonSchema, MethodDescription } from "../../../../core/contracts/services.ts";
+import type { JsonSchema, MethodDescription } from "../../../../core/mod.ts";
 
 /** The keywords that are compared one by one. */
 interface Schema {

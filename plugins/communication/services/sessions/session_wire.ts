@@ -8,8 +8,7 @@
  * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
  * The first call of a pipeline has 0 there.
  */
-import { storedKeyOf } from "../../../../core/kit/marked_keys.ts";
-import { keyProblem, type SessionCall } from "../../../../core/kit/session_call.ts";
+import { keyProblem, type SessionCall, storedKeyOf } from "../../../../core/mod.ts";
 import { encodeBody, encodeInput } from "../wire.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 

@@ -1,6 +1,5 @@
 /** Asks a session's owner whether the client of a gateway's subscription is still allowed. */
-import { partsOf } from "../../../../core/kernel/errors.ts";
-import type { CallError } from "../../../../core/kit/failure.ts";
+import { type CallError, partsOf } from "../../../../core/mod.ts";
 import { recheckTimeoutMs } from "../../../shared/calls/recheck.ts";
 import type { CallArguments, CallPlan } from "../caller/attempts.ts";
 import { encodeMetadata } from "../wire.ts";

@@ -8,13 +8,13 @@
  * Calls have deadlines, so they do not share the node's slots for suspects with long jobs.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
-import type {
-  Exchange,
-  ExchangeHandlers,
-  IncomingHandlers,
-  PeerLink,
-} from "../../../../core/contracts/peers.ts";
-import { encodeFailure } from "../../../../core/kit/failure.ts";
+import {
+  encodeFailure,
+  type Exchange,
+  type ExchangeHandlers,
+  type IncomingHandlers,
+  type PeerLink,
+} from "../../../../core/mod.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
 import type { ExchangeEnd } from "../caller/attempts.ts";
 import { processKey } from "./call_losses.ts";

@@ -1,14 +1,17 @@
 /** The queues of one shard, on its primary. */
 import type { Principal } from "@mycnet/protocols/identity";
 import { callRefusal } from "@mycnet/protocols/policy";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
-import type { QueueStatus } from "../../../../core/contracts/queues.ts";
-import type { SessionContext, SessionMethods } from "../../../../core/contracts/sessions.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { serviceName } from "../../../../core/kit/define_service.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import {
+  CallError,
+  type Host,
+  type Peers,
+  type Policy,
+  type QueueStatus,
+  serviceName,
+  type SessionCallContext,
+  type SessionContext,
+  type SessionMethods,
+} from "../../../../core/mod.ts";
 import type { JobBatch } from "../../../shared/shards/jobs.ts";
 import { type EngineShard, isQuery, type ShardEngine } from "../../../shared/shards/engine.ts";
 import type { OutcomeRequest } from "../../../shared/shards/watched_jobs.ts";

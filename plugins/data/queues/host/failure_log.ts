@@ -1,7 +1,5 @@
 /** Logs the work that a queue has given up. */
-import type { Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { requestFields } from "../../../../core/kit/request_id.ts";
+import { type Host, RateLimitedLogger, requestFields } from "../../../../core/mod.ts";
 import type { Job } from "../state/jobs.ts";
 import { stateOf } from "../state/place.ts";
 import type { Queue } from "../state/queue.ts";

@@ -1,9 +1,11 @@
 /** Drives one queue on its primary: each request or timer is a step, which ends with one append. */
-import { textOf } from "@mycnet/protocols/text";
-import type { QueueStatus } from "../../../../core/contracts/queues.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import {
+  type Host,
+  LazyTimer,
+  type QueueStatus,
+  type SessionCallContext,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { JobBatch, QueueSettings } from "../../../shared/shards/jobs.ts";
 import type { CallResult, EngineShard } from "../../../shared/shards/engine.ts";
 import { addJob } from "../state/adding.ts";

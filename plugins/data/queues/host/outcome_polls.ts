@@ -1,5 +1,5 @@
 /** The held requests of the engines that watch a queue's jobs. */
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import type { SessionCallContext } from "../../../../core/mod.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
 import { longPollMs } from "../wire.ts";
 

@@ -1,8 +1,11 @@
 /** A full node's part: it hosts the queues' shards, and reports on those of which it is the primary. */
 import { shardOfKey } from "@mycnet/protocols/replication";
-import { dialUnanswered, peerDown } from "../../../../core/contracts/peers.ts";
-import type { QueueStatus } from "../../../../core/contracts/queues.ts";
-import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
+import {
+  dialUnanswered,
+  type MetricFamily,
+  peerDown,
+  type QueueStatus,
+} from "../../../../core/mod.ts";
 import { groupOf } from "../../../shared/shards/placement.ts";
 import { BatchSize, type JobBatch } from "../../../shared/shards/jobs.ts";
 import type { EngineShard, HostEngine } from "../../../shared/shards/engine.ts";

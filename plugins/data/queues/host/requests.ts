@@ -1,5 +1,5 @@
 /** How a queue's primary answers each request. */
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import type { SessionCallContext } from "../../../../core/mod.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { changePage, destroyPage, formatCursor, parseCursor } from "../state/bulk.ts";
 import { bytesOf, type IndexEntry, type Job, positionOf } from "../state/jobs.ts";

@@ -1,7 +1,5 @@
 /** Adds the job of an operator, who has no definition of the queue. */
-import type { AddedJob } from "../../../../core/contracts/queues.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import { type AddedJob, CallError, type SessionCallContext } from "../../../../core/mod.ts";
 import type { NewJob } from "../../../shared/shards/jobs.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { queueFull } from "../wire.ts";

@@ -1,5 +1,5 @@
 /** The requests that wait for jobs of one queue to finish. */
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import type { SessionCallContext } from "../../../../core/mod.ts";
 import { isFinished } from "../state/jobs.ts";
 import { failureReasonOf } from "../state/outcome.ts";
 import { stateOf } from "../state/place.ts";

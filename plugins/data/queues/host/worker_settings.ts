@@ -6,7 +6,7 @@
  * rollback, and follows once the workers have gone on for a while without one that has them.
  */
 import { crc32 } from "node:zlib";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import type { QueueSettings } from "../../../shared/shards/jobs.ts";
 import type { Queue } from "../state/queue.ts";
 import type { SyncRequest } from "../wire.ts";

@@ -3,9 +3,7 @@
  *
  * Running attempts are stored with their worker, so a new primary adopts them by reading its rows.
  */
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
-import { shortLived } from "../../../../core/kit/short_lived.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, type SessionCallContext, shortLived } from "../../../../core/mod.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
 import type { Job, WorkerRef } from "../state/jobs.ts";
 import { type Outcome, unstarted } from "../state/outcome.ts";

@@ -1,6 +1,5 @@
 /** Adds jobs to a queue: new ones, duplicates, replacements, and those that an engine watches. */
-import type { AddedJob } from "../../../../core/contracts/queues.ts";
-import { shortLived } from "../../../../core/kit/short_lived.ts";
+import { type AddedJob, shortLived } from "../../../../core/mod.ts";
 import type { NewJob } from "../../../shared/shards/jobs.ts";
 import type { JobStop, Watch } from "../../../shared/shards/watched_jobs.ts";
 import { type FinishedState, isFinished, type Job, positionOf } from "./jobs.ts";

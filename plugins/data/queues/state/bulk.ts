@@ -1,5 +1,5 @@
 /** Works through many jobs of a queue, one bounded page at a time. */
-import type { JobState } from "../../../../core/contracts/queues.ts";
+import type { JobState } from "../../../../core/mod.ts";
 import type { BulkAction, BulkPage, BulkRequest, DestroyPage } from "../wire.ts";
 import { bytesOf, finishedStates, type IndexEntry, type Job, positionOf } from "./jobs.ts";
 import type { Queue } from "./queue.ts";

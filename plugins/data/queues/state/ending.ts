@@ -1,5 +1,5 @@
 /** Decides what follows an attempt of a job. */
-import type { RetryLater } from "../../../../core/kit/retry_later.ts";
+import type { RetryLater } from "../../../../core/mod.ts";
 import { isCulprit, setAsideReason } from "../../../shared/calls/suspects.ts";
 import { retryDelayMs } from "../../../shared/shards/retry_delay.ts";
 import { startReplacement } from "./adding.ts";

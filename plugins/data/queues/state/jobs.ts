@@ -22,7 +22,7 @@
  */
 import { Buffer } from "node:buffer";
 import type { Priority } from "@mycnet/protocols/frame";
-import type { JobState } from "../../../../core/contracts/queues.ts";
+import type { JobState } from "../../../../core/mod.ts";
 import type { Bundling } from "../../../shared/shards/engine.ts";
 import type { QueueSettings } from "../../../shared/shards/jobs.ts";
 import { stateOf } from "./place.ts";

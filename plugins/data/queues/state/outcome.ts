@@ -1,5 +1,5 @@
 /** How attempts end, and what a job records of that. */
-import type { RetryLater } from "../../../../core/kit/retry_later.ts";
+import type { RetryLater } from "../../../../core/mod.ts";
 import type { FailureRecord, Job } from "./jobs.ts";
 
 const keptFailures = 10;

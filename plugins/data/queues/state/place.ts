@@ -1,5 +1,5 @@
 /** A job's place in the index of its queue. */
-import type { JobState } from "../../../../core/contracts/queues.ts";
+import type { JobState } from "../../../../core/mod.ts";
 
 /** Returns the state that an index row stands for. */
 export function stateOf({ place }: { readonly place: string }): JobState {

@@ -1,5 +1,5 @@
 /** The running jobs of a queue, which are all in memory, and their slots in the index. */
-import { queueLimits } from "../../../../core/contracts/queues.ts";
+import { queueLimits } from "../../../../core/mod.ts";
 import { ordered } from "../../../shared/shards/table.ts";
 import type { Attempt, IndexEntry, Job, Jobs } from "./jobs.ts";
 

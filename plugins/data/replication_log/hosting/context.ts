@@ -1,8 +1,6 @@
 /** What the parts of a hosted log share. */
 import type { ShardHost } from "@mycnet/protocols/replication";
-import type { ShardState } from "../../../../core/contracts/replication_log.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
+import type { Host, RateLimitedLogger, ShardState } from "../../../../core/mod.ts";
 import type { Channel } from "../channel.ts";
 import type { LogConfig } from "../config.ts";
 import type { EntryBudgets } from "../entry_budget.ts";

@@ -1,9 +1,6 @@
 /** Opens this node's copies of a log, and checks that they are the ones that the records describe. */
 import type { ShardRecord } from "@mycnet/protocols/replication";
-import { textOf } from "@mycnet/protocols/text";
-import type { ShardState } from "../../../../core/contracts/replication_log.ts";
-import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
+import { codeOf, errorFields, partsOf, type ShardState, textOf } from "../../../../core/mod.ts";
 import { answerDrop } from "../drop_answer.ts";
 import { latestGeneration } from "../journal/files.ts";
 import type { CompleteDefinition } from "../placement_context.ts";

@@ -1,7 +1,6 @@
 /** Decides when each shard of a log gets a placement step. A _plan_ is one round of steps. */
 import type { PlacementView, ShardHost, ShardRecord } from "@mycnet/protocols/replication";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { Condition } from "../../../../core/kit/timeout.ts";
+import { Condition, withoutCallContext } from "../../../../core/mod.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
 import type { Shard } from "../shard.ts";
 import type { LogContext } from "./context.ts";

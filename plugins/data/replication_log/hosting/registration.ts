@@ -1,7 +1,7 @@
 /** Keeps the list of a log's hosts in its records up to date. */
 import { coordinationLimits } from "@mycnet/protocols/coordination";
 import type { HostState, ShardHost } from "@mycnet/protocols/replication";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { raceTimeout } from "../../../../core/mod.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
 

@@ -11,7 +11,7 @@
  * version. It also shows that this node has a copy, without the shared journal being read.
  */
 import { hashText } from "@mycnet/protocols/balancing";
-import type { Store } from "../../../../core/contracts/store.ts";
+import type { Store } from "../../../../core/mod.ts";
 import { GroupWriter } from "../../../shared/journal/group.ts";
 import { damagedPrefix, keepDamaged } from "../../../shared/storage/damaged_files.ts";
 

@@ -7,12 +7,16 @@
  * counts. So a crash or a full disk at any point leaves one whole journal, and the move is repeated.
  */
 import { type CopyWrite, decodeCopyWrites, encodeCopyWrites } from "@mycnet/protocols/replication";
-import { textOf } from "@mycnet/protocols/text";
-import type { Store } from "../../../../core/contracts/store.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  codeOf,
+  errorFields,
+  type Host,
+  MycnetError,
+  orAborted,
+  RateLimitedLogger,
+  type Store,
+  textOf,
+} from "../../../../core/mod.ts";
 import { sharedFormat } from "../config.ts";
 import {
   journalName,

@@ -3,9 +3,7 @@
  * group with one record, and is replaced atomically.
  */
 import type { CopyWrite } from "@mycnet/protocols/replication";
-import type { Store } from "../../../../core/contracts/store.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, MycnetError, type Store } from "../../../../core/mod.ts";
 import { decodeGroup, GroupWriter } from "../../../shared/journal/group.ts";
 import { recordLabel } from "../../../shared/journal/reencode.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";

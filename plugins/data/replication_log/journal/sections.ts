@@ -6,7 +6,7 @@
  * the log's name (1) and that name for each section. A record of only the version byte is empty.
  */
 import { type CopyWrite, decodeCopyWrites, encodeCopyWrites } from "@mycnet/protocols/replication";
-import { allocate } from "../../../../core/kit/slab.ts";
+import { allocate } from "../../../../core/mod.ts";
 
 /**
  * - `writes` follow the log's earlier ones.

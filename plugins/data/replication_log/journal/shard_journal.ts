@@ -1,6 +1,5 @@
 /** A journal of shards' writes, of one log or of all: its version, its backlog and its disk's speed. */
-import type { Store } from "../../../../core/contracts/store.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host, Store } from "../../../../core/mod.ts";
 import { Journal, type JournalOptions, maxWaitingBytes } from "../../../shared/journal/journal.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";

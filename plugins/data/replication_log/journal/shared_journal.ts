@@ -10,12 +10,16 @@
  * Each log then repairs itself when it is next opened, which may be much later.
  */
 import { type CopyWrite, copyWriteBytes } from "@mycnet/protocols/replication";
-import type { Store } from "../../../../core/contracts/store.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  codeOf,
+  errorFields,
+  type Host,
+  MycnetError,
+  orAborted,
+  RateLimitedLogger,
+  SerialQueue,
+  type Store,
+} from "../../../../core/mod.ts";
 import {
   firstSharedVersion,
   keepDamagedJournal,

@@ -5,7 +5,7 @@
  * for `leaseMs`. So until then no other node can commit, and a read needs no confirmation.
  */
 import type { ShardLeader } from "@mycnet/protocols/replication";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 
 /** How long a promise lasts, in ms. A restarted copy relies on every release using the same value. */
 export const leaseMs = 200;

@@ -1,6 +1,5 @@
 /** Changes selected sessions by compare-and-set, and starts again on those that a call has changed. */
-import { textOf } from "@mycnet/protocols/text";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
 import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { BulkTally } from "../../../shared/shards/bulk_requests.ts";
 import { concurrentShards } from "../data/client.ts";

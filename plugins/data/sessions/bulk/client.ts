@@ -1,17 +1,19 @@
 /** A program's bulk operations: `updateMany`, `deleteMany` and `importMany`. */
-import { textOf } from "@mycnet/protocols/text";
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import type {
-  SessionBulk,
-  SessionBulkOptions,
-  SessionBulkReport,
-  SessionSelection,
-} from "../../../../core/contracts/session_bulk.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
+import {
+  type Host,
+  invalidOption,
+  MycnetError,
+  option,
+  parseDuration,
+  type ReplicationLog,
+  type SessionBulk,
+  type SessionBulkOptions,
+  type SessionBulkReport,
+  type SessionDefinition,
+  type SessionSelection,
+  textOf,
+  validateStrictly,
+} from "../../../../core/mod.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import {
   type BulkOperation,

@@ -1,9 +1,8 @@
 /** A session as one line of JSON, for exports and imports. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
+import { sessionLimits, textOf } from "../../../../core/mod.ts";
 import { checked } from "../../../shared/http/body.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../shared/http/json_values.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";

@@ -1,8 +1,6 @@
 /** The admin routes that export, import and delete many sessions. Each request does one part. */
 import { z } from "zod";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { SessionBulkReport } from "../../../../core/contracts/session_bulk.ts";
+import { forEachConcurrently, type Host, type SessionBulkReport } from "../../../../core/mod.ts";
 import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { limitBody, readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";

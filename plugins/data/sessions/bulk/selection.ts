@@ -1,6 +1,5 @@
 /** Finds the sessions that a bulk operation applies to. */
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { indexLimits, MycnetError } from "../../../../core/mod.ts";
 import type { ListedSession, Page, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";

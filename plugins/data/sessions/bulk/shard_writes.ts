@@ -1,6 +1,6 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
 import type {
   SessionWrite,
   WriteBatch,
@@ -10,7 +10,6 @@ import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { acceptState, busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
 import { isSameState } from "../history/shard_history.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
 
 /** How long a receipt outlives its retries, to allow for clock skew, in ms. */
 const graceMs = 60_000;

@@ -1,12 +1,14 @@
 /** Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check. */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encodeShared } from "@mycnet/protocols/codec";
-import type { AnySchema } from "../../../../core/contracts/services.ts";
-import type { SessionBulk } from "../../../../core/contracts/session_bulk.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { isPlain } from "../../../../core/kernel/config.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
+import {
+  type AnySchema,
+  copyOf,
+  isPlain,
+  parseValue,
+  type SessionBulk,
+  type SessionDefinition,
+} from "../../../../core/mod.ts";
 import { hasStrippedFields, strippedFields } from "../host/state/unknown_fields.ts";
 import type { PlannedWrite } from "./writer.ts";
 

@@ -1,8 +1,11 @@
 /** Sends the writes of one bulk operation to their shards. */
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
-import { markedKeyError, storedKeyOf } from "../../../../core/kit/marked_keys.ts";
-import { keyProblem } from "../../../../core/kit/session_call.ts";
+import {
+  forEachConcurrently,
+  keyProblem,
+  markedKeyError,
+  sessionLimits,
+  storedKeyOf,
+} from "../../../../core/mod.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type {
   BulkOperation,

@@ -1,24 +1,33 @@
 /** Sends requests for data to the primaries of a type's shards. */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { shardOfKey } from "@mycnet/protocols/replication/keys";
-import { textOf } from "@mycnet/protocols/text";
-import type { Identity } from "../../../../core/contracts/identity.ts";
-import type { Messenger, RequestOptions } from "../../../../core/contracts/messenger.ts";
-import type { Peers } from "../../../../core/contracts/peers.ts";
 import {
+  abortedError,
+  anySignal,
+  backOff,
+  codeOf,
+  type Deadlines,
+  didYouMean,
+  errorCodes,
+  errorReason,
+  forEachConcurrently,
+  hasTrait,
+  type Host,
+  type Identity,
   logLimits,
   type LogRoutes,
+  type Messenger,
+  MycnetError,
+  onAbort,
+  orAborted,
+  partsOf,
+  type Peers,
   type ReplicationLog,
-} from "../../../../core/contracts/replication_log.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, errorCodes, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
-import { errorReason, statedReason } from "../../../../core/kit/error_reason.ts";
-import { backOff, type Deadlines } from "../../../../core/kit/time.ts";
-import { abortedError, anySignal, onAbort, orAborted } from "../../../../core/kit/timeout.ts";
+  type RequestOptions,
+  statedReason,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import type {
   HostFacts,
   InputOf,

@@ -1,6 +1,5 @@
 /** Keeps requests that release 5 does not know from a cluster that may have such hosts. */
-import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { Condition } from "../../../../core/kit/timeout.ts";
+import { Condition, type LogRoutes, type ReplicationLog } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { historyFormat } from "../../../shared/shards/history_requests.ts";
 import type { OpenClient } from "./client.ts";

@@ -10,7 +10,7 @@ import {
   sessionOfRow,
   viewRecord,
 } from "@mycnet/protocols/sessions";
-import { allocate } from "../../../../core/kit/slab.ts";
+import { allocate } from "../../../../core/mod.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import { isBundle, unbundle } from "../../../shared/shards/bundles.ts";
 import type { Bundling } from "../../../shared/shards/engine.ts";

@@ -1,10 +1,10 @@
 /** Lists the sessions of a type in key order, by merging the pages of its shards. */
-import type {
-  SessionDefinition,
-  SessionEntry,
-  SessionListOptions,
-} from "../../../../core/contracts/sessions.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import {
+  forEachConcurrently,
+  type SessionDefinition,
+  type SessionEntry,
+  type SessionListOptions,
+} from "../../../../core/mod.ts";
 import type {
   ListedSession,
   PageQuery,

@@ -1,9 +1,6 @@
 /** Converts stored states in memory with this host's code. */
 import { encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { inCleanContext, raceTimeout, sessionLimits, textOf } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { checkLimit } from "../host/calls/draft.ts";
 import type { SessionType } from "../host/session_type.ts";

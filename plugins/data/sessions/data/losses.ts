@@ -1,5 +1,5 @@
 /** The admin route that tells what the shards of a type have lost. */
-import { textOf } from "@mycnet/protocols/text";
+import { textOf } from "../../../../core/mod.ts";
 import { z } from "zod";
 import type { OpenShards, ShardLoss, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";

@@ -1,15 +1,22 @@
 /** Authorizes, audits and answers requests for the data of this node's shards. */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import type { Principal } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import { logLimits, type ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import type { Databases } from "../../../../core/contracts/store.ts";
-import { codeOf, type ErrorCode, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { LiveList } from "../../../../core/kernel/plugin.ts";
-import { type ErrorReason, statedReason } from "../../../../core/kit/error_reason.ts";
-import { parseCompiled } from "../../../../core/kit/parsing.ts";
+import {
+  codeOf,
+  type Databases,
+  type ErrorCode,
+  type ErrorReason,
+  type LiveList,
+  logLimits,
+  MycnetError,
+  parseCompiled,
+  partsOf,
+  type Policy,
+  type ReplicationLog,
+  statedReason,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
 import type { HostFacts, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import type { QueryScheduler, RunQuery } from "../../../shared/queries/query_scheduler.ts";

@@ -1,7 +1,6 @@
 /** A shard's part in a backup. `plugins/data/backups/cut.ts` explains why the cuts are consistent. */
 import { eventFloor } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import {
   blockBytes,
   packBlock,

@@ -1,5 +1,5 @@
 /** The common types of the code that answers requests on a shard's primary. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type { InputOf, ResultOf, ShardRequests } from "../../../shared/backup/shard_requests.ts";
 import type { RunQuery } from "../../../shared/queries/query_scheduler.ts";
 import { restoreProblem } from "../host/restore_state.ts";

@@ -1,7 +1,6 @@
 /** Lists, counts and shows the committed sessions of a shard, without caching them. */
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { inCleanContext, raceTimeout } from "../../../../core/mod.ts";
 import type { ListedSession, PageQuery, ResultOf } from "../../../shared/backup/shard_requests.ts";
 import { byOrder, type LiveRow, recordRows, sortable } from "../../shard_store/row_order.ts";
 import type { Primary } from "../host/hosted_shard.ts";

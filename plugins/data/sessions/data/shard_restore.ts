@@ -11,8 +11,7 @@ import {
   type SessionRecord,
   viewRecord,
 } from "@mycnet/protocols/sessions";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { inCleanContext, MycnetError } from "../../../../core/mod.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import { destinationOfRow, outboxRowsAfter, outboxRowsOf } from "../host/outbox/outbox_rows.ts";
 import { restoreRow, type RestoreState } from "../host/restore_state.ts";

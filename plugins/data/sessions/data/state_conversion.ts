@@ -2,8 +2,7 @@
  * Converts stored states in memory, on any host that has the wanted code. So a canary serves the
  * queries of its version without taking over shards, whose calls would store its states.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import type { IndexHosts, KeyedState } from "../indexes/requests.ts";
 

@@ -5,11 +5,14 @@ import {
   type Row,
   type StoredTimer,
 } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
+import {
+  CallError,
+  codeOf,
+  inCleanContext,
+  MycnetError,
+  raceTimeout,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import type { Cause } from "../history/causes.ts";
 import type { Primary } from "../host/hosted_shard.ts";

@@ -1,6 +1,5 @@
 /** Sessions as JSON, for the admin endpoint. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { keyProblem } from "../../../../core/kit/session_call.ts";
+import { keyProblem, MycnetError } from "../../../../core/mod.ts";
 import {
   type SessionDetails,
   sessionJson,

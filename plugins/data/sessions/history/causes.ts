@@ -1,6 +1,5 @@
 /** Says what has made a change. */
-import type { ChangeCause } from "../../../../core/contracts/session_history.ts";
-import { requestIdOf } from "../../../../core/kit/request_id.ts";
+import { type ChangeCause, requestIdOf } from "../../../../core/mod.ts";
 import type { Invocation } from "../host/session_type.ts";
 
 const maxTextLength = 128;

@@ -1,17 +1,17 @@
 /** A program's use of histories. */
-import type {
-  RevertOptions,
-  SessionHistory,
-  UndoOptions,
-} from "../../../../core/contracts/session_history.ts";
-import type {
-  SessionDefinition,
-  SessionQueryOptions,
-  Sessions,
-} from "../../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { invalidOption, option, validateStrictly } from "../../../../core/kit/options.ts";
+import {
+  type Host,
+  invalidOption,
+  option,
+  parseDuration,
+  type RevertOptions,
+  type SessionDefinition,
+  type SessionHistory,
+  type SessionQueryOptions,
+  type Sessions,
+  type UndoOptions,
+  validateStrictly,
+} from "../../../../core/mod.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
 import { finalizedOpener } from "../data/finalized.ts";

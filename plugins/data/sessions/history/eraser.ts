@@ -1,7 +1,7 @@
 /** Removes what is left of sessions whose history was erased. */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
-import { CallError } from "../../../../core/kit/failure.ts";
+import { CallError } from "../../../../core/mod.ts";
 import { idempotencyMs, type KeyedResult } from "../host/calls/calls.ts";
 import { encodeError } from "../host/calls/stored_outcomes.ts";
 import { changesOf } from "./chains.ts";

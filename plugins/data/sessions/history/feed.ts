@@ -1,18 +1,20 @@
 /** Reads all shards for one listing of a consumer, and hands their changes over one batch at a time. */
 import { viewRecord } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Consumer,
-  FollowContext,
-  SessionChange,
-} from "../../../../core/contracts/session_history.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { statedReason } from "../../../../core/kit/error_reason.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { Condition } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  codeOf,
+  Condition,
+  type Consumer,
+  type FollowContext,
+  type Host,
+  MycnetError,
+  parseDuration,
+  raceTimeout,
+  type SessionChange,
+  type SessionDefinition,
+  statedReason,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type {
   ConsumerClaim,

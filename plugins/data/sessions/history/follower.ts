@@ -1,19 +1,20 @@
 /** Runs a consumer on the node that was elected for it, and starts again when it has missed changes. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Leadership } from "../../../../core/contracts/locks.ts";
-import type { Consumer } from "../../../../core/contracts/session_history.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
 import {
+  abortSafely,
+  anySignal,
+  backOff,
+  codeOf,
+  type Consumer,
+  errorFields,
   type HealthReport,
   healthSources,
+  type Leadership,
   metricFamilies,
-} from "../../../../core/contracts/telemetry.ts";
-import { abortSafely } from "../../../../core/kernel/callback.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { errorFields, raceTimeout } from "../../../../core/kernel/host.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
+  raceTimeout,
+  RateLimitedLogger,
+  type SessionDefinition,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { ConsumerClaim } from "../../../shared/shards/history_requests.ts";
 import type { OpenClient } from "../data/client.ts";

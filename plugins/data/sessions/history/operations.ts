@@ -1,7 +1,5 @@
 /** What programs and the admin endpoint both do with a history. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { keyProblem } from "../../../../core/kit/session_call.ts";
+import { type Host, keyProblem, MycnetError } from "../../../../core/mod.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
 

@@ -1,13 +1,15 @@
 /** The admin routes of histories. */
 import { z } from "zod";
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  type HistoryEntry,
+  type Host,
+  MycnetError,
+  type ReplicationLog,
+} from "../../../../core/mod.ts";
 import { storedJson } from "../../../shared/backup/json.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { HistoryRow } from "../../../shared/shards/history_requests.ts";
-import type { HistoryEntry } from "../../../../core/contracts/session_history.ts";
 import { changedFields, type FieldChange } from "../../../shared/views/state_differences.ts";
 import type { OpenClient } from "../data/client.ts";
 import { finalizedOpener } from "../data/finalized.ts";

@@ -1,8 +1,7 @@
 /** The keys and values of a history's rows. The folder's README has their table. */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
-import type { ChangeCause } from "../../../../core/contracts/session_history.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
+import { type ChangeCause, copyOf } from "../../../../core/mod.ts";
 import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
 import { joinParts, type Part, partsOf } from "../../shard_store/replication/differences.ts";
 import { recordRows, type RowRange } from "../../shard_store/row_order.ts";

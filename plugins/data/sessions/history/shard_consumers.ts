@@ -1,6 +1,6 @@
 /** The positions of the consumers of one shard's history. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type {
   ConsumerClaim,
   ConsumerProgress,

@@ -1,7 +1,7 @@
 /** Answers the requests of consumers on a shard's primary. */
 import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import { onAbort } from "../../../../core/mod.ts";
 import type { FeedCursor, FeedPage } from "../../../shared/shards/history_requests.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { recordsAfter } from "../data/shard_reads.ts";

@@ -8,11 +8,13 @@ import {
   viewRecord,
   withLastChange,
 } from "@mycnet/protocols/sessions";
-import { logLimits } from "../../../../core/contracts/replication_log.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { allocate } from "../../../../core/kit/slab.ts";
-import { Condition } from "../../../../core/kit/timeout.ts";
+import {
+  allocate,
+  Condition,
+  logLimits,
+  MycnetError,
+  parseDuration,
+} from "../../../../core/mod.ts";
 import {
   historyFormat,
   type HistoryRow,

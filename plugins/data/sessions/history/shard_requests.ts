@@ -1,7 +1,7 @@
 /** Answers the requests about a history on a shard's primary. */
 import { recordRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type { InputOf, ResultOf } from "../../../shared/backup/shard_requests.ts";
 import { historyFormat, type HistoryRow } from "../../../shared/shards/history_requests.ts";
 import type { ShardHandlers } from "../data/shard_handlers.ts";

@@ -1,6 +1,5 @@
 /** Sets sessions back to earlier states, on a shard's primary. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import { forEachConcurrently, MycnetError } from "../../../../core/mod.ts";
 import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";

@@ -1,6 +1,5 @@
 /** Decodes the states of a history as a program's definition describes them. */
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, type SessionDefinition } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import { entryOf } from "../data/listing.ts";

@@ -1,5 +1,5 @@
 /** Combines what the shards know of their consumers. */
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
+import type { ReplicationLog } from "../../../../core/mod.ts";
 import type {
   OpenShards,
   ShardsOptions,

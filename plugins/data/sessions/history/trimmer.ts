@@ -1,7 +1,5 @@
 /** Deletes the changes that have expired or were erased. */
-import { textOf } from "@mycnet/protocols/text";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import { inCleanContext, LazyTimer, textOf } from "../../../../core/mod.ts";
 import { ChangeAges } from "./ages.ts";
 import { Eraser } from "./eraser.ts";
 import { changeRow, deletionOf, headRow, viewChange } from "./rows.ts";

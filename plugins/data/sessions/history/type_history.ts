@@ -1,8 +1,10 @@
 /** The history of a hosted type: brings its retention to all shards, and reports its consumers. */
-import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
-import { backOff } from "../../../../core/kit/time.ts";
+import {
+  backOff,
+  forEachConcurrently,
+  type MetricFamily,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import type { OpenShards } from "../../../shared/backup/shard_requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { type ConsumerStatus, historyFormat } from "../../../shared/shards/history_requests.ts";

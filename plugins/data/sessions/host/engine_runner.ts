@@ -9,11 +9,14 @@ import {
   sessionOfRow,
   viewRecord,
 } from "@mycnet/protocols/sessions";
-import { type SessionDefinition, sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import {
+  CallError,
+  raceTimeout,
+  type SessionCallContext,
+  type SessionDefinition,
+  sessionLimits,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { BundledRows } from "../../../shared/shards/bundles.ts";
 import {
   type Bundling,

@@ -5,8 +5,7 @@
  * never refused after it has run, or a payment could go unrecorded. Its method is refused from then on.
  */
 import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
-import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
-import type { CallError } from "../../../../core/kit/failure.ts";
+import type { CallError, ShardPrimary } from "../../../../core/mod.ts";
 import { diskRefusal } from "../../../shared/storage/disk_reserve.ts";
 import { hasOutsideEffects, type Invocation, type SessionMethod } from "./session_type.ts";
 

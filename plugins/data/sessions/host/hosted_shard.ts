@@ -1,10 +1,5 @@
 /** One shard of a session type, as the replication log sees it. */
-import type {
-  PendingMove,
-  ShardPrimary,
-  ShardState,
-} from "../../../../core/contracts/replication_log.ts";
-import type { Deadlines } from "../../../../core/kit/time.ts";
+import type { Deadlines, PendingMove, ShardPrimary, ShardState } from "../../../../core/mod.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import type { QueryScheduler } from "../../../shared/queries/query_scheduler.ts";
 import { CutRows } from "../../shard_store/cuts/cut_rows.ts";

@@ -1,24 +1,25 @@
 /** A session type on this node: its service, its replication log, and the shards between them. */
 import type { Principal } from "@mycnet/protocols/identity";
 import { type HotKey, HotKeys, idempotencyRow } from "@mycnet/protocols/sessions";
-import type {
-  HostedLog,
-  LogRoutes,
-  ReplicationLog,
-} from "../../../../core/contracts/replication_log.ts";
-import type { ReadinessProbe, Services } from "../../../../core/contracts/services.ts";
-import type { HostSessionOptions, SubscribeInput } from "../../../../core/contracts/sessions.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
 import {
   admissionKey,
+  CachedClock,
+  CallError,
+  Deadlines,
+  type HostedLog,
+  type HostSessionOptions,
+  type LogRoutes,
   notOwner,
   outOfTurn,
+  RateLimitedLogger,
+  type ReadinessProbe,
+  type ReplicationLog,
+  type Services,
   type SessionAdmission,
   type SessionCall,
   type SessionCallContext,
-} from "../../../../core/kit/session_call.ts";
-import { CachedClock, Deadlines } from "../../../../core/kit/time.ts";
+  type SubscribeInput,
+} from "../../../../core/mod.ts";
 import type { HostFacts } from "../../../shared/backup/shard_requests.ts";
 import { listCulprits, type Suspects } from "../../../shared/calls/suspects.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";

@@ -1,15 +1,19 @@
 /** All session types that a node hosts, and the databases that they share. */
 import type { Principal } from "@mycnet/protocols/identity";
-import type { Holding } from "../../../../core/contracts/holders.ts";
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import type { ReadinessProbe, Services } from "../../../../core/contracts/services.ts";
-import type { HostSessionOptions, SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import type { Databases } from "../../../../core/contracts/store.ts";
-import type { HealthReport } from "../../../../core/contracts/telemetry.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { isSessionType } from "../../../../core/kit/define_service.ts";
+import {
+  type Databases,
+  type HealthReport,
+  type Holding,
+  type Host,
+  type HostSessionOptions,
+  isSessionType,
+  MycnetError,
+  type ReadinessProbe,
+  type ReplicationLog,
+  type Services,
+  type SessionDefinition,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";

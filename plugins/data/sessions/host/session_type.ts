@@ -14,14 +14,20 @@ import {
   type StoredTimer,
   writeRecord,
 } from "@mycnet/protocols/sessions";
-import type { AnySchema, CallContext } from "../../../../core/contracts/services.ts";
-import { type SessionDefinition, sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { asPromise } from "../../../../core/kernel/callback.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
-import { allocate as fromSlab, copyOf } from "../../../../core/kit/slab.ts";
+import {
+  allocate as fromSlab,
+  type AnySchema,
+  asPromise,
+  type CallContext,
+  CallError,
+  copyOf,
+  formatIssues,
+  type Host,
+  parseDuration,
+  parseValue,
+  type SessionDefinition,
+  sessionLimits,
+} from "../../../../core/mod.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";

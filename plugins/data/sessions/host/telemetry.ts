@@ -1,5 +1,5 @@
 /** The metrics and the admin route of hosted sessions. */
-import type { MetricFamily } from "../../../../core/contracts/telemetry.ts";
+import type { MetricFamily } from "../../../../core/mod.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { TypeStatistics } from "./hosted_type.ts";
 

@@ -13,13 +13,16 @@ import {
   type SessionRecord,
   viewRecord,
 } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
-import { codeOf, type ErrorCode } from "../../../../core/kernel/errors.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { notOwner } from "../../../../core/kit/session_call.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
-import type { Deadlines } from "../../../../core/kit/time.ts";
+import {
+  CallError,
+  codeOf,
+  copyOf,
+  type Deadlines,
+  type ErrorCode,
+  notOwner,
+  type ShardPrimary,
+  textOf,
+} from "../../../../core/mod.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import type { PrimaryTerm } from "../../shard_store/cuts/primary_term.ts";
 import { readRepairState } from "../../shard_store/repair/loss_rows.ts";

@@ -1,10 +1,14 @@
 /** Decides whether the indexes allow a session's new state, before it is appended or staged. */
-import { textOf } from "@mycnet/protocols/text";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, type MycnetError } from "../../../../core/kernel/errors.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { onAbort, orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  CallError,
+  codeOf,
+  hasTrait,
+  type MycnetError,
+  onAbort,
+  orAborted,
+  textOf,
+} from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { levelOf } from "./catalog.ts";

@@ -3,9 +3,7 @@
  * the update of claims, and the deletion of garbage. It has no timer while there is no such work.
  */
 import { decode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import { inCleanContext, LazyTimer, textOf } from "../../../../core/mod.ts";
 import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
 import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";

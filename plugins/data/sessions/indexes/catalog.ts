@@ -7,8 +7,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { indexLimits, MycnetError } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
 import type { SessionType } from "../host/session_type.ts";

@@ -1,29 +1,30 @@
 /** The queries that a program makes: `node.sessions(type).index(name, conditions)`. */
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import type {
-  IndexPage,
-  IndexPageOptions,
-  IndexQuery,
-  IndexWatchOptions,
-  SessionDefinition,
-  SessionEntry,
-  SessionQueryOptions,
-} from "../../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { CancellableIterator } from "../../../../core/kit/item_source.ts";
 import {
+  abortedError,
+  anySignal,
+  backOff,
+  CancellableIterator,
+  codeOf,
+  didYouMean,
+  type Host,
+  indexLimits,
+  type IndexPage,
+  type IndexPageOptions,
+  type IndexQuery,
+  type IndexWatchOptions,
   invalidOption,
+  MycnetError,
+  onAbort,
   oneOf,
   option,
   type OptionRules,
+  parseDuration,
+  type ReplicationLog,
+  type SessionDefinition,
+  type SessionEntry,
+  type SessionQueryOptions,
   validateStrictly,
-} from "../../../../core/kit/options.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { abortedError, anySignal, onAbort } from "../../../../core/kit/timeout.ts";
+} from "../../../../core/mod.ts";
 import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import {
   ownQuery,

@@ -1,9 +1,14 @@
 /** Turns the conditions and the cursor of a query into the entries that it asks for. */
 import { hash } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
-import { indexLimits, type IndexRange } from "../../../../core/contracts/session_indexes.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { invalidOption, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
+import {
+  didYouMean,
+  indexLimits,
+  type IndexRange,
+  invalidOption,
+  type OptionRules,
+  validateStrictly,
+} from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import {

@@ -6,7 +6,7 @@
  * characters and so can end it.
  */
 import { utf8Length } from "@mycnet/protocols/utf8";
-import type { IndexValue } from "../../../../core/contracts/session_indexes.ts";
+import type { IndexValue } from "../../../../core/mod.ts";
 
 const kinds = {
   null: "0",

@@ -1,6 +1,6 @@
 /** Derives a session's entries in an index from its stored state. */
 import { utf8Length } from "@mycnet/protocols/utf8";
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
+import { indexLimits } from "../../../../core/mod.ts";
 import { encodedNull, encodeValue, isIndexValue, sizeOfValue, termOf } from "./encoding.ts";
 import type { IndexSpec } from "./spec.ts";
 

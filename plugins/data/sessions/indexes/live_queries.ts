@@ -8,16 +8,20 @@
  * with that shard. Only those that differ are read again.
  */
 import { sameBytes } from "@mycnet/protocols/bytes";
-import type { LogRoutes } from "../../../../core/contracts/replication_log.ts";
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { statedReason } from "../../../../core/kit/error_reason.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { Condition, orAborted } from "../../../../core/kit/timeout.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
+import {
+  backOff,
+  Condition,
+  forEachConcurrently,
+  hasTrait,
+  type Host,
+  indexLimits,
+  type LogRoutes,
+  MycnetError,
+  orAborted,
+  raceTimeout,
+  statedReason,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { inVersion } from "../data/state_conversion.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";

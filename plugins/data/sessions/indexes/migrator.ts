@@ -5,11 +5,14 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type SessionRecord } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { backoffMs, defaultTimeoutMs } from "../../../../core/kit/time.ts";
+import {
+  backoffMs,
+  CallError,
+  defaultTimeoutMs,
+  inCleanContext,
+  sessionLimits,
+  textOf,
+} from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import { checkLimit } from "../host/calls/draft.ts";

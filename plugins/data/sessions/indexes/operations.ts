@@ -1,7 +1,5 @@
 /** What an operator does with indexes: lists, checks, rebuilds and drops them. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
+import { didYouMean, type Host, MycnetError } from "../../../../core/mod.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
 import { dropIndex, readIndexes } from "./coordinator.ts";
 import { allPositions } from "./encoding.ts";

@@ -1,7 +1,6 @@
 /** Reads a page from all hosts of a type, and merges their answers. */
 import { createHash } from "node:crypto";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { mebibyte } from "../../../../core/kit/byte_size.ts";
+import { mebibyte, MycnetError } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { restOfRange } from "./conditions.ts";

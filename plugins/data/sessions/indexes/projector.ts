@@ -4,9 +4,7 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
+import { backoffMs, codeOf, raceTimeout } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import { convertHere } from "../data/local_conversion.ts";

@@ -1,12 +1,14 @@
 /** The admin routes about indexes. */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { isPlain } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { partitionProblem } from "../../../../core/kit/session_call.ts";
+import {
+  type Host,
+  indexLimits,
+  isPlain,
+  MycnetError,
+  partitionProblem,
+  type ReplicationLog,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { ShardsOptions, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";

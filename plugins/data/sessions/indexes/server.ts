@@ -1,8 +1,6 @@
 /** Answers the requests about indexes, on the host that leads their shards. */
 import { z } from "zod";
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { parseCompiled } from "../../../../core/kit/parsing.ts";
+import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type { RunQuery } from "../../../shared/queries/query_scheduler.ts";
 import { convertHere } from "../data/local_conversion.ts";

@@ -1,7 +1,7 @@
 /** Compares a shard's part of an index with its sessions, in both directions and in small steps. */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import { type LiveRow, recordRows, type RowRange } from "../../shard_store/row_order.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import { stepBytes, stepRows } from "./backfill.ts";

@@ -1,7 +1,6 @@
 /** Answers queries from the committed entries of the shards that this host leads. */
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type { QueryStep } from "../../../shared/queries/query_scheduler.ts";

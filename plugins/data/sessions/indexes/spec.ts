@@ -1,7 +1,5 @@
 /** An index as data, with which a host can maintain it without the application's code. */
-import type { IndexDefinition } from "../../../../core/contracts/session_indexes.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { followPath } from "../../../../core/kit/schema_fields.ts";
+import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
 import { fillDefaults } from "../host/state/state_defaults.ts";
 
 /** The cluster's format from which every host maintains indexes. */

@@ -1,9 +1,6 @@
 /** What the indexes of a hosted session type share on this node. */
-import { textOf } from "@mycnet/protocols/text";
 import { hash } from "node:crypto";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { backOff } from "../../../../core/kit/time.ts";
+import { backOff, MycnetError, textOf, withoutCallContext } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import type { SessionType } from "../host/session_type.ts";
 import { coordinate } from "./coordinator.ts";

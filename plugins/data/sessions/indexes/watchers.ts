@@ -5,9 +5,7 @@
  * collects these notices for all its watchers with one long poll, its _feed_. A feed that is not
  * polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
  */
-import { indexLimits } from "../../../../core/contracts/session_indexes.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { type Host, indexLimits, MycnetError, type Timer } from "../../../../core/mod.ts";
 import { sortable } from "../../shard_store/row_order.ts";
 import { type Interval, IntervalTree } from "./intervals.ts";
 import { type ChangesInput, type Notices, type PageInput, pollMs } from "./requests.ts";

@@ -1,35 +1,36 @@
 /** The coordinator's side of `tx.session`: one branch for each shard that a transaction calls. */
 import type { Priority } from "@mycnet/protocols/frame";
-import { textOf } from "@mycnet/protocols/text";
-import type { LogRoutes, ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import type { CallOptions, Services } from "../../../../core/contracts/services.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import {
-  type DecidingBranch,
-  type RemoteBranch,
-  type RemoteBranchContext,
-  type TransactionContext,
-  transactionLimits,
-} from "../../../../core/contracts/transactions.ts";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
 import {
   BackgroundCall,
+  bindSession,
+  CallError,
+  type CallOptions,
+  checkSessionType,
+  codeOf,
   currentCall,
+  type DecidingBranch,
+  defaultTimeoutMs,
+  type Host,
+  type KeyedClient,
+  type LogRoutes,
+  MycnetError,
   type NestedCall,
   type ParentCall,
+  partsOf,
+  raceTimeout,
+  type RemoteBranch,
+  type RemoteBranchContext,
+  type ReplicationLog,
   runIn,
-  withoutCallContext,
-} from "../../../../core/kit/call_context.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { storedKeyOf } from "../../../../core/kit/marked_keys.ts";
-import {
-  bindSession,
-  checkSessionType,
-  type KeyedClient,
+  type Services,
   type SessionAddress,
-} from "../../../../core/kit/session_call.ts";
-import { defaultTimeoutMs } from "../../../../core/kit/time.ts";
+  type SessionDefinition,
+  storedKeyOf,
+  textOf,
+  type TransactionContext,
+  transactionLimits,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import type { ProgramClientOptions } from "../../../../core/node/program.ts";
 import { placementKey, placementOf } from "../../../shared/shards/placement.ts";
 import {

@@ -1,6 +1,6 @@
 /** Keeps reads waiting for the sessions that prepared transactions change. */
 import { recordRow, type Row, sessionOfRow } from "@mycnet/protocols/sessions";
-import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
+import type { ShardPrimary } from "../../../../core/mod.ts";
 import type { PreparedWork } from "./prepared_store.ts";
 
 /** The outcomes that the reads of one term have to wait for. */

@@ -8,7 +8,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { eventFloorRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
 import { hasDecider } from "@mycnet/protocols/transactions";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
 import type { RowRange } from "../../shard_store/row_order.ts";

@@ -17,12 +17,16 @@ import {
   parseGlobalXid,
   xidTag,
 } from "@mycnet/protocols/transactions";
-import { peerDown } from "../../../../core/contracts/peers.ts";
-import type { DecidingParticipant, Transactions } from "../../../../core/contracts/transactions.ts";
-import type { LiveList } from "../../../../core/kernel/plugin.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
-import type { Deadline, Deadlines } from "../../../../core/kit/time.ts";
+import {
+  CallError,
+  type Deadline,
+  type Deadlines,
+  type DecidingParticipant,
+  type LiveList,
+  peerDown,
+  type SessionCallContext,
+  type Transactions,
+} from "../../../../core/mod.ts";
 import type { EngineDefinition } from "../../../shared/shards/engine.ts";
 import { type Cause, causeOfTransaction } from "../history/causes.ts";
 import { maxHistoryBytes } from "../history/rows.ts";

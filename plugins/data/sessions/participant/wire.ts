@@ -7,13 +7,15 @@
  */
 import { isTransactionId, maxShardXidLength } from "@mycnet/protocols/transactions";
 import { z } from "zod";
-import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
-import type { ServiceDefinition } from "../../../../core/contracts/services.ts";
-import type { SessionDefinition } from "../../../../core/contracts/sessions.ts";
-import { transactionLimits } from "../../../../core/contracts/transactions.ts";
-import { partsOf } from "../../../../core/kernel/errors.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { controlMethod } from "../../../../core/kit/session_call.ts";
+import {
+  CallError,
+  controlMethod,
+  partsOf,
+  type ServiceDefinition,
+  type SessionDefinition,
+  type ShardPrimary,
+  transactionLimits,
+} from "../../../../core/mod.ts";
 
 export { controlMethod };
 

@@ -1,10 +1,13 @@
 /** Tries new definitions and their `migrate` on the sessions of a backup, by the rules of a host. */
-import { textOf } from "@mycnet/protocols/text";
-import type { SessionCode, SessionFinding } from "../../../../core/contracts/session_checks.ts";
-import type { BackupSource } from "../../../../core/contracts/backup_source.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { isSessionType } from "../../../../core/kit/define_service.ts";
-import { invalidOption } from "../../../../core/kit/options.ts";
+import {
+  type BackupSource,
+  type Host,
+  invalidOption,
+  isSessionType,
+  type SessionCode,
+  type SessionFinding,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { Block } from "../../../shared/backup/blocks.ts";
 import { backupFileOf, blockReader } from "../../../shared/backup/source.ts";
 import { currentRelease } from "../../../shared/node/release.ts";

@@ -5,14 +5,16 @@
  * waits for that. The first host of a deploy then reads the rest. So does the last one, because older
  * code has stored states until then. Only the last one accepts the schema, which ends its checks.
  */
-import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import type { Holding } from "../../../../core/contracts/holders.ts";
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { forEachConcurrently } from "../../../../core/kit/concurrency.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  type Coordination,
+  errorFields,
+  forEachConcurrently,
+  type Holding,
+  MycnetError,
+  orAborted,
+  type ReplicationLog,
+} from "../../../../core/mod.ts";
 import type {
   ListedSession,
   OpenShards,

@@ -1,5 +1,5 @@
 /** Reads and varies the fields of a decoded state. In a path, `*` stands for all items of a list. */
-import { isPlain } from "../../../../core/kernel/config.ts";
+import { isPlain } from "../../../../core/mod.ts";
 
 /** The names that lead to a field. */
 export type FieldPath = readonly string[];

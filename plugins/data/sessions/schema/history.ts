@@ -5,9 +5,7 @@
  */
 import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import { shardsTable } from "../../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { type Coordination, MycnetError, shardsTable } from "../../../../core/mod.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { dropKey } from "../../../shared/shards/log_generation.ts";

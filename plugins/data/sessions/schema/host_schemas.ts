@@ -1,6 +1,5 @@
 /** Finds out which schema each host of a type runs. */
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
+import { codeOf, type ReplicationLog } from "../../../../core/mod.ts";
 import type { HostFacts, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { SessionType } from "../host/session_type.ts";
 import { fingerprintOf } from "./fingerprint.ts";

@@ -7,9 +7,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
-import type { SessionFinding } from "../../../../core/contracts/session_checks.ts";
-import { isPlain } from "../../../../core/kernel/config.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
+import { isPlain, parseValue, type SessionFinding } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { KeyedState } from "../indexes/requests.ts";

@@ -1,6 +1,6 @@
 /** Finds the unique values that several sessions would have, in bounded memory. */
 import { shardOfKey } from "@mycnet/protocols/replication";
-import type { SessionFinding } from "../../../../core/contracts/session_checks.ts";
+import type { SessionFinding } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { SessionType } from "../host/session_type.ts";
 import { entriesOf, isExclusive } from "../indexes/entries.ts";

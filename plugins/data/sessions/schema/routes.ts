@@ -1,9 +1,6 @@
 /** The admin route that migrates a type. Its cursor is its only state, so any full node can go on. */
 import { z } from "zod";
-import type { ReplicationLog } from "../../../../core/contracts/replication_log.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { jsonOr } from "../../../../core/kit/parsing.ts";
+import { type Host, jsonOr, MycnetError, type ReplicationLog } from "../../../../core/mod.ts";
 import type { OpenShards, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import {

@@ -1,8 +1,6 @@
 /** Stores a page of a shard's sessions as this host's code sees them. */
 import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import { MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { recordsAfter, untilCurrent } from "../data/shard_reads.ts";

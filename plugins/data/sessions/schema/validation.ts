@@ -1,11 +1,13 @@
 /** Checks a stored state against the code that would read it. */
 import { encode } from "@mycnet/protocols/codec";
-import type { AnySchema } from "../../../../core/contracts/services.ts";
-import { sessionLimits } from "../../../../core/contracts/sessions.ts";
-import { inCleanContext } from "../../../../core/kernel/async_context.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
-import type { SchemaIssue } from "../../../../core/kernel/schema.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
+import {
+  type AnySchema,
+  inCleanContext,
+  parseValue,
+  raceTimeout,
+  type SchemaIssue,
+  sessionLimits,
+} from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { checkLimit } from "../host/calls/draft.ts";
 import type { SessionType } from "../host/session_type.ts";

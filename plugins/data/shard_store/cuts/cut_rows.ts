@@ -7,9 +7,7 @@
 import { hashText } from "@mycnet/protocols/balancing";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { type Host, MycnetError, withoutCallContext } from "../../../../core/mod.ts";
 import type { Cut } from "../../../shared/backup/shard_requests.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import { type LiveRow, overlay, type RowRange } from "../row_order.ts";

@@ -5,7 +5,7 @@
  * all, the old rows are kept in memory. Unlike the cut of cut_rows.ts, it ends with the term.
  */
 import type { Row } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type { Cut } from "../../../shared/backup/shard_requests.ts";
 import { type LiveRow, overlay, type RowRange, sortedKeys } from "../row_order.ts";
 import type { PrimaryTerm } from "./primary_term.ts";

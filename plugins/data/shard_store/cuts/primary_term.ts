@@ -1,6 +1,6 @@
 /** What a cut needs of the store's user, which appends the shard's changes to its log. */
 import type { Change, ReadRow } from "@mycnet/protocols/sessions";
-import type { ShardPrimary } from "../../../../core/contracts/replication_log.ts";
+import type { ShardPrimary } from "../../../../core/mod.ts";
 import type { RowRange } from "../row_order.ts";
 import type { ShardCopy } from "../shard_copy.ts";
 import type { WriteHooks } from "../write_hooks.ts";

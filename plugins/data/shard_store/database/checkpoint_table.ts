@@ -1,5 +1,5 @@
 /** A shard's checkpoint. It is a row of the table `shards`, whatever the layout of the other rows. */
-import type { SqlBatch } from "../../../../core/contracts/store.ts";
+import type { SqlBatch } from "../../../../core/mod.ts";
 import type { StoredRow } from "./checksums.ts";
 import { type CheckedRow, joinChecksum, type ShardSql } from "./shard_sql.ts";
 

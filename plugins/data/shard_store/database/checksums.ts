@@ -7,7 +7,7 @@
  */
 import { crc32 } from "node:zlib";
 import { hashText } from "@mycnet/protocols/balancing";
-import type { SqlRow, SqlValue } from "../../../../core/contracts/store.ts";
+import type { SqlRow, SqlValue } from "../../../../core/mod.ts";
 
 /** Adds the table to a database without it. The existing rows get their checksums later. */
 export const checksumSchema = `

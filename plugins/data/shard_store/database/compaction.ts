@@ -4,7 +4,7 @@
  * The merges that follow a flush count rows, since a write does not read the row that it replaces.
  * So they miss a few large rows among many small ones. Partitions that may hide some are read here.
  */
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import type { ShardDatabase } from "./database.ts";
 import { StoredRows } from "./stored_rows.ts";
 

@@ -1,21 +1,21 @@
 /** The SQLite databases that hold the stored rows: one on disk, and one in memory. */
 import { DatabaseSync } from "node:sqlite";
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  BackgroundDatabase,
-  BlobVisitor,
-  Databases,
-  OpenedDatabase,
-  Sealer,
-  SqlBatch,
-  SqlDatabase,
-  SqlRow,
-  SqlStatement,
-  SqlValue,
-} from "../../../../core/contracts/store.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
-import { notOwner } from "../../../../core/kit/session_call.ts";
+import {
+  type BackgroundDatabase,
+  type BlobVisitor,
+  type Databases,
+  MycnetError,
+  notOwner,
+  type OpenedDatabase,
+  type Sealer,
+  SerialQueue,
+  type SqlBatch,
+  type SqlDatabase,
+  type SqlRow,
+  type SqlStatement,
+  type SqlValue,
+  textOf,
+} from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { Shrinkable } from "../../../shared/storage/shrinkable.ts";
 import { remedyFor, showsDamage } from "../../../shared/storage/sqlite_errors.ts";

@@ -1,8 +1,7 @@
 /** A shard's stored rows and checkpoint in plain text: it encrypts writes and decrypts reads. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { copyOf } from "../../../../core/kit/slab.ts";
+import { copyOf, MycnetError } from "../../../../core/mod.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
 import type { LiveRow, RowRange } from "../row_order.ts";
 import type { StoredRow, StoredWrite } from "./checksums.ts";

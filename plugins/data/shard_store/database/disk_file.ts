@@ -1,10 +1,12 @@
 /** The life of `sessions.db`: opening, converting and scrubbing it, and replacing it when it is damaged. */
-import { textOf } from "@mycnet/protocols/text";
-import type { Databases } from "../../../../core/contracts/store.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { backOff } from "../../../../core/kit/time.ts";
+import {
+  backOff,
+  type Databases,
+  errorFields,
+  MycnetError,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { damagedPrefix } from "../../../shared/storage/damaged_files.ts";
 import { Conversion, type ConversionDependencies } from "../older_layouts/conversion.ts";
 import { salvage } from "../repair/salvage.ts";

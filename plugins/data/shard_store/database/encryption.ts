@@ -1,6 +1,6 @@
 /** Brings the whole database under the current state key. */
 import { hashText } from "@mycnet/protocols/balancing";
-import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
+import { errorFields, type Logger } from "../../../../core/mod.ts";
 import { eraseOldData } from "../../../shared/storage/erase_old_data.ts";
 import type { ShardDatabase } from "./database.ts";
 import { DecryptedRows } from "./decrypted_rows.ts";

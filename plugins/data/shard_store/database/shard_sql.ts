@@ -1,6 +1,5 @@
 /** Runs SQL on one shard's part of the tables, and checks the results against their checksums. */
-import { textOf } from "@mycnet/protocols/text";
-import type { SqlBatch, SqlRow, SqlValue } from "../../../../core/contracts/store.ts";
+import { type SqlBatch, type SqlRow, type SqlValue, textOf } from "../../../../core/mod.ts";
 import { checksumOf, isIntact, type StoredRow } from "./checksums.ts";
 import { isDamage, type ShardDatabase, unlessDamaged } from "./database.ts";
 

@@ -1,6 +1,10 @@
 /** Decides when a database shrinks. It has a timer only while rows change, and shortly after. */
-import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import {
+  backgroundSlackMs,
+  errorFields,
+  type Host,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 
 const pauseMs = 10_000;
 const maxPauseMs = 60 * 60_000;

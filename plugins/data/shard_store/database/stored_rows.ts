@@ -5,8 +5,7 @@
  * upgrade is finalized. The table stays the truth until the tree has all rows, so an interrupted
  * conversion only starts again. The checkpoint is in the same place for both.
  */
-import type { SqlBatch } from "../../../../core/contracts/store.ts";
-import { SerialQueue } from "../../../../core/kernel/serial_queue.ts";
+import { SerialQueue, type SqlBatch } from "../../../../core/mod.ts";
 import { BlockStore } from "../lsm/block_store.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
 import { type RowPage, StoredTree } from "../lsm/stored_tree.ts";

@@ -1,5 +1,5 @@
 /** The table of blocks that all shards of a database share, with its caches. It checks nothing. */
-import type { SqlBatch, SqlRow, SqlValue } from "../../../../core/contracts/store.ts";
+import type { SqlBatch, SqlRow, SqlValue } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import type { ShardDatabase } from "../database/database.ts";
 import { BlockCache } from "./block_cache.ts";

@@ -6,7 +6,7 @@
  */
 import { crc32 } from "node:zlib";
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { SqlBatch, SqlValue } from "../../../../core/contracts/store.ts";
+import type { SqlBatch, SqlValue } from "../../../../core/mod.ts";
 import type { ShardDatabase } from "../database/database.ts";
 import type { ShardName } from "../database/shard_sql.ts";
 import type { SstableSummary } from "./sstable.ts";

@@ -1,5 +1,5 @@
 /** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryPage`. */
-import type { SqlBatch, SqlValue } from "../../../../core/contracts/store.ts";
+import type { SqlBatch, SqlValue } from "../../../../core/mod.ts";
 import { encodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredRow, StoredWrite } from "../database/checksums.ts";
 import type { ShardName } from "../database/shard_sql.ts";

@@ -9,7 +9,7 @@
  */
 import { hashText, score } from "@mycnet/protocols/balancing";
 import type { Row } from "@mycnet/protocols/sessions";
-import { copyOf } from "../../../../core/kit/slab.ts";
+import { copyOf } from "../../../../core/mod.ts";
 import { recordRows } from "../row_order.ts";
 
 const headerBytes = 12;

@@ -1,8 +1,12 @@
 /** Converts the shards of a database to LSM trees while they serve, once the upgrade is finalized. */
-import { textOf } from "@mycnet/protocols/text";
-import { backgroundSlackMs, errorFields, type Host } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { backOff } from "../../../../core/kit/time.ts";
+import {
+  backgroundSlackMs,
+  backOff,
+  errorFields,
+  type Host,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import {
   type Disk,
   diskRefusal,

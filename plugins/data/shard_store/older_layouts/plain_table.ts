@@ -2,7 +2,7 @@
  * One shard's rows in the plain table, which is the layout of releases 3 and 4.
  * Whatever it reads is checked against the checksums.
  */
-import type { SqlBatch, SqlValue } from "../../../../core/contracts/store.ts";
+import type { SqlBatch, SqlValue } from "../../../../core/mod.ts";
 import { checksumOf, isIntact, type StoredRow, type StoredWrite } from "../database/checksums.ts";
 import { type CheckedRow, joinChecksum, type ShardSql } from "../database/shard_sql.ts";
 import { groupRows, type RowRange, type RowTotal, sizeOfRow } from "../row_order.ts";

@@ -1,5 +1,5 @@
 /** Reads the whole database in the background, to find damage while other copies exist. */
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import type { ShardDatabase } from "../database/database.ts";
 import { StoredRows } from "../database/stored_rows.ts";
 

@@ -1,6 +1,6 @@
 /** The changes that a primary makes between two flushes of its log. They become one entry. */
 import type { Change, ReadRow, Receipt, Row } from "@mycnet/protocols/sessions";
-import { copyOf } from "../../../../core/kit/slab.ts";
+import { copyOf } from "../../../../core/mod.ts";
 import { encodeWithDifferences, isLargeRecord } from "./differences.ts";
 
 /** An appended change. */

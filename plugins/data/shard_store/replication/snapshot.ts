@@ -7,8 +7,7 @@
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, MycnetError } from "../../../../core/mod.ts";
 import type { DecryptedRows } from "../database/decrypted_rows.ts";
 import { PackedRows } from "../memory/packed_rows.ts";
 import { groupRows, sizeOfRow, sortable } from "../row_order.ts";

@@ -2,7 +2,7 @@
  * Slows a shard's changes to half the rate at which a snapshot is sent. Rows that change behind its
  * position are sent again, so without this a busy shard's snapshot would never end.
  */
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import type { Host, Timer } from "../../../../core/mod.ts";
 
 /** The changes that may run ahead of the transfer, in bytes. */
 const burstBytes = 8 * 1024 * 1024;

@@ -1,10 +1,12 @@
 /** The part of the plugin that implements `node.presence`. */
-import { textOf } from "@mycnet/protocols/text";
-import { memberState } from "../../../../core/contracts/peers.ts";
-import type { SharedStores } from "../../../../core/contracts/shared_stores.ts";
-import type { Spores } from "../../../../core/contracts/spores.ts";
-import { healthSources } from "../../../../core/contracts/telemetry.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  healthSources,
+  memberState,
+  onAbort,
+  type SharedStores,
+  type Spores,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { StoresScope } from "../plugin.ts";
 import { RemotePages } from "./remote_pages.ts";
 import { Roster } from "./roster.ts";

@@ -1,8 +1,6 @@
 /** Shows the pages of other nodes while those are running. Hiding a page changes no spore. */
 import type { Spore } from "@mycnet/protocols/spore";
-import type { NodeState } from "../../../../core/contracts/peers.ts";
-import { sporeChanged, type Spores } from "../../../../core/contracts/spores.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import { type Host, type NodeState, sporeChanged, type Spores } from "../../../../core/mod.ts";
 import { isPresencePage } from "../../../shared/stores/latent_tables.ts";
 import { decodePage, heartbeatMs, type Row } from "./page.ts";
 import type { Roster } from "./roster.ts";

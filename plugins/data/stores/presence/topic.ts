@@ -1,16 +1,20 @@
 /** A presence topic, whose values have a schema. */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  Presence,
-  PresenceChanges,
-  PresenceEntry,
-  TrackedPresence,
-} from "../../../../core/contracts/presence.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { Schema, SchemaInput, SchemaOutput } from "../../../../core/kernel/schema.ts";
-import { invalidOption, validateStrictly } from "../../../../core/kit/options.ts";
-import { anySignal, Condition } from "../../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  codeOf,
+  Condition,
+  type Host,
+  invalidOption,
+  type Presence,
+  type PresenceChanges,
+  type PresenceEntry,
+  type Schema,
+  type SchemaInput,
+  type SchemaOutput,
+  textOf,
+  type TrackedPresence,
+  validateStrictly,
+} from "../../../../core/mod.ts";
 import { StoreCodec } from "../codec.ts";
 import { readRules } from "../options.ts";
 import { isSameRow, type Roster, type RosterEntry } from "./roster.ts";

@@ -1,9 +1,12 @@
 /** Publishes the presence entries of this node. */
 import { Buffer } from "node:buffer";
-import { sporeChanged, type Spores } from "../../../../core/contracts/spores.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import {
+  type Host,
+  LazyTimer,
+  MycnetError,
+  sporeChanged,
+  type Spores,
+} from "../../../../core/mod.ts";
 import { presenceStore } from "../../../shared/stores/latent_tables.ts";
 import { encodePage, entryId, heartbeatMs, maxRowBytes, pageRows, type Row } from "./page.ts";
 import type { Roster } from "./roster.ts";

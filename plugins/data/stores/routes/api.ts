@@ -1,19 +1,24 @@
 /** The handlers of the store routes. They reach only tables named `store/<name>`. */
 import { decode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { invalidFields, limitBody, readJson } from "../../../shared/http/body.ts";
 import { eventResponse } from "../../../shared/http/event_stream.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../shared/http/json_values.ts";
 import { problemOf } from "../../../shared/http/problem.ts";
-import type { AdminVisitor } from "../../../../core/contracts/admin.ts";
-import type { TableEntry } from "../../../../core/contracts/coordination.ts";
-import { drained } from "../../../../core/contracts/node.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { Schema } from "../../../../core/kernel/schema.ts";
-import { formatIssues, parseValue } from "../../../../core/kit/parsing.ts";
-import { withTimeout } from "../../../../core/kit/timeout.ts";
+import {
+  type AdminVisitor,
+  drained,
+  formatIssues,
+  type Host,
+  MycnetError,
+  parseValue,
+  type Schema,
+  type StoreEngine,
+  type TableEntry,
+  textOf,
+  withTimeout,
+  type WriteOptions,
+} from "../../../../core/mod.ts";
 import { RequestLimit } from "../../../shared/http/request_limit.ts";
 import type {
   deleteQuery,
@@ -27,7 +32,6 @@ import type {
 import { storeTable } from "../../../shared/stores/tables.ts";
 import type { JsonRecord, RecordPage } from "../../../shared/views/store_views.ts";
 import { TableStore } from "../table_store.ts";
-import type { StoreEngine, WriteOptions } from "../../../../core/contracts/shared_stores.ts";
 import type { EventResponse } from "../../../shared/http/route_types.ts";
 
 /** The longest JSON text of a value, in bytes. */

@@ -1,7 +1,7 @@
 /** The queries and answers of the store routes. Values are JSON as in `plugins/shared/http/json_values.ts`. */
 import { coordinationLimits } from "@mycnet/protocols/coordination/commands";
 import { z } from "zod";
-import { durationPattern } from "../../../../core/kernel/config.ts";
+import { durationPattern } from "../../../../core/mod.ts";
 import type { JsonRecord } from "../../../shared/views/store_views.ts";
 
 const { nameLength } = coordinationLimits;

@@ -1,6 +1,5 @@
 /** Remembers the schemas of the program's stores, so that the admin routes can validate writes. */
-import type { StoreTier } from "../../../../core/contracts/shared_stores.ts";
-import type { Schema } from "../../../../core/kernel/schema.ts";
+import type { Schema, StoreTier } from "../../../../core/mod.ts";
 
 /** How many schemas are remembered for each tier. The one opened least recently is dropped. */
 const maxSchemas = 1024;

@@ -5,8 +5,7 @@
  * `read` token sees keys and sizes, as in the dashboard. Values take `operate`, as a backup does.
  */
 import { z } from "zod";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { Schema } from "../../../../core/kernel/schema.ts";
+import type { Host, Schema } from "../../../../core/mod.ts";
 import type { StoreApi } from "./api.ts";
 import { deleteQuery, listQuery, recordQuery, setQuery, watchQuery } from "./messages.ts";
 import type { ServedStoreEngine } from "../../../shared/stores/served_engines.ts";

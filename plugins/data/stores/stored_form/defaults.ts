@@ -7,8 +7,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { isDeepStrictEqual } from "node:util";
-import type { Schema } from "../../../../core/kernel/schema.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
+import { parseValue, type Schema } from "../../../../core/mod.ts";
 import { childOf, entriesOf, kindOf, type Path, valueAt } from "./snapshot.ts";
 
 /** Each round drops the fields that the one before found to be no defaults. */

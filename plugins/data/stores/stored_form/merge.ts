@@ -7,8 +7,7 @@
  * that the function has changed.
  */
 import { decode } from "@mycnet/protocols/codec";
-import type { Schema } from "../../../../core/kernel/schema.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
+import { parseValue, type Schema } from "../../../../core/mod.ts";
 import { pairItems } from "./pairing.ts";
 import { entriesOf, kindOf, type Path, type Snapshot, snapshotOf, valueAt } from "./snapshot.ts";
 

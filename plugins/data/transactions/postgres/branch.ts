@@ -1,8 +1,11 @@
 /** One attempt's transaction on one PostgreSQL connection, from BEGIN to PREPARE TRANSACTION. */
-import { textOf } from "@mycnet/protocols/text";
-import type { TransactionBranch } from "../../../../core/contracts/transactions.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { orAborted } from "../../../../core/kit/timeout.ts";
+import {
+  codeOf,
+  MycnetError,
+  orAborted,
+  textOf,
+  type TransactionBranch,
+} from "../../../../core/mod.ts";
 import type { OnePhaseBranch } from "../attempt.ts";
 import type { Receipted } from "../failover.ts";
 import {

@@ -7,9 +7,7 @@
  * The server cannot see a wait for a pooled connection, so each node checks those itself.
  */
 import { hasPriority, transactionStart } from "@mycnet/protocols/transactions";
-import type { BranchContext } from "../../../../core/contracts/transactions.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host, Timer } from "../../../../core/kernel/host.ts";
+import { type BranchContext, type Host, MycnetError, type Timer } from "../../../../core/mod.ts";
 import type { Attempt } from "../attempt.ts";
 import type { Result } from "../../../shared/postgres/connections.ts";
 

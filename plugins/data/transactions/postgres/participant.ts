@@ -1,9 +1,15 @@
 /** PostgreSQL as a participant, through `PREPARE TRANSACTION` and `pg_prepared_xacts`. */
-import type { Participant } from "../../../../core/contracts/transactions.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { createHost } from "../../../../core/kernel/real_host.ts";
-import { oneOf, option, type OptionRules, validateStrictly } from "../../../../core/kit/options.ts";
+import {
+  codeOf,
+  createHost,
+  MycnetError,
+  oneOf,
+  option,
+  type OptionRules,
+  parseDuration,
+  type Participant,
+  validateStrictly,
+} from "../../../../core/mod.ts";
 import { workLost } from "../failover.ts";
 import { type Database, literal, PostgresBranch, type PostgresTransaction } from "./branch.ts";
 import type { PgPool, PostgresJsClient } from "../../../shared/postgres/connections.ts";

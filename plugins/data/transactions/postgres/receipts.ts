@@ -5,7 +5,7 @@
  * after a tag of the server and its timeline, and counts only where both are the same.
  */
 import { xidTag } from "@mycnet/protocols/transactions";
-import { codeOf } from "../../../../core/kernel/errors.ts";
+import { codeOf } from "../../../../core/mod.ts";
 import { revertibleReceipt } from "../failover.ts";
 import { columnsOf, type Pool } from "../../../shared/postgres/connections.ts";
 

@@ -6,7 +6,7 @@
  * left to another pass over the file, so that no decrypted row has to be written to a disk.
  */
 import { decode } from "@mycnet/protocols/codec";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import { type BackupFile, blockReader } from "../../../shared/backup/source.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
 import { runLayout, stepLayout } from "../host/layouts.ts";

@@ -1,9 +1,12 @@
 /** Replays the unfinished runs of a backup against new code, by the rules of a host. */
-import type { BackupSource } from "../../../../core/contracts/backup_source.ts";
-import type { WorkflowCode, WorkflowFinding } from "../../../../core/contracts/workflow_checks.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { checkWorkflow } from "../../../../core/kit/define_workflow.ts";
-import { invalidOption } from "../../../../core/kit/options.ts";
+import {
+  type BackupSource,
+  checkWorkflow,
+  type Host,
+  invalidOption,
+  type WorkflowCode,
+  type WorkflowFinding,
+} from "../../../../core/mod.ts";
 import { backupFileOf } from "../../../shared/backup/source.ts";
 import { isSetAside, needsUndo, type StepRecord } from "../records.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";

@@ -1,10 +1,12 @@
 /** Applies the `authorize` functions of a workflow's versions to the requests of gateways. */
-import type { UntypedAuthorize } from "../../../../core/contracts/gateway.ts";
-import { inputError } from "../../../../core/kit/define_service.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
+import {
+  currentCall,
+  inputError,
+  parseValue,
+  type UntypedAuthorize,
+} from "../../../../core/mod.ts";
 import type { Version } from "../run/task.ts";
 import type { Requests } from "../wire.ts";
-import { currentCall } from "../../../../core/kit/call_context.ts";
 
 /** A hosted version of a workflow. */
 export interface AuthorizingVersion extends Version {

@@ -1,6 +1,5 @@
 /** Deletes a run, and applies an operator's change to a bounded page of a shard's runs. */
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
+import { CallError, codeOf } from "../../../../core/mod.ts";
 import { type BulkPage, type BulkRequest, isInProgress, numberAt } from "../bulk_wire.ts";
 import { isFinished, type RunRecord } from "../records.ts";
 import { authorize, type Call, labelOf } from "./call.ts";

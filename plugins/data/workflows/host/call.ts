@@ -1,8 +1,11 @@
 /** A request about a run, and the checks that its handlers share. */
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { notOwner, type SessionCallContext } from "../../../../core/kit/session_call.ts";
+import {
+  CallError,
+  notOwner,
+  type Policy,
+  type SessionCallContext,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
 import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
 import { runLabel, type RunRecord } from "../records.ts";
 import { noSuchRun } from "../wire.ts";

@@ -1,8 +1,5 @@
 /** Hosts a workflow only once the cluster has the format that it needs. */
-import { textOf } from "@mycnet/protocols/text";
-import type { ReadinessProbe } from "../../../../core/contracts/services.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
+import { anySignal, codeOf, type ReadinessProbe, textOf } from "../../../../core/mod.ts";
 import type { RequiredFormat } from "../../../shared/shards/outbox.ts";
 import type { Connection } from "../connection.ts";
 

@@ -1,11 +1,14 @@
 /** Applies the starts and signals that transactions have committed and outboxes deliver. */
 import { decode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { SessionContext, SessionMethods } from "../../../../core/contracts/sessions.ts";
-import { workflowLimits } from "../../../../core/contracts/workflows.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { requestFields } from "../../../../core/kit/request_id.ts";
+import {
+  codeOf,
+  requestFields,
+  type SessionContext,
+  type SessionMethods,
+  textOf,
+  withoutCallContext,
+  workflowLimits,
+} from "../../../../core/mod.ts";
 import type { RunBatch, RunMessage } from "../../../shared/shards/run_messages.ts";
 import { newBatchLimit } from "../receiver.ts";
 import { hasEnded, type RunRecord } from "../records.ts";

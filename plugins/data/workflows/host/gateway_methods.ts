@@ -1,5 +1,5 @@
 /** Decides which of a workflow's methods the directory lists, and so gateways offer. */
-import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
+import type { WorkflowDefinition } from "../../../../core/mod.ts";
 
 /**
  * Returns the methods that some version has a use for. Programs publish whole workflows and guard

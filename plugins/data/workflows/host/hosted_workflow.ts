@@ -1,13 +1,16 @@
 /** A workflow on this node: its versions, and the shards of which this node is the primary. */
-import { textOf } from "@mycnet/protocols/text";
-import type {
-  HostWorkflowOptions,
-  WorkflowDefinition,
-} from "../../../../core/contracts/workflows.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { markedKeyError } from "../../../../core/kit/marked_keys.ts";
-import { invalidOption } from "../../../../core/kit/options.ts";
+import {
+  CallError,
+  type HostWorkflowOptions,
+  invalidOption,
+  markedKeyError,
+  MycnetError,
+  type SessionCallContext,
+  type SessionContext,
+  type SessionMethods,
+  textOf,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
 import {
   type EngineShard,
   type HostEngine,
@@ -30,8 +33,6 @@ import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { RunMessage } from "../../../shared/shards/run_messages.ts";
 import { isFinished } from "../records.ts";
-import type { SessionContext, SessionMethods } from "../../../../core/contracts/sessions.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
 import {
   checkWholeShardKey,
   chosenShards,

@@ -8,11 +8,14 @@
  * then has the feed _catch up_: the long poll is cancelled, and requests are answered at once until
  * the queue has nothing left. If the queue is down, runs stop waiting for it after a while.
  */
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { Condition, onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  Condition,
+  MycnetError,
+  onAbort,
+  raceTimeout,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { OutcomePage, WatchedJobs } from "../../../shared/shards/watched_jobs.ts";
 import type { NodeParts, TaskOwner } from "../run/task.ts";
 

@@ -4,7 +4,7 @@
  * After a restore or a loss of data on either side, a job may have forgotten its watcher, or a run
  * an outcome. The queue then gets a new _epoch_, and each step of an earlier one asks again.
  */
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import { withoutCallContext } from "../../../../core/mod.ts";
 import type { JobOutcome, OutcomePage } from "../../../shared/shards/watched_jobs.ts";
 import type { RunRecord, StepRecord } from "../records.ts";
 import { parseJobTag, replyOfJob } from "../run/jobs.ts";

@@ -1,8 +1,6 @@
 /** Answers the requests about a workflow's runs. */
 import { decode } from "@mycnet/protocols/codec";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { notOwner } from "../../../../core/kit/session_call.ts";
-import { requestIdOf } from "../../../../core/kit/request_id.ts";
+import { CallError, notOwner, requestIdOf } from "../../../../core/mod.ts";
 import { lossLimits } from "../../../shared/calls/suspects.ts";
 import {
   hasEnded,

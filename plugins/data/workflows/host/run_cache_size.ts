@@ -1,5 +1,5 @@
 /** Sizes the caches of waiting runs from the node's memory limit. */
-import { mebibyte } from "../../../../core/kit/byte_size.ts";
+import { mebibyte } from "../../../../core/mod.ts";
 
 const maxShardBytes = 16 * mebibyte;
 /** The share of the limit that the caches take if the node leads every shard. */

@@ -1,5 +1,5 @@
 /** Lets held requests wait until something has happened to their runs. */
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import { onAbort } from "../../../../core/mod.ts";
 
 /** The waits of one shard. */
 export class RunChanges {

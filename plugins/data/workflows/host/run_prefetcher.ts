@@ -1,5 +1,5 @@
 /** Reads the rows of runs in the background. See `ShardRows.prefetch`. */
-import type { RunState } from "../../../../core/contracts/workflows.ts";
+import type { RunState } from "../../../../core/mod.ts";
 import { allPrefetched } from "../../../shared/shards/engine.ts";
 import type { Table } from "../../../shared/shards/table.ts";
 import type { RunRecord } from "../records.ts";

@@ -1,10 +1,12 @@
 /** The runs of one shard on its primary: which are in memory, and when the others wake or expire. */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
-import { textOf } from "@mycnet/protocols/text";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
-import { LazyTimer } from "../../../../core/kit/time.ts";
+import {
+  LazyTimer,
+  parseDuration,
+  raceTimeout,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { allPrefetched, type EngineShard, prefetchMs } from "../../../shared/shards/engine.ts";
 import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../records.ts";

@@ -1,8 +1,6 @@
 /** Stores the signals that callers send, and hands them the body's replies. */
 import { decode } from "@mycnet/protocols/codec";
-import { workflowLimits } from "../../../../core/contracts/workflows.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { requestIdOf } from "../../../../core/kit/request_id.ts";
+import { CallError, requestIdOf, workflowLimits } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../values.ts";

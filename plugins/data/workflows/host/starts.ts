@@ -1,5 +1,5 @@
 /** Creates runs. */
-import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
+import type { WorkflowDefinition } from "../../../../core/mod.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
 import type { RunRecord } from "../records.ts";
 import { probe } from "../run/probe.ts";

@@ -19,9 +19,7 @@
  *
  * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
  */
-import type { RunState } from "../../../../core/contracts/workflows.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { SessionCallContext } from "../../../../core/kit/session_call.ts";
+import type { Host, RunState, SessionCallContext } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
 import type { CallResult, EngineShard } from "../../../shared/shards/engine.ts";
 import { ordered, Table } from "../../../shared/shards/table.ts";

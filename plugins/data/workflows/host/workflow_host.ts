@@ -1,12 +1,13 @@
 /** All workflows that a node hosts. */
-import type { ReadinessProbe } from "../../../../core/contracts/services.ts";
-import type { Holding } from "../../../../core/contracts/holders.ts";
-import type { HealthReport, MetricFamily } from "../../../../core/contracts/telemetry.ts";
-import type {
-  HostWorkflowOptions,
-  WorkflowDefinition,
-} from "../../../../core/contracts/workflows.ts";
-import { raceTimeout } from "../../../../core/kernel/host.ts";
+import {
+  type HealthReport,
+  type Holding,
+  type HostWorkflowOptions,
+  type MetricFamily,
+  raceTimeout,
+  type ReadinessProbe,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
 import { workflowUnhosted } from "../../../shared/node/unfinished_work.ts";
 import { literalsOf } from "../run/changes.ts";
 import type { Version } from "../run/task.ts";

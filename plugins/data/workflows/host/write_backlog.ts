@@ -1,5 +1,5 @@
 /** Keeps the writes that a shard refuses, because a step's outcome cannot be made again. */
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import type {
   CallResult,
   EngineShard,

@@ -1,8 +1,12 @@
 /** A run in memory. It advances the body, starts the tasks that are due, and rests when none is. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import { type RunState, workflowLimits } from "../../../../core/contracts/workflows.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import {
+  microtasksEnded,
+  MycnetError,
+  type RunState,
+  textOf,
+  workflowLimits,
+} from "../../../../core/mod.ts";
 import type { EngineShard } from "../../../shared/shards/engine.ts";
 import {
   type Isolation,
@@ -36,7 +40,6 @@ import { branchFailureLogger, endingOf, logBug, logFailure, reportUnawaited } fr
 import { type AttemptEnd, recordFailure } from "./failures.ts";
 import { probe } from "./probe.ts";
 import { notifyParent, request, retryTime } from "./remote.ts";
-import { microtasksEnded } from "../../../../core/kit/microtasks.ts";
 import { RenameGuard } from "./renames.ts";
 import { endlessWait, Replay } from "./replay.ts";
 import { dueTime, isWithdrawn, outlastsBody, signalFor, stuckReason, undoOf } from "./schedule.ts";

@@ -1,24 +1,23 @@
 /** The `run` object of a body. It checks the arguments, and describes each step to the replay. */
-import type { QueueDefinition } from "../../../../core/contracts/queues.ts";
-import type { HandlerLog } from "../../../../core/contracts/services.ts";
 import {
-  type WorkflowDefinition,
-  workflowLimits,
-  type WorkflowRun,
-} from "../../../../core/contracts/workflows.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { checkQueue, durationIn } from "../../../../core/kit/define_queue.ts";
-import { checkWorkflow } from "../../../../core/kit/define_workflow.ts";
-import { lazyFields } from "../../../../core/kit/lazy_fields.ts";
-import {
+  checkQueue,
+  checkWorkflow,
+  durationIn,
+  type HandlerLog,
   invalidOption,
+  jobDelay,
+  lazyFields,
+  type Logger,
   oneOf,
   option,
   type OptionRule,
+  parseDuration,
+  type QueueDefinition,
   validateStrictly,
-} from "../../../../core/kit/options.ts";
-import { jobDelay } from "../../../../core/kit/define_queue.ts";
-import type { Logger } from "../../../../core/kernel/host.ts";
+  type WorkflowDefinition,
+  workflowLimits,
+  type WorkflowRun,
+} from "../../../../core/mod.ts";
 import { jobName, priorities, userId } from "../../../shared/shards/jobs.ts";
 import { maxTime } from "../records.ts";
 import { encodeValue, hashOf, signalSchema } from "../values.ts";

@@ -1,6 +1,5 @@
 /** One attempt of a step or undo on this node. It is stored before it runs, so that none is missed. */
-import { inContext } from "../../../../core/kernel/async_context.ts";
-import { textOf } from "@mycnet/protocols/text";
+import { inContext, textOf } from "../../../../core/mod.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";
 import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { runLabel } from "../records.ts";

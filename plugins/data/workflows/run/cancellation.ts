@@ -5,7 +5,7 @@
  * effect. Its attempt in flight is waited for, and is aborted first if the author has asked so.
  */
 import { isRollingBack, mayHaveEffect, type RunRecord } from "../records.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import { type Task, taskLabel } from "./task.ts";
 
 /** True if a task is no longer wanted. An undo always is, and so is a step on the way to one. */

@@ -3,8 +3,7 @@
  * reached. Renames need a trial replay, and are left to renames.ts.
  */
 import { decode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { OptionRule } from "../../../../core/kit/options.ts";
+import { type OptionRule, textOf } from "../../../../core/mod.ts";
 import { needsUndo, type RunRecord, type StepRecord } from "../records.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { userId } from "../../../shared/shards/jobs.ts";

@@ -4,7 +4,7 @@ import type { RunRecord, StepRecord } from "../records.ts";
 import { runApi } from "./api.ts";
 import { type DryStep, Replay } from "./replay.ts";
 import type { BodyOwner, Version } from "./task.ts";
-import { createLogger } from "../../../../core/kernel/host.ts";
+import { createLogger } from "../../../../core/mod.ts";
 
 /** A long replay lets other work run after this many turns. */
 const turnsPerSlice = 256;

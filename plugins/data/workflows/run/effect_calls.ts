@@ -1,6 +1,5 @@
 /** The methods of `run` that have no step. They check their arguments, and note their effects. */
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { invalidOption } from "../../../../core/kit/options.ts";
+import { didYouMean, invalidOption } from "../../../../core/mod.ts";
 import type { RunRecord } from "../records.ts";
 import { encodeParsed, encodePublished, replySchema } from "../values.ts";
 import { encodeEvent } from "./publishing.ts";

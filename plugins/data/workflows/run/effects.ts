@@ -5,8 +5,7 @@
  * body has emitted them. The run stores the last turn that it has published, so that a replay repeats
  * none. A status is stored whenever it differs from the stored one, and a reply only once.
  */
-import { workflowLimits } from "../../../../core/contracts/workflows.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, workflowLimits } from "../../../../core/mod.ts";
 import type { Task } from "./task.ts";
 
 /** The answer to a signal. */

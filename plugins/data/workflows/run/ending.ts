@@ -1,9 +1,13 @@
 /** Converts the end of a body to its stored form, and reports the failures that come with it. */
-import { stackOf, textOf } from "@mycnet/protocols/text";
-import { codeOf, partsOf } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { invalidOption } from "../../../../core/kit/options.ts";
-import { rejectionEventsFired } from "../../../../core/kit/rejection_events.ts";
+import {
+  codeOf,
+  errorFields,
+  invalidOption,
+  partsOf,
+  rejectionEventsFired,
+  stackOf,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { Ending, StepRecord } from "../records.ts";
 import { encodeParsed, restoredError, storedError } from "../values.ts";
 import { hasEffects } from "./changes.ts";

@@ -1,7 +1,11 @@
 /** Decides what follows a failed attempt: a retry, an error in the body, or an operator. */
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
+import {
+  errorFields,
+  MycnetError,
+  parseDuration,
+  partsOf,
+  retryLaterOf,
+} from "../../../../core/mod.ts";
 import { retryDelayMs } from "../../../shared/shards/retry_delay.ts";
 import {
   isCulprit,
@@ -9,7 +13,6 @@ import {
   isolationOf,
   setAsideReason,
 } from "../../../shared/calls/suspects.ts";
-import { retryLaterOf } from "../../../../core/kit/retry_later.ts";
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
 import { shortageDelayMs, shortageRetryMs } from "../../../shared/node/memory_shortage.ts";
 import { isCancelled, needsCertainty } from "./cancellation.ts";

@@ -1,13 +1,16 @@
 /** Steps that are jobs: the requests to their queues, and the outcomes that those report. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { QueueDefinition } from "../../../../core/contracts/queues.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { inputError } from "../../../../core/kit/define_service.ts";
-import { parseValue } from "../../../../core/kit/parsing.ts";
-import type { SchemaResult } from "../../../../core/kernel/schema.ts";
-import { withoutCallContext } from "../../../../core/kit/call_context.ts";
+import {
+  codeOf,
+  hasTrait,
+  inputError,
+  MycnetError,
+  parseValue,
+  type QueueDefinition,
+  type SchemaResult,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import { type JobOutcome, watchedJobsFormat } from "../../../shared/shards/watched_jobs.ts";
 import { watchedJobsOf } from "../host/job_feed.ts";

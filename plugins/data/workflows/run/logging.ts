@@ -1,7 +1,11 @@
 /** The log lines of a run: those of its body and steps, and the runtime's own about its failures. */
-import type { LogFields, Logger, LogLevel } from "../../../../core/kernel/host.ts";
-import { handlerLog } from "../../../../core/kit/handler_log.ts";
-import { requestFields } from "../../../../core/kit/request_id.ts";
+import {
+  handlerLog,
+  type LogFields,
+  type Logger,
+  type LogLevel,
+  requestFields,
+} from "../../../../core/mod.ts";
 import type { RunRecord } from "../records.ts";
 import type { Replay } from "./replay.ts";
 import type { BodyOwner, Task, TaskOwner } from "./task.ts";

@@ -1,8 +1,7 @@
 /** Stores what a run shows to its readers: its status, its events and its replies. */
 import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
+import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { isRollingBack } from "../records.ts";
 import type { Effects } from "./effects.ts";

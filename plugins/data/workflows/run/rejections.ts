@@ -9,11 +9,7 @@
  * {@linkcode hideBodyRejections} therefore takes it out before any listener.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import {
-  type AsyncContext,
-  currentContext,
-  inCleanContext,
-} from "../../../../core/kernel/async_context.ts";
+import { type AsyncContext, currentContext, inCleanContext } from "../../../../core/mod.ts";
 
 /**
  * Set in a body's code. Deno reports a rejection in the async context in which it happened.

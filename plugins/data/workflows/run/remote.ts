@@ -1,12 +1,14 @@
 /** Steps that run elsewhere: jobs and child workflows. Each request is repeated until it is answered. */
 import { crc32 } from "node:zlib";
 import { decode } from "@mycnet/protocols/codec";
-import { textOf } from "@mycnet/protocols/text";
-import type { WorkflowDefinition } from "../../../../core/contracts/workflows.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { backoffMs } from "../../../../core/kit/time.ts";
-import { requestFields } from "../../../../core/kit/request_id.ts";
+import {
+  backoffMs,
+  codeOf,
+  hasTrait,
+  requestFields,
+  textOf,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
 import { runError } from "../client.ts";
 import { nextRound, runLabel, type RunRecord } from "../records.ts";
 import { idempotencyKeyOf, storedError } from "../values.ts";

@@ -4,14 +4,18 @@
  * The body advances in turns: it gets one outcome, and runs until its microtasks have ended. A
  * first run and a replay get the same decoded outcomes in the same order, so they cannot differ.
  */
-import { microtasksEnded } from "../../../../core/kit/microtasks.ts";
+import {
+  microtasksEnded,
+  MycnetError,
+  partsOf,
+  shortLived,
+  type WorkflowDefinition,
+  workflowLimits,
+} from "../../../../core/mod.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type WorkflowDefinition, workflowLimits } from "../../../../core/contracts/workflows.ts";
-import { MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
 import { countOutcomes, needsUndo, type StepRecord } from "../records.ts";
 import { Effects } from "./effects.ts";
 import { restoredError } from "../values.ts";
-import { shortLived } from "../../../../core/kit/short_lived.ts";
 import { BodyRejections } from "./rejections.ts";
 import type { StepSpec, Task, Version } from "./task.ts";
 

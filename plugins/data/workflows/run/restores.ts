@@ -1,5 +1,5 @@
 /** Stops a transaction or child whose record a partial restore has separated from its effect. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type { Progress } from "../records.ts";
 import { noteFailure } from "./failures.ts";
 import type { Task, TaskOwner } from "./task.ts";

@@ -1,11 +1,15 @@
 /** Runs the user's function of a step, but not beyond its timeout or the run's stay on this node. */
-import type { StepContext, StepEmitter } from "../../../../core/contracts/workflows.ts";
-import { abortSafely } from "../../../../core/kernel/callback.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Logger } from "../../../../core/kernel/host.ts";
-import { lazyFields } from "../../../../core/kit/lazy_fields.ts";
-import type { HandlerLog } from "../../../../core/contracts/services.ts";
+import {
+  abortSafely,
+  errorFields,
+  type HandlerLog,
+  lazyFields,
+  type Logger,
+  MycnetError,
+  parseDuration,
+  type StepContext,
+  type StepEmitter,
+} from "../../../../core/mod.ts";
 import { idempotencyKeyOf } from "../values.ts";
 import { cancelledError } from "./cancellation.ts";
 import { type AttemptEnd, failureOf } from "./failures.ts";

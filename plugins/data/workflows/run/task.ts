@@ -1,16 +1,18 @@
 /** The types and helpers that the parts of an active run share. */
-import type { JobOptions, QueueDefinition, Queues } from "../../../../core/contracts/queues.ts";
-import type { Transactions } from "../../../../core/contracts/transactions.ts";
 import type {
   AbortOptions,
+  AsyncContext,
+  Host,
+  JobOptions,
+  LogTarget,
+  QueueDefinition,
+  Queues,
+  RateLimitedLogger,
   StepOptions,
+  Transactions,
   WorkflowDefinition,
   WorkflowRun,
-} from "../../../../core/contracts/workflows.ts";
-import type { AsyncContext } from "../../../../core/kernel/async_context.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { RateLimitedLogger } from "../../../../core/kit/rate_limited_logger.ts";
-import type { LogTarget } from "../../../../core/kit/handler_log.ts";
+} from "../../../../core/mod.ts";
 import type { ChurnSet } from "../../../shared/collections/churn_set.ts";
 import type { Period } from "../../../shared/backup/partial_restores.ts";
 import type { EngineShard } from "../../../shared/shards/engine.ts";

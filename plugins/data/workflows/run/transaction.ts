@@ -4,17 +4,20 @@
  * Each attempt first locks that session, and so waits for an earlier one that is prepared. Only the
  * run's current host has the token for the lock, so a former host can start no further attempt.
  */
-import type { SessionContext, SessionMethods } from "../../../../core/contracts/sessions.ts";
-import type {
-  TransactionBodyContext,
-  Transactions,
-} from "../../../../core/contracts/transactions.ts";
-import type { StepContext } from "../../../../core/contracts/workflows.ts";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { CallError } from "../../../../core/kit/failure.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { onAbort } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  CallError,
+  codeOf,
+  type Host,
+  MycnetError,
+  onAbort,
+  partsOf,
+  type SessionContext,
+  type SessionMethods,
+  type StepContext,
+  type TransactionBodyContext,
+  type Transactions,
+} from "../../../../core/mod.ts";
 import { type AttemptEnd, attemptsOf, failureOf } from "./failures.ts";
 import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
 import { encodeResult, type Task, type TaskOwner } from "./task.ts";

@@ -3,7 +3,7 @@
  * offset sees no gap and no repetition after a failover.
  */
 import { pageBytes } from "@mycnet/protocols/pages";
-import type { ConsoleOutput } from "../../../../core/contracts/vm.ts";
+import type { ConsoleOutput } from "../../../../core/mod.ts";
 
 /** The size of the ring. */
 export const consoleBytes = 256 * 1024;

@@ -6,12 +6,8 @@
 import { createHash } from "node:crypto";
 import { resolve } from "node:path";
 import { pageBytes } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
-import { duration } from "../../../../core/kernel/config.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { formatIssues } from "../../../../core/kit/parsing.ts";
+import { duration, formatIssues, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
 import type { Linux } from "./linux.ts";
 import { mayMakeTaps } from "./tap.ts";
 

@@ -7,8 +7,7 @@
  */
 import { Buffer } from "node:buffer";
 import { resolve } from "node:path";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 
 const qcowMagic = 0x514649fb;
 const [versionAt, backingFileAt, sizeAt, featuresAt, headerBytes] = [4, 8, 24, 72, 80];

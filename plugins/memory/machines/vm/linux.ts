@@ -1,7 +1,7 @@
 /** The Linux x86-64 system calls that virtual machines need and Deno does not offer. */
 import { Buffer } from "node:buffer";
 import { getSystemErrorName } from "node:util";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { codeOf, MycnetError } from "../../../../core/mod.ts";
 
 /** arch/x86/entry/syscalls/syscall_64.tbl */
 export const callNumbers = {

@@ -14,11 +14,16 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
-import type { Primary, Replica } from "../../../../core/contracts/memory.ts";
-import type { ConsoleOutput, GuestStatus } from "../../../../core/contracts/vm.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { orAborted, withTimeout } from "../../../../core/kit/timeout.ts";
+import {
+  type ConsoleOutput,
+  errorFields,
+  type GuestStatus,
+  MycnetError,
+  orAborted,
+  type Primary,
+  type Replica,
+  withTimeout,
+} from "../../../../core/mod.ts";
 import { type Hardware, type VmEnvironment, warningsOf } from "./hardware.ts";
 import type { Image } from "./image.ts";
 import { GuestMemory } from "./memory.ts";

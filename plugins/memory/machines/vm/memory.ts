@@ -7,8 +7,7 @@
  */
 import { join } from "node:path";
 import { pageBytes } from "@mycnet/protocols/pages";
-import { textOf } from "@mycnet/protocols/text";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
+import { codeOf, MycnetError, textOf } from "../../../../core/mod.ts";
 import { changedPages } from "../../written_pages.ts";
 import { consoleBytes, ConsoleRing } from "./console.ts";
 import type { Disk } from "./disk.ts";

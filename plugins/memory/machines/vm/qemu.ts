@@ -12,9 +12,7 @@
  */
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { orAborted } from "../../../../core/kit/timeout.ts";
+import { MycnetError, orAborted, textOf } from "../../../../core/mod.ts";
 import { serveDisk } from "./disk.ts";
 import type { Hardware, VmEnvironment } from "./hardware.ts";
 import type { Descriptor } from "./linux.ts";

@@ -1,7 +1,7 @@
 /** The admin routes of virtual machines. */
 import { z } from "zod";
 import { readJson } from "../../../shared/http/body.ts";
-import type { VirtualMachines, VmOptions } from "../../../../core/contracts/vm.ts";
+import type { VirtualMachines, VmOptions } from "../../../../core/mod.ts";
 import { optionsSchema } from "./hardware.ts";
 import { type RawQueryInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 

@@ -2,8 +2,7 @@
  * Configures taps and bridges with the ioctls of netdevice(7). Running `ip` would delay a takeover.
  */
 import { Buffer } from "node:buffer";
-import { textOf } from "@mycnet/protocols/text";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 import type { Linux } from "./linux.ts";
 
 const [SIOCSIFFLAGS, SIOCSIFHWADDR, SIOCGIFINDEX, SIOCBRADDIF] = [0x8914, 0x8924, 0x8933, 0x89a2];

@@ -5,7 +5,7 @@
  * stopped with ptrace while it waits in a system call, made to repeat that instruction as
  * userfaultfd(2), and given its registers back. A parent may do this without privileges.
  */
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 import { userfaultFlags, WrittenPages } from "../../written_pages.ts";
 import { callNumbers, type Linux } from "./linux.ts";
 

@@ -5,12 +5,14 @@
 /// <reference lib="dom" />
 /// <reference lib="dom.iterable" />
 import type { VNode } from "preact";
-import type { AdminScope } from "../../../../core/contracts/admin.ts";
-import type { MemoryStatus } from "../../../../core/contracts/memory.ts";
-import type { LogLine } from "../../../../core/contracts/views.ts";
 import type { ClusterHistory } from "../history.ts";
 import type { ResultOf, RouteName } from "../../../admin_api.ts";
-import type { StepProgress as Progress } from "../../../../core/contracts/workflows.ts";
+import type {
+  AdminScope,
+  LogLine,
+  MemoryStatus,
+  StepProgress as Progress,
+} from "../../../../core/mod.ts";
 import type { AsJson } from "../../../shared/http/route_types.ts";
 
 export type { MethodDescription, ServiceListing } from "../../../../core/contracts/services.ts";

@@ -4,14 +4,19 @@
  * Copying has no deadline. The node serves meanwhile, so after a refusal or a cancellation it simply
  * takes its share of the data again.
  */
-import { textOf } from "@mycnet/protocols/text";
-import type { Coordination } from "../../../../core/contracts/coordination.ts";
-import type { Holder, Holding } from "../../../../core/contracts/holders.ts";
-import type { Lock } from "../../../../core/contracts/locks.ts";
-import type { NodeControl, NodeReport } from "../../../../core/contracts/node.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { LiveList } from "../../../../core/kernel/plugin.ts";
+import {
+  codeOf,
+  type Coordination,
+  type Holder,
+  type Holding,
+  type Host,
+  type LiveList,
+  type Lock,
+  MycnetError,
+  type NodeControl,
+  type NodeReport,
+  textOf,
+} from "../../../../core/mod.ts";
 import {
   describeHoldings,
   firstBlocker,

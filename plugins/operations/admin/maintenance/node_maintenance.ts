@@ -2,23 +2,28 @@
 import { defined, encode } from "@mycnet/protocols/codec";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
-import type {
-  DrainOptions,
-  Maintenance,
-  NodeControl,
-  NodeReport,
-} from "../../../../core/contracts/node.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
+import {
+  codeOf,
+  type DrainOptions,
+  encodeFailure,
+  errorFields,
+  failureOf,
+  hasTrait,
+  type Host,
+  type IncomingExchange,
+  type Maintenance,
+  type Messenger,
+  MycnetError,
+  type NodeControl,
+  type NodeReport,
+  parseDuration,
+  type Peers,
+  type Policy,
+  raceTimeout,
+  type Services,
+} from "../../../../core/mod.ts";
 import { json } from "../../../shared/http/problem.ts";
-import type { Policy } from "../../../../core/contracts/identity.ts";
-import type { Messenger } from "../../../../core/contracts/messenger.ts";
 import { isReady } from "../../../shared/node/readiness.ts";
-import type { IncomingExchange, Peers } from "../../../../core/contracts/peers.ts";
-import type { Services } from "../../../../core/contracts/services.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields, type Host, raceTimeout } from "../../../../core/kernel/host.ts";
-import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { usualDrainMs } from "../../../../core/node/drain.ts";
 import {
   describeHoldings,

@@ -14,26 +14,30 @@
  */
 import { messageTypes } from "@mycnet/protocols/frame";
 import {
+  adminRoutes,
+  anySignal,
+  coordination,
+  definePlugin,
   drained,
+  emptyConfig,
+  healthSources,
+  holders,
+  identity,
+  live,
   type Maintenance,
   maintenance,
+  messenger,
+  metricsSources,
   nodeControl,
+  peers,
+  type Plugin,
+  policy,
   rollingRestarts,
-} from "../../../../core/contracts/node.ts";
-import { definePlugin, live, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { adminRoutes } from "../../../../core/contracts/admin.ts";
-import { identity, policy } from "../../../../core/contracts/identity.ts";
-import { messenger } from "../../../../core/contracts/messenger.ts";
+  services,
+} from "../../../../core/mod.ts";
 import { copyData, deferMethods, type MethodKinds } from "../../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
-import { peers } from "../../../../core/contracts/peers.ts";
-import { services } from "../../../../core/contracts/services.ts";
-import { healthSources, metricsSources } from "../../../../core/contracts/telemetry.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
-import { coordination } from "../../../../core/contracts/coordination.ts";
-import { holders } from "../../../../core/contracts/holders.ts";
-import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
 import type { NodeMaintenance } from "./node_maintenance.ts";
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));

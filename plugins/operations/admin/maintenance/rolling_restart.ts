@@ -8,19 +8,20 @@
  * service from one that failed to start. If a node does not come back, the remaining nodes are not
  * restarted.
  */
-import type {
-  Maintenance,
-  NodeReport,
-  RollingRestartOptions,
-  RollingRestartResult,
-} from "../../../../core/contracts/node.ts";
-import type { ServiceListing } from "../../../../core/contracts/services.ts";
-import { parseDuration } from "../../../../core/kernel/config.ts";
-import { hasTrait } from "../../../../core/kernel/error_traits.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { repeatEvery } from "../../../../core/kit/time.ts";
+import {
+  codeOf,
+  didYouMean,
+  hasTrait,
+  type Host,
+  type Maintenance,
+  MycnetError,
+  type NodeReport,
+  parseDuration,
+  repeatEvery,
+  type RollingRestartOptions,
+  type RollingRestartResult,
+  type ServiceListing,
+} from "../../../../core/mod.ts";
 
 /** The full node through which the restart works. */
 export interface RestartChannel extends Pick<Maintenance, "report" | "restart" | "hold"> {

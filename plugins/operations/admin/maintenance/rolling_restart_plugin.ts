@@ -1,12 +1,13 @@
 /** The `mycnet.rolling-restart` plugin: runs a rolling restart for the node's own program. */
 import {
+  definePlugin,
+  emptyConfig,
   maintenance,
+  type Plugin,
   type RollingRestarts,
   rollingRestarts,
-} from "../../../../core/contracts/node.ts";
-import { services } from "../../../../core/contracts/services.ts";
-import { definePlugin, type Plugin } from "../../../../core/kernel/plugin.ts";
-import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
+  services,
+} from "../../../../core/mod.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 
 const restartModule = lazyModule(() => import("./rolling_restart.ts"));

@@ -3,12 +3,16 @@
  * the request.
  */
 import { nodeTypes } from "@mycnet/protocols/identity";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { json } from "../../../shared/http/problem.ts";
-import type { RollingRestartProgress } from "../../../../core/contracts/node.ts";
-import { codeOf, MycnetError, partsOf } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
+import {
+  codeOf,
+  type Host,
+  MycnetError,
+  partsOf,
+  type RollingRestartProgress,
+  textOf,
+} from "../../../../core/mod.ts";
 import { ownChannel, RollingRestart } from "./rolling_restart.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 

@@ -2,14 +2,14 @@
  * Builds the cluster view from local membership data and the nodes' digests. Stateless, with no
  * I/O.
  */
-import type { PeerInfo } from "../../../../core/contracts/peers.ts";
 import type {
   ClusterLink,
   ClusterNode,
   ClusterView,
   FailingCheck,
+  PeerInfo,
   Reach,
-} from "../../../../core/contracts/views.ts";
+} from "../../../../core/mod.ts";
 import { maxListed } from "./limits.ts";
 import type { Digest } from "./wire.ts";
 

@@ -1,15 +1,18 @@
 /** The local node's digest, views and actions, for both local and remote requests. */
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { networkHealth, type NodeView, stats } from "../summaries.ts";
-import type { TableEntry } from "../../../../core/contracts/coordination.ts";
-import type { LinkInfo, PeerInfo } from "../../../../core/contracts/peers.ts";
-import type { NodeAction } from "../../../../core/contracts/views.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import type { Providers } from "../../../../core/kernel/plugin.ts";
+import {
+  type Host,
+  type LinkInfo,
+  MycnetError,
+  type NodeAction,
+  type PeerInfo,
+  type Providers,
+  type TableEntry,
+  textOf,
+  withTimeout,
+} from "../../../../core/mod.ts";
 import { hasStateKey, isSecretsOnly } from "../../../shared/storage/sealing.ts";
-import { withTimeout } from "../../../../core/kit/timeout.ts";
 import type { OwnEvent, Recorder } from "../../../../core/node/recorder.ts";
 import type { needs } from "./needs.ts";
 import type { Counters, Sampler } from "./sampler.ts";

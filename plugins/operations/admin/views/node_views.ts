@@ -2,15 +2,20 @@
 import { RateLimiter } from "@mycnet/protocols/balancing";
 import type { Principal } from "@mycnet/protocols/identity";
 import { privateViews } from "@mycnet/protocols/policy";
-import { textOf } from "@mycnet/protocols/text";
 import { z } from "zod";
 import { isKnownOnlyIndirectly } from "../summaries.ts";
-import type { IncomingExchange } from "../../../../core/contracts/peers.ts";
-import type { LogLine, Views } from "../../../../core/contracts/views.ts";
-import { codeOf, MycnetError } from "../../../../core/kernel/errors.ts";
-import { didYouMean } from "../../../../core/kernel/nearest.ts";
-import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
-import { anySignal } from "../../../../core/kit/timeout.ts";
+import {
+  anySignal,
+  codeOf,
+  didYouMean,
+  encodeFailure,
+  failureOf,
+  type IncomingExchange,
+  type LogLine,
+  MycnetError,
+  textOf,
+  type Views,
+} from "../../../../core/mod.ts";
 import { act, counters, digest, type ViewsDependencies, viewsOf } from "./local_node.ts";
 import type { NodeFacts } from "./cluster_view.ts";
 import { historyLength, levels } from "../../../../core/node/recorder.ts";

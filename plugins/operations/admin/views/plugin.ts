@@ -11,14 +11,21 @@
  * can do neither, and it serves no views to other nodes.
  */
 import { messageTypes } from "@mycnet/protocols/frame";
-import { definePlugin, type Plugin, type Scope } from "../../../../core/kernel/plugin.ts";
+import {
+  definePlugin,
+  dialUnanswered,
+  emptyConfig,
+  encodeFailure,
+  failureOf,
+  linkUp,
+  type Plugin,
+  type Scope,
+  tableUsed,
+  type Views,
+  views,
+} from "../../../../core/mod.ts";
 import { deferOnClient, startAll } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
-import { tableUsed } from "../../../../core/contracts/coordination.ts";
-import { dialUnanswered, linkUp } from "../../../../core/contracts/peers.ts";
-import { type Views, views } from "../../../../core/contracts/views.ts";
-import { emptyConfig } from "../../../../core/kernel/shared_schemas.ts";
-import { encodeFailure, failureOf } from "../../../../core/kit/failure.ts";
 import { maxListed, maxTables } from "./limits.ts";
 import { needs } from "./needs.ts";
 

@@ -5,7 +5,7 @@
  * message is sent. Samples are kept in memory only.
  */
 import { z } from "zod";
-import type { Host } from "../../../../core/kernel/host.ts";
+import type { Host } from "../../../../core/mod.ts";
 
 /** The time between two samples, in ms. */
 export const stepMs = 5000;

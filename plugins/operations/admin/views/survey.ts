@@ -12,10 +12,15 @@
  * others.
  */
 import { RateLimiter } from "@mycnet/protocols/balancing";
-import { textOf } from "@mycnet/protocols/text";
-import type { ClusterEvent, ClusterView, Views } from "../../../../core/contracts/views.ts";
-import { codeOf } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import {
+  type ClusterEvent,
+  type ClusterView,
+  codeOf,
+  type Host,
+  raceTimeout,
+  textOf,
+  type Views,
+} from "../../../../core/mod.ts";
 import { History } from "../../../../core/node/history.ts";
 import { buildClusterView, type NodeAnswers, type NodeFacts } from "./cluster_view.ts";
 import type { OwnEvent } from "../../../../core/node/recorder.ts";

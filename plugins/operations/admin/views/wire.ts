@@ -1,7 +1,7 @@
 /** Schemas of view requests and responses between nodes. They are JSON, validated on receipt. */
 import { Buffer } from "node:buffer";
 import { z } from "zod";
-import { boundedInt, boundedNumber, stringUpTo } from "../../../../core/kernel/shared_schemas.ts";
+import { boundedInt, boundedNumber, stringUpTo } from "../../../../core/mod.ts";
 import { historyLength, levels } from "../../../../core/node/recorder.ts";
 import { maxAnswerBytes, maxEvents, maxListed, maxTables } from "./limits.ts";
 

@@ -1,13 +1,15 @@
 /** Sends signed requests to an S3-compatible store, with timeouts and retries. */
 import { createHash } from "node:crypto";
 import type { AwsV4Signer } from "aws4fetch";
-import { textOf } from "@mycnet/protocols/text";
-import type { S3CredentialProvider } from "../../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../core/kernel/host.ts";
-import { readTextStream } from "../../../../core/kit/text_input.ts";
-import { backOff } from "../../../../core/kit/time.ts";
-import { withTimeout } from "../../../../core/kit/timeout.ts";
+import {
+  backOff,
+  type Host,
+  MycnetError,
+  readTextStream,
+  type S3CredentialProvider,
+  textOf,
+  withTimeout,
+} from "../../../../core/mod.ts";
 import { maxAnswerBytes } from "../../http/client.ts";
 import { fetchWithSystemRoots } from "../../http/system_roots.ts";
 import type { ReadEnv, S3Config } from "./config.ts";

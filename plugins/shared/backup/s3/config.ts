@@ -1,7 +1,6 @@
 /** The `s3` settings of `mycnet.backups`. What they leave out comes from the `AWS_*` variables. */
 import { z } from "zod";
-import type { Permissions } from "../../../../core/kernel/plugin.ts";
-import { boundedInt, nonEmptyString } from "../../../../core/kernel/shared_schemas.ts";
+import { boundedInt, nonEmptyString, type Permissions } from "../../../../core/mod.ts";
 
 /** Returns the value of an environment variable. */
 export type ReadEnv = (name: string) => string | undefined;

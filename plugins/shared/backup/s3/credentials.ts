@@ -1,6 +1,5 @@
 /** Reads the keys for S3 from files or the environment. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { unquote } from "../../../../core/kit/text_input.ts";
+import { MycnetError, unquote } from "../../../../core/mod.ts";
 import { readSecret } from "../../http/client.ts";
 import { type KeyFiles, keyPaths, type ReadEnv, variables } from "./config.ts";
 

@@ -1,6 +1,5 @@
 /** Streams an object from a store. A broken download resumes, unless the object has changed. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { anySignal, onAbort } from "../../../../core/kit/timeout.ts";
+import { anySignal, MycnetError, onAbort } from "../../../../core/mod.ts";
 import { responseTimeoutMs, type S3Client, type S3Request } from "./client.ts";
 import { formatS3Url, type S3Location } from "./location.ts";
 

@@ -1,7 +1,5 @@
 /** Finds the store's address, and builds the URL of a request. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { isLoopback } from "../../../../core/kit/address.ts";
-import { unquote } from "../../../../core/kit/text_input.ts";
+import { isLoopback, MycnetError, unquote } from "../../../../core/mod.ts";
 import {
   endpointRule,
   isEndpoint,

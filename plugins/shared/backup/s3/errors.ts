@@ -1,5 +1,5 @@
 /** Turns a store's refusal into an error with a remedy, and tells which errors are worth a retry. */
-import { codeOf, type ErrorCode, MycnetError } from "../../../../core/kernel/errors.ts";
+import { codeOf, type ErrorCode, MycnetError } from "../../../../core/mod.ts";
 import { type Credentials, withoutCredentials } from "./credentials.ts";
 import { xmlText } from "./xml.ts";
 

@@ -1,5 +1,5 @@
 /** Lists the objects and the unfinished uploads of a prefix, page by page. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import type { S3Client, S3Request } from "./client.ts";
 import { formatS3Url, type S3Location } from "./location.ts";
 import { xmlElements, xmlText } from "./xml.ts";

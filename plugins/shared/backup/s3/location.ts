@@ -1,5 +1,5 @@
 /** `s3://bucket/key`. As in the AWS CLI, the key is taken as written, without percent-decoding. */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 
 const scheme = "s3://";
 

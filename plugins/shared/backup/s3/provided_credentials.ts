@@ -1,8 +1,11 @@
 /** Asks a program's function for the keys for S3. */
-import { textOf } from "@mycnet/protocols/text";
-import type { S3CredentialProvider } from "../../../../core/contracts/backups.ts";
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { type Host, raceTimeout } from "../../../../core/kernel/host.ts";
+import {
+  type Host,
+  MycnetError,
+  raceTimeout,
+  type S3CredentialProvider,
+  textOf,
+} from "../../../../core/mod.ts";
 import type { Credentials } from "./credentials.ts";
 
 /** Keys are renewed this long before they expire, in ms. */

@@ -3,9 +3,7 @@
  *
  * The object appears only with the last request, so a failure leaves an earlier one as it was.
  */
-import { MycnetError } from "../../../../core/kernel/errors.ts";
-import { errorFields } from "../../../../core/kernel/host.ts";
-import { withTimeout } from "../../../../core/kit/timeout.ts";
+import { errorFields, MycnetError, withTimeout } from "../../../../core/mod.ts";
 import type { S3Client, S3Request } from "./client.ts";
 import { refusalOf } from "./errors.ts";
 import { formatS3Url, type S3Location } from "./location.ts";

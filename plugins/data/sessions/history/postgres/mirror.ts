@@ -1,12 +1,14 @@
 /** Keeps a PostgreSQL table equal to the sessions of a type. */
-import type { SessionDefinition } from "../../../../../core/contracts/sessions.ts";
-import { createHost } from "../../../../../core/kernel/real_host.ts";
-import { invalidOption, option, validateStrictly } from "../../../../../core/kit/options.ts";
-import { checkSessionType } from "../../../../../core/kit/session_call.ts";
-import type {
-  ChangeHandler,
-  FollowOptions,
-} from "../../../../../core/contracts/session_history.ts";
+import {
+  type ChangeHandler,
+  checkSessionType,
+  createHost,
+  type FollowOptions,
+  invalidOption,
+  option,
+  type SessionDefinition,
+  validateStrictly,
+} from "../../../../../core/mod.ts";
 import type { PgPool, PostgresJsClient } from "../../../../shared/postgres/connections.ts";
 import { poolOf } from "../../../../shared/postgres/drivers.ts";
 import { MirrorTable } from "./table.ts";

@@ -6,13 +6,14 @@
  * deletion, and the table needs no tombstones. It also counts the changes as the feed does, so
  * a database that has lost writes is noticed by any node.
  */
-import type {
-  FollowContext,
-  SessionChange,
-} from "../../../../../core/contracts/session_history.ts";
-import { MycnetError } from "../../../../../core/kernel/errors.ts";
-import type { Host } from "../../../../../core/kernel/host.ts";
-import { onAbort, orAborted } from "../../../../../core/kit/timeout.ts";
+import {
+  type FollowContext,
+  type Host,
+  MycnetError,
+  onAbort,
+  orAborted,
+  type SessionChange,
+} from "../../../../../core/mod.ts";
 import { columnsOf, type Connection, type Pool } from "../../../../shared/postgres/connections.ts";
 import { jsonbText, keyText } from "./jsonb.ts";
 

@@ -3,16 +3,17 @@ import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type Change, idempotencyRow, type Receipt, recordRow } from "@mycnet/protocols/sessions";
-import { logLimits } from "../../../../../core/contracts/replication_log.ts";
-import { sessionLimits } from "../../../../../core/contracts/sessions.ts";
-import { BackgroundCall, runInBox } from "../../../../../core/kit/call_context.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import { markedKeyError } from "../../../../../core/kit/marked_keys.ts";
 import {
+  BackgroundCall,
+  CallError,
+  logLimits,
+  markedKeyError,
   notOwner,
+  runInBox,
   type SessionCall,
   type SessionCallContext,
-} from "../../../../../core/kit/session_call.ts";
+  sessionLimits,
+} from "../../../../../core/mod.ts";
 import { claimsDigest, differentClaims } from "../../../../shared/calls/gateway_client.ts";
 import { kindOfWork, RecentDurations } from "../../../../shared/calls/recent_durations.ts";
 import { causeOfHandler } from "../../history/causes.ts";

@@ -3,25 +3,28 @@ import { encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import type { JobOptions, QueueDefinition } from "../../../../../core/contracts/queues.ts";
-import type { CallContext, HandlerLog } from "../../../../../core/contracts/services.ts";
 import {
+  bindMethods,
+  type CallContext,
+  CallError,
+  clientOf,
   type DeleteSessionOptions,
+  type HandlerLog,
+  handlerLog,
+  type Host,
+  type JobOptions,
+  type Logger,
+  type QueueDefinition,
   type RepeatingSessionTimer,
+  requestIdOf,
   type SessionContext,
   type SessionDefinition,
   sessionLimits,
   type SessionMethods,
   type SessionTimer,
-} from "../../../../../core/contracts/sessions.ts";
-import type { WorkflowDefinition } from "../../../../../core/contracts/workflows.ts";
-import type { Host, Logger } from "../../../../../core/kernel/host.ts";
-import { bindMethods } from "../../../../../core/kit/bind_methods.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import { clientOf } from "../../../../../core/kit/gateway_call.ts";
-import { handlerLog } from "../../../../../core/kit/handler_log.ts";
-import { validateOptions } from "../../../../../core/kit/options.ts";
-import { requestIdOf } from "../../../../../core/kit/request_id.ts";
+  validateOptions,
+  type WorkflowDefinition,
+} from "../../../../../core/mod.ts";
 import { notFinalized } from "../../../../shared/node/cluster_format.ts";
 import { addJobInHandler } from "../../../../shared/shards/jobs.ts";
 import {

@@ -1,11 +1,17 @@
 /** One run of a session's handler, as the parent of the calls that the handler makes. */
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import type { CallContext } from "../../../../../core/contracts/services.ts";
-import { abortSafely } from "../../../../../core/kernel/callback.ts";
-import { errorFields, type Host } from "../../../../../core/kernel/host.ts";
-import type { CallBox, NestedCall, ParentCall } from "../../../../../core/kit/call_context.ts";
-import { requestFields, requestIdOf } from "../../../../../core/kit/request_id.ts";
+import {
+  abortSafely,
+  type CallBox,
+  type CallContext,
+  errorFields,
+  type Host,
+  type NestedCall,
+  type ParentCall,
+  requestFields,
+  requestIdOf,
+} from "../../../../../core/mod.ts";
 
 /**
  * The context of a call or timer while its handler runs.

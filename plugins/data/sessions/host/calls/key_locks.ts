@@ -1,7 +1,6 @@
 /** Locks that let the calls of each key run one at a time, in order of arrival. */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
-import { sessionLimits } from "../../../../../core/contracts/sessions.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
+import { CallError, sessionLimits } from "../../../../../core/mod.ts";
 
 /** One first-in, first-out lock for each key. A key that is not locked takes no memory. */
 export class KeyLocks {

@@ -6,8 +6,7 @@
  * waits for a prepared transaction that changes its key.
  */
 import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import type { SessionCallContext } from "../../../../../core/kit/session_call.ts";
+import { CallError, type SessionCallContext } from "../../../../../core/mod.ts";
 import type { ShardParticipant } from "../../participant/shard_participant.ts";
 import type { SessionMethod } from "../session_type.ts";
 import type { Term } from "../term.ts";

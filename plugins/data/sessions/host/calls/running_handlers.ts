@@ -6,10 +6,7 @@
  * finish. Behind a slow handler that would be useless, so they then start as usual. Only an urgent
  * move holds slow handlers back, for as long as their deadlines allow.
  */
-import type { PendingMove } from "../../../../../core/contracts/replication_log.ts";
-import type { Host } from "../../../../../core/kernel/host.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import type { Deadlines } from "../../../../../core/kit/time.ts";
+import { CallError, type Deadlines, type Host, type PendingMove } from "../../../../../core/mod.ts";
 import { ChurnSet } from "../../../../shared/collections/churn_set.ts";
 import type { SessionMethod } from "../session_type.ts";
 import type { HandlerRun } from "./handler_run.ts";

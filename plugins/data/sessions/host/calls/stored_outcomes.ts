@@ -6,9 +6,13 @@
  */
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { partsOf } from "../../../../../core/kernel/errors.ts";
-import { CallError, decodeFailure, encodeFailure } from "../../../../../core/kit/failure.ts";
-import { isNotOwner } from "../../../../../core/kit/session_call.ts";
+import {
+  CallError,
+  decodeFailure,
+  encodeFailure,
+  isNotOwner,
+  partsOf,
+} from "../../../../../core/mod.ts";
 
 /** The cluster's format from which receipts may hold errors. */
 export const outcomesFormat = 4;

@@ -7,11 +7,13 @@ import {
   recordRow,
   resumePosition,
 } from "@mycnet/protocols/sessions";
-import { sessionLimits } from "../../../../../core/contracts/sessions.ts";
-import type { Host } from "../../../../../core/kernel/host.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import { CancellableIterator } from "../../../../../core/kit/item_source.ts";
-import type { SubscriptionMarker } from "../../../../../core/kit/session_call.ts";
+import {
+  CallError,
+  CancellableIterator,
+  type Host,
+  sessionLimits,
+  type SubscriptionMarker,
+} from "../../../../../core/mod.ts";
 import type { FollowedRow } from "../../../../shared/shards/engine.ts";
 import type { Term } from "../term.ts";
 

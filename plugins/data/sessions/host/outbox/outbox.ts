@@ -7,10 +7,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import { withoutCallContext } from "../../../../../core/kit/call_context.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import { backOff } from "../../../../../core/kit/time.ts";
+import { backOff, CallError, textOf, withoutCallContext } from "../../../../../core/mod.ts";
 import {
   type BatchLimit,
   type BatchNumber,

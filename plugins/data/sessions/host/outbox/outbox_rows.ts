@@ -6,7 +6,7 @@
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { idempotencyRow, type ReadRow, type Row } from "@mycnet/protocols/sessions";
-import type { Host } from "../../../../../core/kernel/host.ts";
+import type { Host } from "../../../../../core/mod.ts";
 import {
   type BatchLimit,
   type BatchNumber,

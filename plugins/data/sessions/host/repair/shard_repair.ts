@@ -7,8 +7,7 @@
 import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
-import { textOf } from "@mycnet/protocols/text";
-import { withoutCallContext } from "../../../../../core/kit/call_context.ts";
+import { textOf, withoutCallContext } from "../../../../../core/mod.ts";
 import type { LossReport } from "../../../../shared/backup/shard_requests.ts";
 import { yieldToEventLoop } from "../../../../shared/network/input_budget.ts";
 import type { EngineDefinition, RepairSteps } from "../../../../shared/shards/engine.ts";

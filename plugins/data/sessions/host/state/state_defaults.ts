@@ -10,10 +10,7 @@
  * are taken from the result.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { AnySchema } from "../../../../../core/contracts/services.ts";
-import { isPlain } from "../../../../../core/kernel/config.ts";
-import { jsonSchema } from "../../../../../core/kit/define_service.ts";
-import { parseValue } from "../../../../../core/kit/parsing.ts";
+import { type AnySchema, isPlain, jsonSchema, parseValue } from "../../../../../core/mod.ts";
 import {
   containsDefault,
   defaultOf,

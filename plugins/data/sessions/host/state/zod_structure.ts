@@ -2,7 +2,7 @@
  * Reads the structure of zod schemas, from the definitions that `zod/v4/core` exports for libraries.
  */
 import { z } from "zod";
-import { parseValue } from "../../../../../core/kit/parsing.ts";
+import { parseValue } from "../../../../../core/mod.ts";
 
 export type ZodSchema = z.core.$ZodType;
 type Definition = z.core.$ZodTypes["_zod"]["def"];

@@ -8,14 +8,20 @@ import {
   type SessionRecord,
   type StoredTimer,
 } from "@mycnet/protocols/sessions";
-import type { CallContext } from "../../../../../core/contracts/services.ts";
-import { inCleanContext } from "../../../../../core/kernel/async_context.ts";
-import { parseDuration } from "../../../../../core/kernel/config.ts";
-import { errorFields, type Host } from "../../../../../core/kernel/host.ts";
-import { CallError } from "../../../../../core/kit/failure.ts";
-import { formatIssues, parseValue } from "../../../../../core/kit/parsing.ts";
-import type { RateLimitedLogger } from "../../../../../core/kit/rate_limited_logger.ts";
-import { backoffMs, defaultTimeoutMs, LazyTimer } from "../../../../../core/kit/time.ts";
+import {
+  backoffMs,
+  type CallContext,
+  CallError,
+  defaultTimeoutMs,
+  errorFields,
+  formatIssues,
+  type Host,
+  inCleanContext,
+  LazyTimer,
+  parseDuration,
+  parseValue,
+  type RateLimitedLogger,
+} from "../../../../../core/mod.ts";
 import {
   type Isolation,
   isolationOf,

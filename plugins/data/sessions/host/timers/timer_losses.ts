@@ -5,7 +5,7 @@
  * next primary, or has timed out before it. So only those record their start.
  */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
-import { raceTimeout } from "../../../../../core/kernel/host.ts";
+import { raceTimeout } from "../../../../../core/mod.ts";
 import { lossesIfLost, lossLimits, type Suspect } from "../../../../shared/calls/suspects.ts";
 import type { SessionType } from "../session_type.ts";
 import type { Term } from "../term.ts";

@@ -1,11 +1,12 @@
 /** The rules of stored timers: when they are first due, and what follows a run. */
 import type { StoredTimer, TimerPolicy } from "@mycnet/protocols/sessions";
-import type {
-  RepeatingSessionTimer,
-  SessionMethods,
-} from "../../../../../core/contracts/sessions.ts";
-import { parseDuration } from "../../../../../core/kernel/config.ts";
-import { option, type OptionRules } from "../../../../../core/kit/options.ts";
+import {
+  option,
+  type OptionRules,
+  parseDuration,
+  type RepeatingSessionTimer,
+  type SessionMethods,
+} from "../../../../../core/mod.ts";
 import { isCulprit, lossLimits } from "../../../../shared/calls/suspects.ts";
 
 /** The format that stores a timer's policy. Release 3 would ignore it. */

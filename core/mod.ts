@@ -1,0 +1,440 @@
+/**
+ * The kernel, the contracts and the kit as one import, for the layers above them.
+ *
+ * Before a program starts, Deno resolves the imports of every module that it could load, and keeps
+ * about 1.6 KB for each. So a file imports this module once, instead of several of its parts.
+ * Values are listed by name, because V8 searches every `export *` for each name.
+ */
+export { stackOf, textOf } from "@mycnet/protocols/text";
+
+export {
+  type AsyncContext,
+  currentContext,
+  inCleanContext,
+  inContext,
+  overrideCleanContext,
+} from "./kernel/async_context.ts";
+export {
+  abortSafely,
+  asPromise,
+  type Disposer,
+  disposerOf,
+  runCallback,
+} from "./kernel/callback.ts";
+export {
+  duration,
+  durationMs,
+  durationPattern,
+  isPlain,
+  liveConfig,
+  parseDuration,
+  requiredDuration,
+  sameExcept,
+  sameRaw,
+  valueAt,
+  withValue,
+} from "./kernel/config.ts";
+export { hasTrait } from "./kernel/error_traits.ts";
+export { codeOf, type ErrorCode, errorCodes, MycnetError, partsOf } from "./kernel/errors.ts";
+export {
+  backgroundSlackMs,
+  completeHost,
+  createLogger,
+  errorFields,
+  EventHub,
+  type Host,
+  type LogFields,
+  type Logger,
+  type LogLevel,
+  type LogSink,
+  type MemoryUsage,
+  type MinimalHost,
+  type ProcessMemory,
+  raceTimeout,
+  slackFor,
+  sleepOn,
+  type Timer,
+  type Topic,
+  topic,
+} from "./kernel/host.ts";
+export {
+  type BootReport,
+  Kernel,
+  type KernelOptions,
+  type RunningPlugin,
+} from "./kernel/kernel.ts";
+export { didYouMean, nearest } from "./kernel/nearest.ts";
+export { declaredPermissions, type Entry, mergePermissions } from "./kernel/plan.ts";
+export {
+  type Capability,
+  capability,
+  type ContractAdapter,
+  definePlugin,
+  isPlugin,
+  live,
+  type LiveList,
+  maybe,
+  type Minimum,
+  type Need,
+  type Needs,
+  type Permissions,
+  type Plugin,
+  type Provided,
+  type Providers,
+  type Scope,
+  type Slot,
+  slot,
+  type WithOptional,
+} from "./kernel/plugin.ts";
+export {
+  type BuiltIns,
+  composeSchema,
+  type DeclaredPlugin,
+  isRecord,
+  mergeDeclarations,
+  type PluginsConfig,
+  type PluginsConfigOptions,
+  resolveDeclaration,
+  type UsedPlugin,
+} from "./kernel/plugins_config.ts";
+export { printable, printableJson, printableStack } from "./kernel/printable.ts";
+export { createHost, importModule, seedTlsRandom, untrappedNow } from "./kernel/real_host.ts";
+export {
+  type PendingChange,
+  type ReloadGuard,
+  reloadGuards,
+  type ReloadOptions,
+} from "./kernel/reload_guard.ts";
+export {
+  formatIssue,
+  type JsonSchema,
+  jsonSchemaOf,
+  type ParsedConfig,
+  parseWith,
+  type Schema,
+  type SchemaInput,
+  type SchemaIssue,
+  type SchemaOutput,
+  type SchemaResult,
+  unknownKey,
+} from "./kernel/schema.ts";
+export { SerialQueue } from "./kernel/serial_queue.ts";
+export {
+  boundedInt,
+  boundedNumber,
+  emptyConfig,
+  nonEmptyString,
+  stringUpTo,
+  withoutCodegen,
+} from "./kernel/shared_schemas.ts";
+export { slowdownOf, StarvationMeter } from "./kernel/starvation.ts";
+export { withMembers } from "./kernel/with_members.ts";
+
+export type * from "./contracts/admin.ts";
+export { admin, adminRoutes } from "./contracts/admin.ts";
+export type * from "./contracts/authorize.ts";
+export type * from "./contracts/backup_source.ts";
+export type * from "./contracts/backups.ts";
+export { backups, s3Credentials } from "./contracts/backups.ts";
+export type * from "./contracts/bulk.ts";
+export { bulk } from "./contracts/bulk.ts";
+export type * from "./contracts/coordination.ts";
+export { coordination, quorumChanged, tableUsed } from "./contracts/coordination.ts";
+export type * from "./contracts/cron.ts";
+export { cron } from "./contracts/cron.ts";
+export type * from "./contracts/discovery.ts";
+export { discovery } from "./contracts/discovery.ts";
+export type * from "./contracts/failover.ts";
+export { failoverRecorded, failovers, tookOver } from "./contracts/failover.ts";
+export type * from "./contracts/gateway.ts";
+export { publicGateway } from "./contracts/gateway.ts";
+export type * from "./contracts/holders.ts";
+export { holders } from "./contracts/holders.ts";
+export type * from "./contracts/identity.ts";
+export {
+  authenticator,
+  identity,
+  invitations,
+  issuer,
+  nodeRemoval,
+  nodesRemoved,
+  policy,
+  policyChanged,
+  refusedAsRemoved,
+  selfChanged,
+} from "./contracts/identity.ts";
+export type * from "./contracts/locks.ts";
+export { locks } from "./contracts/locks.ts";
+export type * from "./contracts/membership.ts";
+export {
+  gossipKeys,
+  gossipTags,
+  memberEvent,
+  membership,
+  servicesTag,
+  userEvent,
+} from "./contracts/membership.ts";
+export type * from "./contracts/memory.ts";
+export {
+  memoryChanged,
+  memoryExchange,
+  removedMemoriesKey,
+  replication,
+} from "./contracts/memory.ts";
+export type * from "./contracts/messenger.ts";
+export { delivery, maxGuaranteedBytes, messenger } from "./contracts/messenger.ts";
+export type * from "./contracts/missing_handlers.ts";
+export type * from "./contracts/node.ts";
+export {
+  drained,
+  maintenance,
+  nodeControl,
+  privatePaths,
+  rollingRestarts,
+  runtimeVersion,
+  settings,
+  settingsChanged,
+  stayHooks,
+} from "./contracts/node.ts";
+export type * from "./contracts/peers.ts";
+export {
+  addressesChanged,
+  announcedGossip,
+  dialUnanswered,
+  linkDown,
+  linkRefused,
+  linkUp,
+  memberState,
+  memberStates,
+  peerDown,
+  peerHealth,
+  peers,
+  peerUp,
+  routeChanged,
+  sequencedMessages,
+} from "./contracts/peers.ts";
+export type * from "./contracts/presence.ts";
+export type * from "./contracts/queues.ts";
+export { queueLimits, queues } from "./contracts/queues.ts";
+export type * from "./contracts/replication_log.ts";
+export { logLimits, replicationLog, shardsTable } from "./contracts/replication_log.ts";
+export type * from "./contracts/services.ts";
+export { balancer, callRetried, services } from "./contracts/services.ts";
+export type * from "./contracts/session_bulk.ts";
+export type * from "./contracts/session_checks.ts";
+export type * from "./contracts/session_history.ts";
+export type * from "./contracts/session_indexes.ts";
+export { indexLimits } from "./contracts/session_indexes.ts";
+export type * from "./contracts/session_queries.ts";
+export type * from "./contracts/sessions.ts";
+export { sessionLimits, sessions } from "./contracts/sessions.ts";
+export type * from "./contracts/shared_stores.ts";
+export { sharedStores } from "./contracts/shared_stores.ts";
+export type * from "./contracts/spores.ts";
+export {
+  historyContested,
+  latentExchange,
+  sporeChanged,
+  sporeExchange,
+  sporeRefused,
+  spores,
+  sporesCaughtUp,
+} from "./contracts/spores.ts";
+export type * from "./contracts/store.ts";
+export { databases, store, storeLimits } from "./contracts/store.ts";
+export type * from "./contracts/telemetry.ts";
+export { healthSources, metricFamilies, metricsSources, tracer } from "./contracts/telemetry.ts";
+export type * from "./contracts/transactions.ts";
+export { sessionBranches, transactionLimits, transactions } from "./contracts/transactions.ts";
+export type * from "./contracts/transport.ts";
+export {
+  datagrams,
+  joinAcceptors,
+  networkFault,
+  sockets,
+  transport,
+} from "./contracts/transport.ts";
+export type * from "./contracts/views.ts";
+export { views } from "./contracts/views.ts";
+export type * from "./contracts/vm.ts";
+export { virtualMachines } from "./contracts/vm.ts";
+export type * from "./contracts/workflow_checks.ts";
+export type * from "./contracts/workflow_definitions.ts";
+export type * from "./contracts/workflows.ts";
+export { workflowLimits, workflows } from "./contracts/workflows.ts";
+
+export {
+  addressField,
+  advertiseField,
+  announcedAddress,
+  bindField,
+  bindingOf,
+  formatHostPort,
+  hasIp,
+  holderOf,
+  hostOf,
+  type HostPort,
+  isAddress,
+  isFullAddress,
+  isLoopback,
+  isWildcard,
+  listenAt,
+  networkOf,
+  parseAddress,
+  parseHostPort,
+  parseRelayed,
+  rank,
+  relayAddress,
+  transportsFor,
+} from "./kit/address.ts";
+export { bindAndCacheMethods, bindMethods } from "./kit/bind_methods.ts";
+export { BoundedQueue, type ReaderOptions } from "./kit/bounded_queue.ts";
+export { mebibyte, minMemoryLimitBytes, parseByteSize } from "./kit/byte_size.ts";
+export {
+  BackgroundCall,
+  type CallBox,
+  currentCall,
+  makingCalls,
+  type NestedCall,
+  type ParentCall,
+  runIn,
+  runInBox,
+  serveOnStack,
+  serveWithin,
+  withoutCallContext,
+} from "./kit/call_context.ts";
+export { forEachConcurrently } from "./kit/concurrency.ts";
+export { checkQueue, defineQueue, durationIn, integerIn, jobDelay } from "./kit/define_queue.ts";
+export {
+  defineService,
+  describeMethod,
+  describeService,
+  inputError,
+  isSessionType,
+  jsonSchema,
+  kindOf,
+  serviceName,
+} from "./kit/define_service.ts";
+export { defineSession } from "./kit/define_session.ts";
+export { checkWorkflow, defineWorkflow, isWorkflow } from "./kit/define_workflow.ts";
+export { exitOnOldDeno, unsupportedDeno } from "./kit/deno_version.ts";
+export { type ErrorReason, errorReason, statedReason } from "./kit/error_reason.ts";
+export {
+  CallError,
+  type CallFailure,
+  codeOfReset,
+  decodeFailure,
+  encodeFailure,
+  type ExchangeLoss,
+  type Failure,
+  failureOf,
+  isServiceError,
+  lossError,
+  maxBodyBytes,
+  ownRemedy,
+  serviceError,
+  unknownServiceRemedy,
+} from "./kit/failure.ts";
+export { fairShare, FairShareQuota } from "./kit/fair_share_quota.ts";
+export { withFencing } from "./kit/fenced_handler.ts";
+export { FileWatch } from "./kit/file_watch.ts";
+export { clientMetadata, clientOf, type GatewayTerms } from "./kit/gateway_call.ts";
+export { handlerLog, type LogTarget } from "./kit/handler_log.ts";
+export {
+  CancellableIterator,
+  type Result,
+  type Source,
+  sourceFromHere,
+  sourceOf,
+  sourceOnDemand,
+} from "./kit/item_source.ts";
+export { checkNesting, parseJsonInput, parseJsonUnbounded } from "./kit/json_input.ts";
+export { lazyFields } from "./kit/lazy_fields.ts";
+export { machineVariable } from "./kit/machine_variable.ts";
+export { markedKeyError, storedKeyOf } from "./kit/marked_keys.ts";
+export { microtasksEnded } from "./kit/microtasks.ts";
+export {
+  invalidOption,
+  nullable,
+  oneOf,
+  option,
+  type OptionRule,
+  type OptionRules,
+  validateOptions,
+  validateStrictly,
+} from "./kit/options.ts";
+export {
+  formatIssues,
+  jsonFields,
+  jsonOr,
+  parseCompiled,
+  parseValue,
+  problemsOf,
+} from "./kit/parsing.ts";
+export { clusterEvents, RateLimitedLogger } from "./kit/rate_limited_logger.ts";
+export { pauseWriters } from "./kit/region_gate.ts";
+export { rejectionEventsFired } from "./kit/rejection_events.ts";
+export {
+  currentRequestId,
+  requestFields,
+  requestIdHeader,
+  requestIdKey,
+  requestIdOf,
+  requestIdPattern,
+} from "./kit/request_id.ts";
+export { type RetryLater, retryLaterOf } from "./kit/retry_later.ts";
+export { followPath } from "./kit/schema_fields.ts";
+export {
+  admissionKey,
+  bindSession,
+  checkSessionType,
+  controlMethod,
+  feedInterrupted,
+  isFeedInterrupted,
+  isMarker,
+  isNotOwner,
+  type KeyedClient,
+  keyProblem,
+  notOwner,
+  outOfTurn,
+  partitionProblem,
+  type SessionAddress,
+  type SessionAdmission,
+  type SessionCall,
+  type SessionCallContext,
+  type SubscriptionMarker,
+} from "./kit/session_call.ts";
+export { shortLived } from "./kit/short_lived.ts";
+export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./kit/slab.ts";
+export {
+  type DecodeOptions,
+  decodeText,
+  readEnv,
+  readEnvIfAllowed,
+  readEnvIfGranted,
+  readText,
+  readTextStream,
+  readTextSync,
+  unquote,
+} from "./kit/text_input.ts";
+export { readLines, type TextLine } from "./kit/text_lines.ts";
+export {
+  backOff,
+  type BackoffConfig,
+  backoffMs,
+  CachedClock,
+  type Deadline,
+  Deadlines,
+  defaultTimeoutMs,
+  LazyTimer,
+  repeatEvery,
+} from "./kit/time.ts";
+export {
+  abortedError,
+  anySignal,
+  Condition,
+  onAbort,
+  orAborted,
+  untilAborted,
+  withTimeout,
+} from "./kit/timeout.ts";
