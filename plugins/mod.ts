@@ -18,10 +18,7 @@ import { lazyModule } from "./shared/node/lazy_module.ts";
 import { warnOfUnfinishedWork } from "./shared/node/unfinished_work.ts";
 
 // Each `import()` costs milliseconds, so plugins that usually run together are imported together.
-const base = lazyModule(async () => {
-  const [, plugins] = await Promise.all([seedTlsRandom(), import("./base_plugins.ts")]);
-  return plugins;
-});
+const base = lazyModule(() => import("./base_plugins.ts"));
 const state = lazyModule(() => import("./state_plugins.ts"));
 
 /** The standard plugins that can be switched off. */
@@ -125,6 +122,8 @@ export const catalog: PluginCatalog = {
     return { ...defaultsFor(config), ...Object.fromEntries(balancers.map((name) => [name, {}])) };
   },
   prepare,
+  // As a lazy module, it runs once, and before a simulation starts.
+  warmUp: lazyModule(seedTlsRandom),
   standalone,
   warnOfUnfinishedWork,
   planClient: async (...args) => await (await import("./connect.ts")).planClient(...args),

@@ -53,6 +53,8 @@ export interface PluginCatalog {
     host: Host,
     signal?: AbortSignal,
   ): Promise<NodeConfig>;
+  /** Work for another thread, which runs while the plugins load and start. */
+  warmUp?(): Promise<void>;
   /** The entries of a standalone node, or undefined if this node needs a network. */
   standalone(entries: Entry[], config: MycnetConfig, cwd: string): Promise<Entry[] | undefined>;
   /** For a standalone node. Disposal warns if the node is about to lose unfinished work. */

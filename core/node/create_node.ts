@@ -228,7 +228,8 @@ export async function createNodeWith(
   });
   void recorder.listen(running.events());
 
-  await apply(() => read(file)).catch(async (error) => {
+  const warmingUp = catalog.warmUp?.();
+  await apply(() => read(file)).finally(() => warmingUp).catch(async (error) => {
     await running.stop("boot failed").catch((failure) => {
       host.log.error("Cleanup after a failed boot also failed", errorFields(failure));
     });
