@@ -1,6 +1,6 @@
 /** The rules for core/mod.ts, through which higher layers import the kernel, contracts and kit. */
 import { type Import, resolveRelative, type ScannedFile } from "./scan.ts";
-import { type Finding, isTest } from "./tree.ts";
+import { type Finding, isPreloadList, isTest } from "./tree.ts";
 
 /** The module's path. */
 export const coreModule = "core/mod.ts";
@@ -14,19 +14,25 @@ function targetOf({ path }: ScannedFile, { specifier = "" }: Import): string {
   return specifier.startsWith(".") ? resolveRelative(path, specifier) : specifier;
 }
 
-/** Reports each import of a part by a file that should use the module. */
+/** Reports imports that bypass the module, and those that hide which parts they use. */
 export function checkCoreImports(files: readonly ScannedFile[]): Finding[] {
   const checked = files.filter(({ path }) =>
     users.test(path) && !isTest(path) && path !== launcherFile
   );
-  return checked.flatMap((file) =>
-    file.imports.filter((it) => it.names.length > 0 && parts.test(targetOf(file, it)))
-      .map(({ specifier, line }) => ({
-        path: file.path,
-        line,
-        message: `imports "${specifier}": export the names from ${coreModule}, and import that`,
-      }))
-  );
+  const findings: Finding[] = [];
+  for (const file of checked) {
+    for (const it of file.imports) {
+      const say = (message: string) => findings.push({ path: file.path, line: it.line, message });
+      const target = targetOf(file, it);
+      const isNamed = it.names.length > 0;
+      if (isNamed && parts.test(target)) {
+        say(`imports "${target}": export the names from ${coreModule}, and import that`);
+      } else if (!isNamed && target === coreModule && !isPreloadList(file.path)) {
+        say(`takes ${coreModule} whole: import names from it, or re-export them from their file`);
+      }
+    }
+  }
+  return findings;
 }
 
 /** Adds to each import of the module those of the parts that it uses, for rules about parts. */

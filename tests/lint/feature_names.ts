@@ -11,11 +11,14 @@ const forwarders: readonly string[] = [
   "plugins/data/transactions/attempt.ts",
 ];
 
+/** Whether a file may not know queues and workflows. */
+export function isBeneathFeatures(path: string): boolean {
+  return lowerLayers.test(path) && !isTest(path) && !forwarders.includes(path);
+}
+
 /** Reports each name of a feature in a lower layer. */
 export function checkFeatureNames(files: readonly SourceFile[]): Finding[] {
-  const checked = files.filter(({ path }) =>
-    lowerLayers.test(path) && !isTest(path) && !forwarders.includes(path)
-  );
+  const checked = files.filter(({ path }) => isBeneathFeatures(path));
   return checked.flatMap(({ path, text }) => {
     const patterns = [workflowNames, queueNames];
     return patterns.flatMap((pattern) => [...text.matchAll(pattern)]).map((match) => ({

@@ -3,9 +3,9 @@
  * form a cycle. Tests are exempt, except those of protocols/, which are published with it.
  */
 import { withCoreParts } from "./core_module.ts";
-import { preloadFolder } from "./preloads.ts";
+import { isBeneathFeatures } from "./feature_names.ts";
 import { resolveRelative, type ScannedFile } from "./scan.ts";
-import { type Finding, isTest } from "./tree.ts";
+import { type Finding, isPreloadList, isTest } from "./tree.ts";
 
 interface Layer {
   readonly name: string;
@@ -49,7 +49,7 @@ const nodeObject = /^core\/node\/(node|create_node|public)\.ts$/;
 
 /** The contracts of the shard store's users, which are in lower layers than the store. */
 const storeUsers =
-  /^(core\/contracts\/(sessions|services|queues|workflows)\.ts|plugins\/shared\/shards\/)/;
+  /^(core\/contracts\/(session|service|queue|workflow)\w+\.ts|plugins\/shared\/shards\/)/;
 
 /** The protocols that core/ may run (balancing for its token bucket). The others implement features. */
 const coreProtocols =
@@ -114,8 +114,7 @@ export function checkLayers(
 ): Finding[] {
   const findings: Finding[] = [];
   const byPath = new Map(files.map((it) => [it.path, it]));
-  // The preload lists only repeat the imports of other files.
-  for (const file of withCoreParts(files).filter((it) => !it.path.startsWith(preloadFolder))) {
+  for (const file of withCoreParts(files).filter((it) => !isPreloadList(it.path))) {
     const test = isTest(file.path);
     const layer = layerOf(file.path);
     for (const { specifier, line, typeOnly } of file.imports) {
@@ -204,6 +203,8 @@ export function checkLayers(
         );
       } else if (layers[layer].name === "the shard store" && storeUsers.test(target)) {
         say(`imports "${target}", but the store knows only rows: have its user pass that in`);
+      } else if (target === "core/contracts/queues.ts" && isBeneathFeatures(file.path)) {
+        say(`imports "${target}" from beneath queues: use a contract of plugins/shared/shards`);
       } else if (layers[layer].name === "core/contracts") {
         if (target.startsWith("protocols/") && !typeOnly) {
           say(`takes more than types from "${specifier}": write \`import type\``);

@@ -4,8 +4,7 @@ import { coreModule } from "./core_module.ts";
 import { resolveRelative, type ScannedFile } from "./scan.ts";
 import type { Finding } from "./tree.ts";
 
-/** The folder of the lists. */
-export const preloadFolder = "plugins/preload/";
+const preloadFolder = "plugins/preload/";
 
 /** Each list by its importer, in the order in which a node loads them. */
 const lists = {

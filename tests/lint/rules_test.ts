@@ -175,6 +175,7 @@ Deno.test("core neither runs a feature's protocol nor keeps its state", () => {
 Deno.test("core's parts are imported as one module, and keep their rules", () => {
   const core = {
     "core/mod.ts": "",
+    "core/contracts/queues.ts": "export const queues = 1;",
     "core/contracts/sessions.ts": "export const sessions = 1;",
     "core/contracts/store.ts": "export const store = 1;",
   };
@@ -193,6 +194,11 @@ Deno.test("core's parts are imported as one module, and keep their rules", () =>
     );
   sees(inStore("sessions"), /knows only rows/);
   sees(inStore("store"));
+  const ofQueues = 'import { queues } from "../../../core/mod.ts";';
+  sees(found(checkLayers, "plugins/data/sessions/a.ts", ofQueues), /beneath queues/);
+  for (const start of ["export { store }", "import * as core"]) {
+    sees(found(checkCoreImports, "cli/a.ts", `${start} from "../core/mod.ts";`), /whole/);
+  }
 });
 
 Deno.test("a preload list has exactly the indirect imports", () => {
