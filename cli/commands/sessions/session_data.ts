@@ -24,8 +24,7 @@ export const dataOptions = {
   limit: {
     type: "string",
     value: "N",
-    description:
-      "With list, timers, query, history: the most rows. Default: 1000, or all with --json.",
+    description: "With list, timers, query, history: the most rows. Default: 1000; --json: all.",
   },
   states: { type: "boolean", description: "With list, query: also show the states." },
   "erase-history": {
