@@ -10,6 +10,7 @@ import {
   backoffMs,
   codeOf,
   errorFields,
+  hasTrait,
   type Host,
   MycnetError,
   slowdownOf,
@@ -432,7 +433,7 @@ export class SeedReconnector {
         await host.sleep(askSelfMs * (1 + host.random()) / 2, signal);
         return false;
       }
-      kept.isSilent = codeOf(error) === "unreachable" || codeOf(error) === "timeout";
+      kept.isSilent = hasTrait(error, "silent");
       if (id !== undefined && kept.isSilent) this.#setup.unreachable(id);
       this.#failed(kept, id, error);
       this.#setup.changed();

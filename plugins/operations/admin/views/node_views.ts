@@ -153,8 +153,7 @@ export class NodeViews implements Views {
       const ids = node
         ? [node]
         : known.filter(servesViews).slice(0, maxPolledPerRound).map(({ id }) => id);
-      // Release 4 does not filter by request, so its last `tail` lines may be those of others.
-      const most = isFirst && request === undefined ? tail : historyLength;
+      const most = isFirst ? tail : historyLength;
       const answers = await Promise.allSettled(ids.map(async (node): Promise<LogLine[]> => {
         const question = { ask: "lines", after: places.get(node), most, level, request } as const;
         const { items, last, dropped } = await this.#ask(node, question, linesSchema);
@@ -166,8 +165,7 @@ export class NodeViews implements Views {
           message: "Log lines were dropped",
           fields: { dropped },
         } as const;
-        const wanted = items.filter((it) => isOfRequest(it, request));
-        return [...dropped > 0 ? [gap] : [], ...wanted].map((it) => ({ node, ...it }));
+        return [...dropped > 0 ? [gap] : [], ...items].map((it) => ({ node, ...it }));
       }));
       // Only the first poll fails. Later the node may be restarting, and following should continue.
       if (isFirst && node && answers[0].status === "rejected") throw answers[0].reason;
