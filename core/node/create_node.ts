@@ -228,8 +228,7 @@ export async function createNodeWith(
   });
   void recorder.listen(running.events());
 
-  const warmingUp = catalog.warmUp?.();
-  await apply(() => read(file)).finally(() => warmingUp).catch(async (error) => {
+  await besideWarmUp(catalog, () => apply(() => read(file))).catch(async (error) => {
     await running.stop("boot failed").catch((failure) => {
       host.log.error("Cleanup after a failed boot also failed", errorFields(failure));
     });
@@ -278,4 +277,10 @@ export async function createNodeWith(
   running.start();
   startup.booted();
   return running;
+}
+
+/** Runs `boot` during the catalog's warm-up, which must not outlive even a failed start. */
+function besideWarmUp<T>(catalog: PluginCatalog, boot: () => Promise<T>): Promise<T> {
+  const warmingUp = catalog.warmUp?.();
+  return boot().finally(() => warmingUp);
 }
