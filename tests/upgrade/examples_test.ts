@@ -196,6 +196,11 @@ const fifthRelease: Record<string, Scenario> = {
   ),
 };
 
+const sixthRelease: Record<string, Scenario> = {
+  ...fifthRelease,
+  "presence.ts": prints("ada joins, reading", "ada is typing", "ada has left"),
+};
+
 /** A scenario for every example that documents a command. */
 const scenarios: Record<Release, Record<string, Scenario>> = {
   1: firstRelease,
@@ -203,6 +208,7 @@ const scenarios: Record<Release, Record<string, Scenario>> = {
   3: thirdRelease,
   4: thirdRelease,
   5: fifthRelease,
+  6: sixthRelease,
 };
 
 /** The TypeScript files below a folder, relative to it. */

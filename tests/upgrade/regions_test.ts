@@ -1,21 +1,20 @@
 // Regions move in a simulated cluster in which some holders run the previous release.
 import assert from "node:assert/strict";
 import { simulate } from "../../simulation.ts";
-import { bytes, Site } from "../simulation/memory/site.ts";
+import { Site } from "../simulation/memory/site.ts";
 import { previousRelease } from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
-Deno.test("beside an older release, a region can be loaded but does not grow", async () => {
+Deno.test("beside an older release, a region can be saved and loaded", async () => {
   await using release = await Runtime.of(previousRelease);
   const { simulatedNode } = await import(`file://${release.path}simulation.ts`);
   await simulate({ seed: 1, runs: 1 }, async (sim) => {
     const site = await Site.start(sim, "xy", {}, { a: simulatedNode, y: simulatedNode });
-    const x = site.nodes.x.value;
     await (await site.write())[Symbol.asyncDispose]();
-    await assert.rejects(x.memory("orders", { bytes: 2 * bytes }), { code: "not_finalized" });
     const file = await site.save("x");
     await site.assertIntact("y");
-    await assert.rejects(site.save("x"), /runs a release that cannot save/);
+    await site.load("y", await site.save("x"), { overwrite: true });
+    await site.assertIntact("y");
     await site.load("x", file, { overwrite: true });
     assert.equal(await site.holders(), "xy");
     await site.assertIntact("y");

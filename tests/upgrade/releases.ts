@@ -29,6 +29,11 @@ export function hasIndexes(release: Release): boolean {
   return release >= 5;
 }
 
+/** Whether a release has histories, partitioned types and saved regions. */
+export function hasHistory(release: Release): boolean {
+  return release >= 6;
+}
+
 /** Looks up a release's commit in the table of docs/operations/upgrading.md. */
 function commitOf(release: Release): string {
   const page = Deno.readTextFileSync(`${rootPath}docs/operations/upgrading.md`);

@@ -10,14 +10,21 @@ import { dirname, join, relative } from "node:path";
 import { readdir } from "node:fs/promises";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { type ChildOptions, tempFolder } from "../harness/processes.ts";
-import { hasIndexes, hasSessions, hasWork, type Release, releases } from "./releases.ts";
+import {
+  hasHistory,
+  hasIndexes,
+  hasSessions,
+  hasWork,
+  type Release,
+  releases,
+} from "./releases.ts";
 import { Runtime } from "./runtimes.ts";
 
 /** Whether a fixture's secrets and messages are encrypted. */
 export type Variant = "plain" | "encrypted";
 
 /** What a fixture holds. The program `write_<contents>.ts` writes it. */
-type Contents = "state" | "sessions" | "work" | "indexes";
+type Contents = "state" | "sessions" | "work" | "indexes" | "history";
 
 /** The files of a fixture by their relative paths: an octal mode, and gzip in base64. */
 type Archive = Record<string, { readonly mode: string; readonly gzip: string }>;
@@ -97,4 +104,5 @@ if (import.meta.main) {
   if (hasSessions(release)) await record(release, "sessions");
   if (hasWork(release)) await record(release, "work");
   if (hasIndexes(release)) await record(release, "indexes");
+  if (hasHistory(release)) await record(release, "history");
 }
