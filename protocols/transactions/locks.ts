@@ -54,15 +54,24 @@ export class LockTable {
 
   /** Releases a transaction's locks and requests. Each lock passes to its oldest waiter. */
   release(id: string): LockGrant[] {
-    const grants: LockGrant[] = [];
-    for (const key of this.#owners.get(id)?.keys ?? []) {
-      const queue = this.#queues.get(key)!;
-      const at = queue.indexOf(id);
-      queue.splice(at, 1);
-      if (queue.length === 0) this.#queues.delete(key);
-      else if (at === 0) grants.push({ id: queue[0], key });
-    }
+    const keys = this.#owners.get(id)?.keys ?? [];
     this.#owners.delete(id);
-    return grants;
+    return keys.flatMap((key) => this.#leaveQueue(id, key));
+  }
+
+  /** Releases one key that a transaction has locked but not used. */
+  releaseKey(id: string, key: string): LockGrant[] {
+    const keys = this.#owners.get(id)?.keys ?? [];
+    if (!keys.includes(key)) return [];
+    keys.splice(keys.indexOf(key), 1);
+    return this.#leaveQueue(id, key);
+  }
+
+  #leaveQueue(id: string, key: string): LockGrant[] {
+    const queue = this.#queues.get(key)!;
+    const at = queue.indexOf(id);
+    queue.splice(at, 1);
+    if (queue.length === 0) this.#queues.delete(key);
+    return at === 0 && queue.length > 0 ? [{ id: queue[0], key }] : [];
   }
 }

@@ -100,3 +100,24 @@ scenario("one late commit does not make a key look slow", once, async (sim) => {
   await burst();
   await burst();
 });
+
+scenario("refused transactions do not hold a busy key for a round trip", once, async (sim) => {
+  const { nodes: [, remote] } = await start(sim, "ab");
+  sim.network.setDefault({ delay: { kind: "constant", ms: 10 } });
+  let committed = 0;
+  const send = () =>
+    remote.transaction((tx) => tx.session(counter, "k").add(0), options)
+      .then(() => committed++, () => {});
+  const rateAt = async (perSecond) => {
+    for (let sent = 0; sent < 5 * perSecond; sent++) {
+      if (sent === 3 * perSecond) committed = 0;
+      void send();
+      await sim.run(1000 / perSecond);
+    }
+    return committed / 2;
+  };
+  const withinCapacity = await rateAt(35);
+  const overloaded = await rateAt(125);
+  assert.ok(overloaded >= 0.9 * withinCapacity, `${overloaded} of ${withinCapacity}`);
+  await sim.run(2000);
+});

@@ -3,7 +3,7 @@
  * the key together with plain calls and timers.
  */
 import { LockTable } from "@mycnet/protocols/transactions";
-import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
+import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durations.ts";
 import type { KeyLocks } from "../host/calls/key_locks.ts";
 
 interface Owner {
@@ -46,11 +46,18 @@ export class ShardLocks {
   }
 
   /** Call it after a wait. @throws `overloaded` if the transaction could not finish any more. */
-  checkTimeLeft(id: string, kind: string, leftMs: number, nowMs: number): void {
+  checkTimeLeft(id: string, method: string, key: string, leftMs: number, nowMs: number): void {
     const owner = this.#owners.get(id);
     if (owner === undefined || owner.waited !== undefined) return;
+    const kind = kindOfWork(method, key);
     const refusal = this.#durations.refusal(kind, leftMs, nowMs);
-    if (refusal !== undefined) throw refusal;
+    if (refusal !== undefined) {
+      // Otherwise the key would be idle until the coordinator's abort arrives.
+      owner.keys.delete(key);
+      this.#keys.release(key);
+      for (const grant of this.#table.releaseKey(id, key)) this.#take(grant.id, grant.key);
+      throw refusal;
+    }
     owner.waited = { kind, untilMs: nowMs };
   }
 

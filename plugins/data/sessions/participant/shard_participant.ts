@@ -59,7 +59,6 @@ import {
   termId,
   wrongTerm,
 } from "./wire.ts";
-import { kindOfWork } from "../../../shared/calls/recent_durations.ts";
 
 /** The maximum size of a transaction's changes to one shard. They must fit in one log entry. */
 const maxBranchBytes = 3 * 1024 * 1024;
@@ -314,8 +313,7 @@ export class ShardParticipant {
     if (turn !== undefined) {
       await turn;
       const nowMs = this.#dependencies.type.host.now();
-      const kind = kindOfWork(method.name, key);
-      this.#locks.checkTimeLeft(branch.id, kind, branch.endsAtMs - nowMs, nowMs);
+      this.#locks.checkTimeLeft(branch.id, method.name, key, branch.endsAtMs - nowMs, nowMs);
     }
     const reading = term.prefetch(key);
     if (reading !== undefined) await reading;
