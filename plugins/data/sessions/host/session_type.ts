@@ -31,7 +31,7 @@ import {
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
 import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { checkLimit, Draft, type Effects, readOnlyError } from "./calls/draft.ts";
+import { checkLimit, Draft, type Effects, noteAssignments, readOnlyError } from "./calls/draft.ts";
 import { fillDefaults } from "./state/state_defaults.ts";
 import { hasStrippedFields, strippedFields, withStoredFields } from "./state/unknown_fields.ts";
 import { isParked, parkedCheckMs } from "./timers/timers.ts";
@@ -292,6 +292,7 @@ export class SessionType {
       }
     }
     if (!(before instanceof Uint8Array)) forbidState(draft, before);
+    else if (invocation.record === undefined && !method.readOnly) noteAssignments(draft, effects);
     const result = method.handler(input, draft);
     const later = asPromise(result);
     if (later === undefined) {
@@ -315,7 +316,7 @@ export class SessionType {
     const before = stored instanceof Uint8Array ? stored : record!.state;
     const timers = record?.timers;
     const hasEffects = (effects.events ?? effects.sent) !== undefined ||
-      (effects.deleted && record !== undefined) || effects.erasesHistory ||
+      (effects.deleted ? record !== undefined : effects.creates) || effects.erasesHistory ||
       (timers === undefined ? effects.timers.length > 0 : effects.timers !== timers);
     const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
     // Storing them keeps a computed default, such as a random id, as the handler has seen it.

@@ -46,6 +46,8 @@ export class Effects {
   /** The number of the last of those events, once their writes have been prepared. */
   lastEvent = 0;
   sent: SentMessages | undefined;
+  /** True if the handler has assigned the state of a session that is not stored yet. */
+  creates = false;
   deleted = false;
   erasesHistory = false;
   /** True once the handler has returned or has been given up. */
@@ -217,6 +219,18 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown>, 
     if (!this.#effects.closed) return this.#effects;
     throw new TypeError(`${what} was called after ${this.service}/${this.method} had ended`);
   }
+}
+
+/** Makes an assignment to a new session's state count as a change, whatever its value. */
+export function noteAssignments(draft: Draft, effects: Effects): void {
+  let { state } = draft;
+  Object.defineProperty(draft, "state", {
+    get: () => state,
+    set(assigned: unknown): void {
+      state = assigned;
+      effects.creates = true;
+    },
+  });
 }
 
 /** Returns the error for a change by a read-only method. */
