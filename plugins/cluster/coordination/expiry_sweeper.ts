@@ -16,6 +16,7 @@ import {
   expiryTable,
 } from "../../shared/coordination/expiry_records.ts";
 import type { LockSetup } from "../../shared/coordination/locks.ts";
+import { StaleExpiries } from "./stale_expiries.ts";
 
 /** Deletions in flight. */
 const concurrency = 128;
@@ -84,6 +85,7 @@ class Sweeper implements Disposable {
   readonly #deadlines: Deadlines;
   readonly #pending = new Map<string, Pending>();
   readonly #due = new Set<Pending>();
+  readonly #stale: StaleExpiries;
   #workers = 0;
 
   constructor(host: Host, engine: Coordination, signal: AbortSignal) {
@@ -92,6 +94,7 @@ class Sweeper implements Disposable {
     this.#signal = signal;
     this.#log = new RateLimitedLogger(host);
     this.#deadlines = new Deadlines(host);
+    this.#stale = new StaleExpiries(host, engine);
   }
 
   schedule({ table, key, revision, value }: TableEntry): void {
@@ -99,6 +102,7 @@ class Sweeper implements Disposable {
     if (expiry === undefined) return;
     const pending = { record: { table, key, revision }, expiry, failures: 0 };
     this.#pending.set(key, pending);
+    this.#stale.add(expiry.table, expiry.key, revision);
     this.#check(pending);
   }
 
@@ -107,6 +111,7 @@ class Sweeper implements Disposable {
     if (pending === undefined) return;
     pending.deadline?.cancel();
     this.#pending.delete(key);
+    this.#stale.delete(pending.expiry.table, pending.expiry.key);
     this.#due.delete(pending);
   }
 
@@ -116,6 +121,7 @@ class Sweeper implements Disposable {
 
   [Symbol.dispose](): void {
     this.clear();
+    this.#stale[Symbol.dispose]();
     this.#deadlines[Symbol.dispose]();
   }
 

@@ -1,6 +1,7 @@
 // Keys with a time to live, and the cost of a key watch, on whole nodes.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { coordination } from "../../../core/mod.ts";
 import { simulate, simulatedNode } from "../../../simulation.ts";
 
 const plugins = { raft: true, static: { seeds: ["a:7000", "b:7000"] } };
@@ -55,5 +56,23 @@ Deno.test("watches of keys transfer neither the rest of the store nor its change
     await Promise.all(changes);
     assert.ok(sim.now - started < 2000, `${sim.now - started} ms of simulated time`);
     for (const it of watches) await it.return();
+  });
+});
+
+Deno.test("deleted and permanent keys lose their expiry records, in many stores", async () => {
+  await simulate({ seed: 1, runs: 1 }, async (sim) => {
+    const { value: node } = await sim.node("a", simulatedNode({ plugins }));
+    const stores = Array.from({ length: 40 }, (_, at) => node.store(`codes-${at}`, z.int()));
+    const records = async () => (await node.get(coordination).read("expiry")).entries.length;
+    for (const store of stores) {
+      await store.write({ kept: 1, deleted: 1, permanent: 1, again: 1 }, { ttl: "5m" });
+      await store.write({ deleted: undefined, permanent: 2, again: undefined });
+      await store.set("again", 2, { ttl: "5m" });
+    }
+    await sim.run(70_000);
+    assert.equal(await records(), 2 * stores.length);
+    await sim.run(240_000);
+    assert.equal(await records(), 0);
+    for (const it of stores) assert.deepEqual((await it.list()).map((it) => it.key), ["permanent"]);
   });
 });
