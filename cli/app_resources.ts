@@ -1,18 +1,24 @@
 /**
- * Disposes of what an application returned, without letting its HTTP servers block the exit.
+ * Closes an application's HTTP servers before its node stops, and its other resources afterwards.
+ *
+ * A server may be inside a stack or a closure, beside a database that draining calls still need. So
+ * `Deno.serve` is wrapped to find the servers.
  *
  * A graceful shutdown waits for every response, and an event stream never ends. Deno cannot close a
  * server's connections once its shutdown has begun, so the wait is given up instead, and the exit
- * closes them. The server may be inside a stack or a closure, ahead of a database that must still be
- * closed. So `Deno.serve` is wrapped, and the limit applies to servers only.
+ * closes them.
  */
+import { AsyncLocalStorage } from "node:async_hooks";
+import type { Server } from "node:http";
 import type { Host } from "../core/mod.ts";
+import { QuietClose } from "../plugins/shared/http/quiet_close.ts";
 import { resourceOf } from "./module.ts";
+import type { App, RunningNode } from "./runtime.ts";
 
-/** The grace period for open connections, from the start of the node's shutdown, in ms. */
-const drainMs = 5000;
-/** The minimum grace period after the node has stopped, in ms. */
-const minGraceMs = 1000;
+/** The time for connections that are still open when the node has stopped, in ms. */
+const graceMs = 1000;
+/** How often a closing `node:http` server drops the connections that have become idle, in ms. */
+const idleCheckMs = 100;
 
 /** The resources of one application. Create it before the module is loaded. */
 export class AppResources implements Disposable {
@@ -21,31 +27,38 @@ export class AppResources implements Disposable {
   readonly #resources = new AsyncDisposableStack();
   readonly #deadline: PromiseWithResolvers<void> = Promise.withResolvers();
   readonly #original = Object.getOwnPropertyDescriptor(Deno, "serve")!;
+  /** Tells the application's servers from those of plugins, which a draining node needs. */
+  readonly #inApp = new AsyncLocalStorage<true>();
+  /** Each closes one of the application's servers, and waits for its requests. */
+  readonly #closers = new Set<() => Promise<void>>();
+  #isLoading = false;
   #closingServers = 0;
 
   constructor(host: Host, note: (text: string) => void) {
     this.#host = host;
     this.#note = note;
-    const value = new Proxy(Deno.serve, {
-      apply: (serve, self, args) => this.#withDeadline(Reflect.apply(serve, self, args)),
-    });
+    const value = new Proxy(Deno.serve, { apply: (serve, _, args) => this.#serve(serve, args) });
     Object.defineProperty(Deno, "serve", { value, writable: true });
   }
 
-  /** Takes over the result of the application's function. */
-  adopt(result: unknown): void {
-    const resource = resourceOf(result);
-    const isNodeServer = resource !== undefined && "getConnections" in resource;
-    if (!isNodeServer) return void this.#resources.use(resource);
-    const server = new AsyncDisposableStack();
-    server.use(resource);
-    this.#resources.defer(() => this.#untilDeadline(server.disposeAsync()));
+  /** Loads the module, which may start servers. Call it before the node starts. */
+  load<T>(loadModule: () => Promise<T>): Promise<T> {
+    this.#isLoading = true;
+    return loadModule().finally(() => this.#isLoading = false);
   }
 
-  /** Disposes of the resources. @param sinceMs when the node started to stop. */
-  async close(sinceMs: number): Promise<void> {
-    const host = this.#host;
-    using _limit = host.after(Math.max(minGraceMs, sinceMs + drainMs - host.now()), () => {
+  /** Runs the application's function, and takes over its servers and its result. */
+  async start(app: App, node: RunningNode): Promise<void> {
+    node.beforeStop(() => Promise.all(Array.from(this.#closers, (close) => close())));
+    const resource = resourceOf(await this.#inApp.run(true, app, node));
+    const isNodeServer = resource !== undefined && "getConnections" in resource;
+    if (isNodeServer) this.#adoptNodeServer(resource as Server);
+    else this.#resources.use(resource);
+  }
+
+  /** Disposes of the application's result. Call it once the node has stopped. */
+  async close(): Promise<void> {
+    using _limit = this.#host.after(graceMs, () => {
       this.#note(
         this.#closingServers > 0
           ? "The application's server still has open connections; they are closed on exit."
@@ -61,17 +74,56 @@ export class AppResources implements Disposable {
     Object.defineProperty(Deno, "serve", this.#original);
   }
 
+  #serve(serve: typeof Deno.serve, args: unknown[]): Deno.HttpServer {
+    const isOfApp = this.#isLoading || this.#inApp.getStore();
+    if (!isOfApp) return this.#withDeadline(Reflect.apply(serve, Deno, args));
+    const quietClose = new QuietClose(this.#host);
+    const followed = args.map((it) => followRequests(it, quietClose));
+    const server = this.#withDeadline(Reflect.apply(serve, Deno, followed));
+    const close = async (): Promise<void> => {
+      await quietClose.close(() => void server.shutdown().catch(() => {}));
+      await server.shutdown();
+    };
+    this.#closers.add(close);
+    server.finished = server.finished.finally(() => this.#closers.delete(close));
+    return server;
+  }
+
   /** A server's `Symbol.asyncDispose` calls its `shutdown`. */
   #withDeadline(server: Deno.HttpServer): Deno.HttpServer {
-    const shutdown = server.shutdown.bind(server);
     return Object.assign(server, {
-      shutdown: () => this.#untilDeadline(shutdown()),
+      shutdown: this.#limited(server.shutdown.bind(server)),
       finished: Promise.race([server.finished, this.#deadline.promise]),
     });
   }
 
-  async #untilDeadline(closed: Promise<void>): Promise<void> {
+  #adoptNodeServer(server: Server): void {
+    const shutdown = this.#limited(() => server[Symbol.asyncDispose]());
+    this.#closers.add(async () => {
+      using _checks = this.#host.every(idleCheckMs, () => server.closeIdleConnections?.());
+      await shutdown();
+    });
+    this.#resources.defer(shutdown);
+  }
+
+  /** Returns a function that shuts a server down once, and waits at most until the deadline. */
+  #limited(shutdown: () => PromiseLike<void>): () => Promise<void> {
+    let closed: Promise<void> | undefined;
+    return () => closed ??= this.#untilDeadline(shutdown());
+  }
+
+  async #untilDeadline(closed: PromiseLike<void>): Promise<void> {
     this.#closingServers++;
     await Promise.race([closed, this.#deadline.promise]).finally(() => this.#closingServers--);
   }
+}
+
+/** Wraps an argument of `Deno.serve` that is the handler, or that holds it. */
+function followRequests(argument: unknown, quietClose: QuietClose): unknown {
+  if (typeof argument === "function") {
+    return (request: Request, info: unknown) => quietClose.answer(() => argument(request, info));
+  }
+  const options = argument as { handler?: unknown } | undefined;
+  if (options?.handler === undefined) return argument;
+  return { ...options, handler: followRequests(options.handler, quietClose) };
 }

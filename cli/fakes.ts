@@ -64,8 +64,16 @@ export class FakeRunningNode implements RunningNode {
     return [{ id: "tls", plugin: "tls", provides: "transport", startMs: 1.25 }];
   }
 
+  readonly closers: (() => unknown)[] = [];
+
+  beforeStop(close: () => unknown): Disposable {
+    this.closers.push(close);
+    return new DisposableStack();
+  }
+
   async stop(reason: string): Promise<void> {
     this.stops.push(reason);
+    for (const close of this.closers) close();
     await this.drain;
     this.#closed.resolve();
   }

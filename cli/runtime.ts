@@ -48,6 +48,8 @@ export interface RunningNode {
   plugins(): ReturnType<NodeControl["plugins"]>;
   /** Drains and stops the node, and resolves when it has stopped. Idempotent. */
   stop(reason: string): Promise<void>;
+  /** See `Node.beforeStop`. */
+  beforeStop(close: () => unknown): Disposable;
   /** True once a restart has been requested. */
   readonly restarting: boolean;
   /** Resolves when the node has stopped, for whatever reason. */

@@ -151,6 +151,7 @@ export { publicGateway } from "./contracts/gateway.ts";
 export type * from "./contracts/holders.ts";
 export { holders } from "./contracts/holders.ts";
 export type * from "./contracts/identity.ts";
+export { type Ingress, ingressClosing, ingresses } from "./contracts/ingress.ts";
 export {
   authenticator,
   identity,

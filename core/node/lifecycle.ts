@@ -1,6 +1,6 @@
 /** The states of a node from boot to stop, and the order of the steps that stop it. */
-import { type Holder, holders, type Host, type Kernel } from "../mod.ts";
-import { drainNode, runVoteStage } from "./drain.ts";
+import { type Holder, holders, type Host, type Ingress, ingresses, type Kernel } from "../mod.ts";
+import { drainNode, runVoteStage, usualDrainMs } from "./drain.ts";
 import {
   describeHoldings,
   handOverVote,
@@ -11,6 +11,7 @@ import {
   stageOf,
   tryHandOver,
 } from "./handover.ts";
+import { closeIngresses, programIngress } from "./ingress.ts";
 import type { Program } from "./program.ts";
 
 /** The dependencies of {@linkcode NodeLifecycle}. */
@@ -37,6 +38,7 @@ export class NodeLifecycle {
 
   readonly #parts: LifecycleDependencies;
   readonly #closed = Promise.withResolvers<void>();
+  readonly #programIngresses = new Set<Ingress>();
   /** True while a leave may outlast its drain. */
   #awaitsHandover = false;
   #draining: Promise<void> | undefined;
@@ -56,9 +58,23 @@ export class NodeLifecycle {
     return this.#stopping !== undefined;
   }
 
+  /** True from the start of a drain or a stop. */
+  get isWindingDown(): boolean {
+    return this.drainStarted || this.stopStarted;
+  }
+
   /** Resolves when the node has stopped. */
   get closed(): Promise<void> {
     return this.#closed.promise;
+  }
+
+  /** See `Node.beforeStop`. */
+  beforeStop(close: () => unknown): Disposable {
+    const { host, program } = this.#parts;
+    const limitMs = () => program.running?.services.drainTimeoutMs ?? usualDrainMs;
+    const ingress = programIngress(host, close, limitMs);
+    this.#programIngresses.add(ingress);
+    return { [Symbol.dispose]: () => void this.#programIngresses.delete(ingress) };
   }
 
   /** Drains the node. Repeated calls return the same promise. See {@linkcode drainNode}. */
@@ -132,6 +148,8 @@ export class NodeLifecycle {
     const { host, kernel, owned } = this.#parts;
     if (this.started) {
       host.log.info("The node is stopping", { reason });
+      const ports = [...kernel.live(ingresses), ...this.#programIngresses];
+      if (ports.length > 0) await closeIngresses(host, ports);
       await (this.leaving ? this.#handOverAll() : this.#prepareRestart());
       this.#logHoldings();
     }

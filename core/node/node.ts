@@ -221,7 +221,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     };
     const lifecycle = new NodeLifecycle({ host, kernel, program, owned, endStreams });
     this.#lifecycle = lifecycle;
-    const isDraining = () => lifecycle.drainStarted || lifecycle.stopStarted;
+    const isDraining = () => lifecycle.isWindingDown;
     this.#context = { catalog, host, kernel, program, lifecycle, node: this, isDraining };
     this.cluster = clusterControl(
       this,
@@ -280,12 +280,12 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /** True from the end of boot until draining, except while a reload restarts plugins in use. */
   get ready(): boolean {
-    return this.#lifecycle.started && !this.#lifecycle.drainStarted && !this.#program.reloading;
+    return this.#lifecycle.started && !this.#lifecycle.isWindingDown && !this.#program.reloading;
   }
 
   /** True while the node accepts no new work but its plugins are still running. */
   get draining(): boolean {
-    return this.#lifecycle.started && this.#lifecycle.drainStarted;
+    return this.#lifecycle.started && this.#lifecycle.isWindingDown;
   }
 
   /** True once the node has been told to leave the cluster, rather than just stop. */
@@ -1142,6 +1142,30 @@ export class Node extends NodeMessages implements AsyncDisposable {
     const { timeout } = options;
     const limitMs = timeout === undefined ? undefined : parseDuration(timeout, "timeout");
     return this.#lifecycle.drain("drain", limitMs);
+  }
+
+  /**
+   * Runs `close` as the first step of a stop, restart or leave, so that the open requests of your
+   * own server can still use the node. The stop waits for it up to `plugins.services.drainTimeout`.
+   *
+   * @example
+   * ```ts
+   * import type { Node } from "@mycnet/runtime";
+   *
+   * function serveHttp(node: Node, handler: Deno.ServeHandler) {
+   *   const server = Deno.serve(handler);
+   *   node.beforeStop(() => server.shutdown());
+   * }
+   * ```
+   * @returns a handle whose disposal removes the callback.
+   */
+  beforeStop(close: () => unknown): Disposable {
+    if (typeof close !== "function") {
+      throw new MycnetError("invalid_argument", "node.beforeStop: expected a function", {
+        remedy: "Write: node.beforeStop(() => server.shutdown())",
+      });
+    }
+    return this.#lifecycle.beforeStop(close);
   }
 
   /**

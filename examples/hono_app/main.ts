@@ -23,12 +23,13 @@ await using _serving = servePrices(node, { apple: 3, pear: 4 });
 const { promise: stopped, resolve: stop } = Promise.withResolvers<void>();
 for (const signal of ["SIGINT", "SIGTERM"] as const) Deno.addSignalListener(signal, stop);
 
-await using _server = Deno.serve({
+await using server = Deno.serve({
   hostname: "127.0.0.1",
   port: Number(port),
   onListen: ({ hostname, port }) => console.log(`serving http://${hostname}:${port}`),
 }, application(node).fetch);
+node.beforeStop(() => server.shutdown()); // For a stop that the cluster asks for, such as a leave.
 
-await stopped;
+await Promise.race([stopped, node.closed]);
 console.log("stopping");
 // `await using` now disposes of everything in reverse order: server, service, node.

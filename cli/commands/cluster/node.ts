@@ -235,14 +235,8 @@ function abortedBy(request: Promise<unknown>): AbortSignal {
 }
 
 /** Stops the node, and then the application's resources, which draining calls may still need. */
-async function stop(
-  node: RunningNode,
-  reason: string,
-  resources: AppResources,
-  host: Host,
-): Promise<true> {
-  const sinceMs = host.now();
-  await node.stop(reason).finally(() => resources.close(sinceMs));
+async function stop(node: RunningNode, reason: string, resources: AppResources): Promise<true> {
+  await node.stop(reason).finally(() => resources.close());
   return true;
 }
 
@@ -264,7 +258,8 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
   const first = requests.next();
   const signal = abortedBy(first);
   const appStarted = Promise.withResolvers<void>();
-  const starting = loadApp(context.positionals[0], io.cwd, runtime.app).then(async (app) => ({
+  const loading = resources.load(() => loadApp(context.positionals[0], io.cwd, runtime.app));
+  const starting = loading.then(async (app) => ({
     app,
     node: await runtime.startNode({
       config: file?.path,
@@ -300,7 +295,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
       appStarted.resolve();
     });
     const ready = (async () => {
-      resources.adopt(await app?.(node));
+      if (app !== undefined) await resources.start(app, node);
       appStarted.resolve();
       return true;
     })();
@@ -315,7 +310,7 @@ async function run(context: CommandContext<typeof options>): Promise<number> {
 
   const reason = await ending;
   if (reason !== undefined && !out.json) out.note(`Stopping (${reason}).`);
-  const stopped = stop(node, reason ?? "left the cluster", resources, runtime.host);
+  const stopped = stop(node, reason ?? "left the cluster", resources);
   stopped.catch(() => {}); // As above.
   const drained = await Promise.race([stopped, impatient]);
   if (drained === undefined) return exitCodes.interrupted;

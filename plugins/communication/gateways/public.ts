@@ -15,6 +15,7 @@ import {
   definePlugin,
   type HealthReport,
   healthSources,
+  ingresses,
   live,
   metricFamilies,
   MycnetError,
@@ -105,17 +106,27 @@ interface GatewayParts {
   readonly calls: HttpCalls;
 }
 
-/** Stops taking requests when the plugin stops or its node is removed, and drains the open ones. */
+/** Stops taking requests when the node or the plugin stops, or the node is removed. */
 function closeOnStop(
   scope: GatewayScope,
   { listener, mount, requests, calls }: GatewayParts,
 ): void {
   const { sockets } = requests;
   let closed: Promise<void> | undefined;
+  const closePort = (): Promise<void> => closed ??= listener.close();
   const close = (): Promise<void> => {
     mount.close(requests);
-    return closed ??= listener.close();
+    return closePort();
   };
+  const idle = (): Promise<void> => listener.idle().then(() => calls.idle());
+  scope.contribute(ingresses, {
+    drainSockets: () => sockets.drain(),
+    // The mount stays open for the requests that the application's own server has accepted.
+    async close() {
+      await closePort();
+      await calls.awaitOpenCalls(idle());
+    },
+  });
   // A removed node cannot serve calls, and a proxy fails over only from a closed port.
   const closeIfRemoved = (): void => {
     if (scope.needs.control.health().reports.removal?.status === "unhealthy") void close();
@@ -127,7 +138,7 @@ function closeOnStop(
     async [Symbol.asyncDispose]() {
       await sockets.drain(); // First, because Deno closes a server's WebSockets with its port.
       await close();
-      await calls.drain(listener.idle().then(() => calls.idle()));
+      await calls.drain(idle());
       sockets.close();
     },
   });

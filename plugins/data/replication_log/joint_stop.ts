@@ -10,6 +10,7 @@ import { z } from "zod";
 import {
   type Host,
   type Identity,
+  ingressClosing,
   peerDown,
   type PeerLink,
   type Peers,
@@ -24,6 +25,8 @@ import type { LogHost } from "./hosted_log.ts";
 const signalSpreadMs = 1000;
 /** The time after a drain's timeout in which workers abort their jobs and hand them back, in ms. */
 const handBackMs = 1500;
+/** The longest wait for another node to finish its HTTP requests, in ms. */
+const maxClosingMs = 30_000;
 /** The pause between two rounds of questions, in ms. */
 const pollMs = 50;
 /** How long a round waits for a silent node, in ms. */
@@ -33,7 +36,13 @@ const recentMs = 15_000;
 /** The most full nodes whose departure is remembered. One is enough to stay. */
 const maxDepartures = 16;
 
-const reportSchema = z.lazy(() => z.object({ isStopping: z.boolean(), hasWork: z.boolean() }));
+const reportSchema = z.lazy(() =>
+  z.object({
+    isStopping: z.boolean(),
+    hasWork: z.boolean(),
+    isClosingPorts: z.boolean().optional(),
+  })
+);
 
 /** A node's answer. */
 type StopReport = z.infer<typeof reportSchema>;
@@ -62,10 +71,15 @@ export class JointStop implements Disposable {
   /** When a node last failed to answer. A blocked one handles its signal only afterwards. */
   #silenceMs = -Infinity;
   #isStopping = false;
+  #isClosingPorts = false;
 
   constructor(dependencies: JointStopDependencies) {
     this.#dependencies = dependencies;
     const { host } = dependencies;
+    this.#owned.use(host.on(ingressClosing, (isClosing) => {
+      this.#isStopping = true;
+      this.#isClosingPorts = isClosing;
+    }));
     this.#owned.use(host.on(peerUp, ({ id }) => void this.#departedMs.delete(id)));
     this.#owned.use(host.on(peerDown, ({ peer }) => {
       if (peer.type === "sclerotia") this.#noteDeparture(peer.id);
@@ -83,7 +97,8 @@ export class JointStop implements Disposable {
     this.#isStopping = true;
     if (identity.self.type !== "sclerotia" && hosted.size === 0) return;
     const sinceMs = host.now();
-    const untilMs = sinceMs + workMs + signalSpreadMs + handBackMs;
+    const limitMs = workMs + signalSpreadMs + handBackMs;
+    let untilMs = sinceMs + limitMs;
     let hasMoved = false;
     const finished = moved.then(() => void (hasMoved = true));
     while (host.now() < untilMs && !this.#owned.disposed) {
@@ -91,6 +106,10 @@ export class JointStop implements Disposable {
       await this.#askPeers();
       const busy = [own, this.#ownReport(), ...this.#reports.values()].filter((it) => it.hasWork);
       if (busy.length === 0) return;
+      // Such a node's drain has yet to start.
+      if (busy.some((it) => it.isClosingPorts)) {
+        untilMs = Math.min(host.now(), sinceMs + maxClosingMs) + limitMs;
+      }
       for (const log of hosted.values()) log.cancelMoves();
       if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
       if (!hasMoved) continue;
@@ -109,6 +128,7 @@ export class JointStop implements Disposable {
   #ownReport(): StopReport {
     // Every source is asked, because one may remember what it sees for its later answers.
     const answers = Array.from(this.#dependencies.work, (hasWork) => hasWork());
+    if (this.#isClosingPorts) return { isStopping: true, hasWork: true, isClosingPorts: true };
     return { isStopping: this.#isStopping, hasWork: answers.includes(true) };
   }
 

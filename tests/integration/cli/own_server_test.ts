@@ -6,6 +6,9 @@ import type { App } from "../../../cli/runtime.ts";
 import { fakeHost } from "../../doubles/kernel.ts";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { freePort } from "../../harness/ports.ts";
+import { startMycnet } from "../../harness/processes.ts";
+import { TestCluster } from "../../harness/cluster.ts";
 import { waitFor } from "../../harness/wait.ts";
 
 /** Runs `mycnet node` with a manual clock, until the application has started. */
@@ -76,9 +79,7 @@ for (const isInStack of [false, true]) {
         connections.use(await request(port, path));
       }
       await waitFor("the requests to arrive", () => requests === 4);
-      const sinceMs = it.host.now();
       await it.stopUntil("the exit", () => it.code() !== undefined);
-      assert.ok(it.host.now() - sinceMs >= 5000, "requests in flight had no time to finish");
     }
     assert.deepEqual([it.code(), isClosed], [exitCodes.ok, isInStack]);
     assert.match(it.io.stderr.text, /still has open connections/);
@@ -105,4 +106,21 @@ Deno.test("another slow resource is awaited with a note, until a second signal",
   assert.equal(it.code(), undefined);
   it.io.signal("SIGTERM");
   assert.equal(await waitFor("the exit", it.code), exitCodes.interrupted);
+});
+
+Deno.test("open requests of every kind of server can use a stopping node", async () => {
+  await using cluster = await TestCluster.create([{ id: "a", type: "sclerotia" }]);
+  const plugins = { greeter: undefined, services: { drainTimeout: "25s" } };
+  await cluster.declare("a", ["a"], { plugins });
+  const ports = [freePort(), freePort(), freePort()];
+  const app = `${import.meta.dirname}/own_servers_app.ts`;
+  await using child = startMycnet(["node", app, "--json", "--config", cluster.configPath("a")], {
+    env: { PORTS: ports.join() },
+  });
+  await child.event("started");
+  const answers = ports.map((it) => fetch(`http://127.0.0.1:${it}`).then((it) => it.text()));
+  for (const port of ports) await child.event(`request ${port}`);
+  child.signal("SIGTERM");
+  assert.deepEqual(await Promise.all(answers), ["pong", "pong", "pong"]);
+  assert.ok((await child.ended()).success);
 });

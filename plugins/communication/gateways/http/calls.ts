@@ -211,6 +211,11 @@ export class HttpCalls implements AsyncDisposable {
     return this.#inFlight.idle();
   }
 
+  /** The wait of {@linkcode drain}, after which calls are still accepted. */
+  awaitOpenCalls(idle: Promise<void>): Promise<void> {
+    return this.#inFlight.awaitOpenCalls(idle);
+  }
+
   /** Like {@linkcode drain}, for the streams of WebSockets only. */
   drainSockets(idle: Promise<void>): Promise<void> {
     return this.#inFlight.drainSockets(idle);

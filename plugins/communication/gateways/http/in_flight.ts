@@ -266,6 +266,8 @@ export class InFlightCalls implements AsyncDisposable {
   #isClosed = false;
   /** How long {@linkcode drainSockets} has waited, in ms. */
   #socketDrainMs = 0;
+  /** How long {@linkcode awaitOpenCalls} has waited, in ms. */
+  #callDrainMs = 0;
 
   constructor(host: Host, limits: InFlightLimits) {
     this.#host = host;
@@ -343,11 +345,18 @@ export class InFlightCalls implements AsyncDisposable {
    * Accepts calls until `idle` resolves or the drain timeout passes, then ends the remaining calls.
    */
   async drain(idle: Promise<void>): Promise<void> {
-    const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs - this.#socketDrainMs);
-    await this.#waitFor(idle, limitMs, () => true);
+    await this.awaitOpenCalls(idle);
     this.#isClosed = true;
     for (const call of this.#calls) stop(call);
     this.#deadlines[Symbol.dispose]();
+  }
+
+  /** Waits for `idle`, and ends endless streams. All such waits share one drain timeout. */
+  async awaitOpenCalls(idle: Promise<void>): Promise<void> {
+    const beganMs = this.#host.now();
+    const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs - this.#socketDrainMs);
+    await this.#waitFor(idle, Math.max(0, limitMs - this.#callDrainMs), () => true);
+    this.#callDrainMs += this.#host.now() - beganMs;
   }
 
   /** Like {@linkcode drain}, for the streams of WebSockets only. Other calls are still accepted. */
@@ -355,7 +364,7 @@ export class InFlightCalls implements AsyncDisposable {
     const beganMs = this.#host.now();
     const limitMs = Math.min(this.#limits.drainTimeout, maxDrainMs / 2);
     await this.#waitFor(idle, limitMs, (call) => call.isOverSocket);
-    this.#socketDrainMs = this.#host.now() - beganMs;
+    this.#socketDrainMs += this.#host.now() - beganMs;
     for (const call of this.#calls) if (call.isOverSocket) stop(call);
   }
 

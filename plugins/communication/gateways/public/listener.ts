@@ -4,14 +4,11 @@
  * A proxy retries a POST elsewhere only if the connection was refused. So the port is open only
  * while the gateway can answer: from the end of the application's start until the gateway stops.
  *
- * Closing a port resets the connections whose request has not been read yet, and a proxy does not
- * retry those. So the port closes in a pause between requests. To bring one about, responses are held
- * back for a moment, since a busy client sends its next request when it gets its last response.
- *
  * The certificate's files are checked every two seconds and reloaded when they match. Until then the
  * old ones are used, and health says why.
  */
 import { resolve } from "node:path";
+import { QuietClose } from "../../../shared/http/quiet_close.ts";
 import { AdminServer, type KeyPair } from "../../../shared/http/server.ts";
 import {
   formatHostPort,
@@ -37,16 +34,6 @@ export type Answer = (request: Request, peer: Peer) => Promise<Response>;
 const pollIntervalMs = 2000;
 /** How long the last responses may take to be sent once the calls have ended, in ms. */
 const lastAnswersMs = 1000;
-/** A gateway that has had a request within this time counts as busy, in ms. */
-const busyMs = 1000;
-/** The shortest pause between requests in which a busy gateway closes its port, in ms. */
-const pauseMs = 100;
-/** How long it waits for that pause, in ms. */
-const maxHoldMs = 1000;
-/** Turns of the event loop in which a waiting request would be accepted and read. */
-const quietTurns = 3;
-/** The status of an accepted WebSocket, whose headers cannot be changed. */
-const switchingProtocols = 101;
 
 /**
  * Returns the connection limit. Plain HTTP is on loopback or behind a proxy, so by default it
@@ -93,15 +80,13 @@ export class Listener implements AsyncDisposable {
   #front: ConnectionLimiter | undefined;
   #server: AdminServer | undefined;
   #problem: HealthReport | undefined;
-  #lastActiveMs = -Infinity;
-  /** Set while responses are held back. */
-  #hold: Promise<void> | undefined;
-  #isClosing = false;
+  readonly #quietClose: QuietClose;
 
   /** @throws `config_invalid`, `address_in_use` or `address_invalid`. */
   constructor(deps: ListenerDependencies) {
     this.#deps = deps;
     const { host, config, baseDir, starting } = deps;
+    this.#quietClose = new QuietClose(host);
     const { host: named, port } = parseHostPort(config.bindAddress);
     this.#bind = { host: named || "0.0.0.0", port };
     this.#tls = config.tls && readKeyPair(baseDir, config.tls);
@@ -136,27 +121,9 @@ export class Listener implements AsyncDisposable {
   }
 
   /** Closes the port. Requests that have arrived are still answered. */
-  async close(): Promise<void> {
-    const { host } = this.#deps;
-    this.#isClosing = true;
+  close(): Promise<void> {
     this.#timers.dispose();
-    const sinceMs = host.now();
-    const { promise, resolve } = Promise.withResolvers<void>();
-    if (sinceMs - this.#lastActiveMs < busyMs) {
-      this.#hold = promise;
-      // Random steps, or the port would close just when a client with a 100 ms timer returns.
-      do await host.sleep(pauseMs * (0.25 + host.random() / 2)); while (
-        host.now() - Math.max(sinceMs, this.#lastActiveMs) < pauseMs &&
-        host.now() - sinceMs < maxHoldMs
-      );
-      await this.#caughtUp();
-    }
-    if (this.#front !== undefined) this.#front.close();
-    else this.#server?.close();
-    // Deno releases the port a moment later.
-    if (this.#hold !== undefined) await host.sleep(pauseMs / 4);
-    this.#hold = undefined;
-    resolve();
+    return this.#quietClose.close(() => (this.#front ?? this.#server)?.close());
   }
 
   /** Resolves when no request is in flight. */
@@ -168,17 +135,6 @@ export class Listener implements AsyncDisposable {
     this.#timers.dispose();
     await this.#server?.[Symbol.asyncDispose]();
     await this.#front?.[Symbol.asyncDispose]();
-  }
-
-  /** Waits until the event loop has run briskly without a request, so that none waits to be read. */
-  async #caughtUp(): Promise<void> {
-    const { host } = this.#deps;
-    const untilMs = host.now() + maxHoldMs;
-    for (let quiet = 0; quiet < quietTurns && host.now() < untilMs;) {
-      const sinceMs = host.now();
-      await host.sleep(1);
-      quiet = this.#lastActiveMs < sinceMs && host.now() - sinceMs < 4 ? quiet + 1 : 0;
-    }
   }
 
   #open(): void {
@@ -230,16 +186,9 @@ export class Listener implements AsyncDisposable {
     }
   }
 
-  async #answer(request: Request, info: Deno.ServeHandlerInfo<Deno.NetAddr>): Promise<Response> {
+  #answer(request: Request, info: Deno.ServeHandlerInfo<Deno.NetAddr>): Promise<Response> {
     const peer = this.#front ? this.#front.trackRequest(info) : info;
-    if (peer === undefined) return new Response(null, { status: 421 });
-    this.#lastActiveMs = this.#deps.host.now();
-    const response = await this.#deps.answer(request, peer);
-    if (!this.#isClosing || response.status === switchingProtocols) return response;
-    // The headers of an application's redirect cannot be changed.
-    const last = new Response(response.body, response);
-    last.headers.set("connection", "close");
-    await this.#hold;
-    return last;
+    if (peer === undefined) return Promise.resolve(new Response(null, { status: 421 }));
+    return this.#quietClose.answer(() => this.#deps.answer(request, peer));
   }
 }
