@@ -10,6 +10,14 @@ export interface Holding {
   readonly name: string;
   /** What a restart waits for, such as `to back up "orders"`. Default: `to hand over <name>`. */
   readonly waitingFor?: string | undefined;
+  /**
+   * For a `short` absence: set if this node is in sync, but no other node could stand in for it.
+   * The readiness probe ignores such a holding.
+   *
+   * - `lost`: the cluster can regain its redundancy. A rolling restart waits before it stops the node.
+   * - `none`: waiting would not help. A rolling restart warns and goes on.
+   */
+  readonly redundancy?: "lost" | "none" | undefined;
   /** Why it cannot move at the moment. A leave is refused once an obstacle has lasted 30 s. */
   readonly obstacle?: string | undefined;
   /**
@@ -49,7 +57,8 @@ export interface Holder {
    * Lists what an absence of this node would harm if it began now. It is called often.
    *
    * A rolling restart and the readiness probe wait until the list for a `short` absence is empty,
-   * so that one must empty by itself. A leave waits for the list for a `permanent` one.
+   * so that one must empty by itself, except as {@linkcode Holding.redundancy} says. A leave waits
+   * for the list for a `permanent` one.
    */
   holdings(absence: Absence): readonly Holding[];
   /**

@@ -174,6 +174,10 @@ export interface NodeReport {
   readonly services: readonly string[];
   /** What a restart of the node waits for, if anything. See `Holding.waitingFor`. */
   readonly owes?: string | undefined;
+  /** True if the node has caught up, and `owes` only waits for other nodes. */
+  readonly awaitsRedundancy?: true | undefined;
+  /** What has no redundancy to wait for, so that a restart may interrupt it. */
+  readonly withoutRedundancy?: string | undefined;
   /** Why the node cannot go for good, if it cannot. See `Holding.blocker`. */
   readonly stopBlocker?: string | undefined;
   /** What the node holds for the cluster, such as `3 shards of "cart"`. */
@@ -237,8 +241,12 @@ export interface RollingRestartOptions {
   readonly retired?: readonly string[] | undefined;
   /** How long a node has to stay healthy before the next one restarts. Default `"5s"`. */
   readonly delay?: string | number | undefined;
-  /** How long a node may take to be back. Default `"2m"`. */
+  /** How long to wait until a node can be spared, and then until it is back. Default `"2m"`. */
   readonly timeout?: string | number | undefined;
+  /** Restarts nodes that cannot be spared, to repair a broken cluster. Calls may fail. */
+  readonly force?: boolean | undefined;
+  /** Called when the restart goes on although calls may fail. Default: the node logs a warning. */
+  readonly onWarning?: ((message: string) => void) | undefined;
   /** Once it aborts, no further node is restarted. */
   readonly signal?: AbortSignal | undefined;
   /** Called when the restart starts waiting for a new condition, and when a node is back. */

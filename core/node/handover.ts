@@ -52,7 +52,20 @@ export function holdingsOf(holders: Iterable<Holder>, absence: Absence): Holding
 
 /** Returns what the node must still do before it can restart without harm. */
 export function restartCondition(holders: Iterable<Holder>): string | undefined {
-  const [first] = holdingsOf(holders, "short");
+  const holdings = holdingsOf(holders, "short");
+  return conditionOf(holdings, undefined) ?? conditionOf(holdings, "lost");
+}
+
+/** Like {@linkcode restartCondition}, without what only other nodes can do. */
+export function catchUpCondition(holders: Iterable<Holder>): string | undefined {
+  return conditionOf(holdingsOf(holders, "short"), undefined);
+}
+
+function conditionOf(
+  holdings: readonly Holding[],
+  redundancy: Holding["redundancy"],
+): string | undefined {
+  const first = holdings.find((it) => it.redundancy === redundancy);
   return first && (first.waitingFor ?? `to hand over ${first.name}`);
 }
 

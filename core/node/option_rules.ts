@@ -268,8 +268,10 @@ export const rollingRestart: OptionRules<RollingRestartOptions> = {
     type: delegated,
     delay: delegated,
     timeout: delegated,
+    force: boolean,
     signal,
     onProgress: option.function,
+    onWarning: option.function,
   }),
 };
 

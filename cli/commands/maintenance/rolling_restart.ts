@@ -37,7 +37,11 @@ const options = {
   timeout: {
     type: "string",
     value: "TIME",
-    description: "How long to wait for a node to come back. Default: 2m.",
+    description: "How long to wait for a node to be spared, or to come back. Default: 2m.",
+  },
+  force: {
+    type: "boolean",
+    description: "Also restart nodes that cannot be spared, to repair a broken cluster.",
   },
 } as const;
 
@@ -138,7 +142,12 @@ async function run(context: Context): Promise<number> {
     type: type as NodeType | undefined, // An unknown type matches no node, which is reported.
     delay: parseDuration(delay ?? "5s", "--delay"),
     timeout: parseDuration(timeout ?? "2m", "--timeout"),
+    force: context.options.force,
     signal,
+    onWarning(message) {
+      if (out.json) out.value({ event: "warning", message });
+      else out.note(printable(message));
+    },
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
   await restart.prepare();

@@ -43,11 +43,13 @@ function releaseText({ release }: Stats, upgrade: UpgradeStatus | undefined | nu
 }
 
 /** Stopping the next node while this one catches up would pause calls, so it is not shown healthy. */
-function statusText(out: Output, status: HealthStatus, waitingFor: string | undefined): string {
+function statusText(out: Output, status: HealthStatus, report: NodeReport | undefined): string {
+  const waitingFor = report?.owes;
   if (status !== "healthy" || waitingFor === undefined) {
     return out.style(healthStyle(status), status);
   }
-  return `${out.style("yellow", "catching up")}: it has yet ${printable(waitingFor)}`;
+  const label = report?.awaitsRedundancy ? "cannot be spared" : "catching up";
+  return `${out.style("yellow", label)}: it has yet ${printable(waitingFor)}`;
 }
 
 function capacityText({ cpus, memoryBytes, diskBytes }: NodeCapacity = {}): string {
@@ -113,7 +115,7 @@ export const status: Command = defineCommand({
     const { healthy, degraded, unhealthy } = health.members;
     const rows: readonly (readonly [string, string])[] = [
       ["node", `${stats.node} (${stats.type}) of ${stats.cluster}`],
-      ["status", statusText(out, health.status, waitingFor)],
+      ["status", statusText(out, health.status, report)],
       ...pendingRows(health.node.pendingRestart),
       ["ready", health.node.ready ? "yes" : "no"],
       ...holdingRows(report),

@@ -145,6 +145,12 @@ export class HostMonitor implements Disposable {
     return it?.isDown === false && it.logs?.has(log) === false;
   }
 
+  /** True if a host answers, and its program does not even try to host the log. */
+  hasRetired(node: string, log: string): boolean {
+    const it = this.#tracked.get(node);
+    return it?.isDown === false && it.versions?.has(log) === false;
+  }
+
   /** Returns the release that a host named in its last status. */
   releaseOf(node: string): number | undefined {
     return this.#tracked.get(node)?.release;

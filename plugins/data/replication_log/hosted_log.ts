@@ -172,7 +172,7 @@ export class LogHost implements HostedLog, LogContext {
     // Only the records show whether the cause is a changed definition, which must stop a deploy.
     if (this.problem !== undefined) return !this.records.isLoaded;
     if (!this.#planner.knowsHosts || !this.#registration.isListed) return true;
-    return this.placers.some((it) => it.isShort && !this.#awaitsRepair(it));
+    return this.placers.some((it) => it.isShort && !it.awaitsRoom && !this.#awaitsRepair(it));
   }
 
   /** True while this node sends a snapshot, or a shard of it waits for a copy to catch up. */
@@ -246,6 +246,12 @@ export class LogHost implements HostedLog, LogContext {
 
   hasEnded(node: string): boolean {
     return this.dependencies.monitor.hasEnded(node, this.definition.name);
+  }
+
+  isRetired(node: string): boolean {
+    const { self, monitor, isRemoved } = this.dependencies;
+    if (node === self.node) return false;
+    return isRemoved(node) || monitor.hasRetired(node, this.definition.name);
   }
 
   releaseOf(node: string): number | undefined {

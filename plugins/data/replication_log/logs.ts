@@ -301,6 +301,7 @@ export class Logs implements AsyncDisposable {
         monitor: this.#monitor,
         handoverWorkMs: () => this.#handoverWorkMs,
         isLeavingCluster: () => this.#dependencies.control?.leaving === true,
+        isRemoved: (node) => identity.removals.count(node) > 0 && !this.#channel.isLinked(node),
         isCopying: () => this.hosted.values().some((it) => it.isCopying),
         hostedLogs: () => this.hosted.size,
         hostedShards: () => this.#hostedShards,

@@ -32,6 +32,8 @@ export interface PlacementContext {
   readonly hostedShards: number;
   /** See `HostMonitor.hasEnded`. */
   hasEnded(node: string): boolean;
+  /** True if a host was removed from the cluster, or its program no longer hosts the log. */
+  isRetired(node: string): boolean;
   /** Returns the `version` with which a running host hosts the log. */
   versionOf(node: string): number;
   /** Returns the release of another host, if it is known. */

@@ -27,6 +27,7 @@ import { OutdatedCopy } from "./outdated_copy.ts";
 import type { PlacementContext } from "./placement_context.ts";
 import { keepsPreference, newerHost, withPreference } from "./preference.ts";
 import { ShardRecovery } from "./recovery.ts";
+import { canRegainSpare } from "./redundancy.ts";
 import type { Shard } from "./shard.ts";
 import { ShardHealth, shortage } from "./shard_health.ts";
 import { recordProblem, shardProblem } from "./status.ts";
@@ -121,6 +122,24 @@ export class ShardPlacer {
     // Only the primary watches for commits that stall.
     const isCommitted = leader === undefined || copy.commit === copy.log.last;
     return this.#rest === "complete" && isCommitted && !this.#hasChanged;
+  }
+
+  /** Set while the shard would pause without this node. See `Holding.redundancy`. */
+  get redundancy(): "lost" | "none" | undefined {
+    const { record } = this.shard;
+    if (this.dependence === undefined || record === undefined) return undefined;
+    const view = withPreference(this.#view!, record);
+    return canRegainSpare(view, record, (it) => this.#context.isRetired(it)) ? "lost" : "none";
+  }
+
+  /** True if the shard lacks a copy here or elsewhere only because that host has no room for it. */
+  get awaitsRoom(): boolean {
+    const { record } = this.shard;
+    if (this.#view === undefined || record === undefined) return false;
+    const view = withPreference(this.#view, record);
+    const hosts = this.#isMember(view.self) ? wantedHosts(view) : [view.self];
+    const missing = hosts.filter((it) => !this.#isMember(it) && view.stateOf(it) === "up");
+    return missing.length > 0 && missing.every((it) => this.#context.replicator.isDiskShort(it));
   }
 
   get #hasChanged(): boolean {

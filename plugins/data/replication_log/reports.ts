@@ -136,11 +136,7 @@ function count(shards: number): string {
 /** Lists the logs that an absence of this node would pause, or leave short of a copy. */
 export function logHoldings(logs: Logs, absence: Absence): Holding[] {
   if (absence === "short") {
-    return [...logs.hosted].filter(([, log]) => log.isCatchingUp || log.awaitsReplacement)
-      .map(([name]) => ({
-        name: `shards of "${name}"`,
-        waitingFor: `to bring the copies of "${name}" in sync`,
-      }));
+    return [...logs.hosted].flatMap(([name, log]) => restartHoldings(name, log));
   }
   const retired = logs.retained.map((name) => ({
     name: `shards of "${name}"`,
@@ -148,6 +144,25 @@ export function logHoldings(logs: Logs, absence: Absence): Holding[] {
       `host it again, or delete its data with \`mycnet sessions drop ${name}\``,
   }));
   return [...hostedHoldings(logs), ...retired];
+}
+
+function restartHoldings(name: string, log: LogHost): Holding[] {
+  if (log.isCatchingUp || log.awaitsReplacement) {
+    return [{
+      name: `shards of "${name}"`,
+      waitingFor: `to bring the copies of "${name}" in sync`,
+    }];
+  }
+  if (log.state === undefined) return []; // No shard answers from this node's copies.
+  const needed = log.placers.filter((it) => it.dependence !== undefined);
+  return Array.from(Map.groupBy(needed, (it) => it.redundancy), ([redundancy, placers]) => {
+    const shards = `${count(placers.length)} of "${name}"`;
+    return {
+      name: shards,
+      redundancy,
+      waitingFor: `to get a spare copy of ${shards} on another host`,
+    };
+  });
 }
 
 function hostedHoldings(logs: Logs): Holding[] {

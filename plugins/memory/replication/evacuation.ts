@@ -119,16 +119,29 @@ export class Evacuation implements Disposable {
     if (claim?.isStandby === false && claim.region === undefined) move.wasFetched = true;
   }
 
-  /** The memories whose second copy is missing or being replaced. */
+  /** The memories whose second copy is missing, is being replaced, or could not be replaced. */
   #unprotected(): Holding[] {
-    return this.#replicas.all().flatMap(({ spec, isAlone, leadership }) => {
+    return this.#replicas.all().flatMap(({ spec, isAlone, leadership }): Holding | [] => {
       const name = `${spec.kind} "${spec.name}"`;
       if (isAlone) {
         return { name, waitingFor: `to back up "${spec.name}", of which it has the only copy` };
       }
       const copy = leadership?.copy;
-      return copy ? { name, waitingFor: `to copy "${spec.name}" to "${copy.node}"` } : [];
+      if (copy) return { name, waitingFor: `to copy "${spec.name}" to "${copy.node}"` };
+      return this.#withoutThirdNode(spec.name, name) ?? [];
     });
+  }
+
+  /** Returns a holding if no running node could take this node's copy of a memory. */
+  #withoutThirdNode(memory: string, name: string): Holding | undefined {
+    if (this.#replicas.neighbours(memory).length >= 2) return undefined;
+    const { peers, policy } = this.#dependencies;
+    const able = peers.list().filter((it) =>
+      it.type !== "hyphae" && it.state !== "left" && !policy.refusal(it, "hold", memory)
+    );
+    if (able.length < 2) return { name, redundancy: "none" };
+    if (able.filter((it) => it.state === "alive").length >= 2) return undefined;
+    return { name, redundancy: "lost", waitingFor: `to get a spare node for ${name}` };
   }
 
   #remaining(): Holding[] {

@@ -16,6 +16,7 @@ import {
   errorFields,
   formatHostPort,
   healthSources,
+  holders,
   live,
   maybe,
   nodeControl,
@@ -26,6 +27,7 @@ import {
   settings,
   withTimeout,
 } from "../../../core/mod.ts";
+import { catchUpCondition } from "../../../core/node/handover.ts";
 import { AdminServer } from "../../shared/http/server.ts";
 import { isReady } from "../../shared/node/readiness.ts";
 import { judge, type Observation, type Verdict } from "./admission.ts";
@@ -57,6 +59,7 @@ const needs = {
   control: nodeControl,
   coordination: maybe(coordination),
   sources: live(discovery),
+  holders: live(holders),
 };
 type ProbesScope = Scope<z.output<typeof config>, typeof needs>;
 
@@ -142,7 +145,7 @@ async function observe(
     ? await lookUp((signal) => Promise.all([...sources].map((it) => it.discover(signal))))
     : undefined;
   const listed = lists?.flat() ?? [];
-  const { reports, waitingFor } = control.health();
+  const { reports } = control.health();
   const problem = Object.values(reports).find((it) => it.blocksDeploy);
   return {
     self: settings.id,
@@ -150,7 +153,7 @@ async function observe(
     runsRaft,
     raft,
     linked: peers.links().map(({ peer }) => peer).filter(({ id }) => id !== settings.id),
-    blocker: waitingFor,
+    blocker: catchUpCondition(needs.holders),
     deployProblem: problem && (problem.reason ?? problem.status),
     noneIsReady: listed.length > 0 && listed.every((it) => it.metadata?.ready === "false"),
   };

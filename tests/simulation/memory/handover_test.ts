@@ -93,6 +93,17 @@ for (const requireBackup of [false, true]) {
   });
 }
 
+scenario("a region's holders cannot be spared while the third node is dead", once, async (sim) => {
+  const site = await Site.start(sim, "xz", { replication: { tracking: "comparison" } });
+  await site.nodes.x.value.memory("orders", { bytes, requireBackup: true });
+  const owed = () => [..."ax"].map((it) => site.nodes[it].value.health().waitingFor);
+  sim.crash("z");
+  await sim.run(60_000);
+  for (const it of owed()) assert.equal(it, 'to get a spare node for region "orders"');
+  await sim.restart("z");
+  await sim.until(() => owed().every((it) => it === undefined), 30_000);
+});
+
 scenario("a leave waits for a slow copy, and shows its progress", once, async (sim) => {
   const site = await Site.start(sim, "xyz");
   await (await site.write({ bytes: 8 * bytes }))[Symbol.asyncDispose]();

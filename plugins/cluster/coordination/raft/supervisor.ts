@@ -13,6 +13,7 @@ import {
   encodeSnapshot,
   hasRoom,
   nextMembers,
+  type PlacedMember,
   recoveredSnapshot,
 } from "@mycnet/protocols/coordination";
 import {
@@ -265,6 +266,11 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     const placed = this.#placement.placed(member);
     const wanted = nextMembers(placed, this.#placement.policy) ?? placed;
     return wanted.filter((it) => it.votes).length > previous.filter((it) => it.votes).length;
+  }
+
+  /** The members as this node sees them. Only the leader knows which ones are behind. */
+  get members(): readonly PlacedMember[] {
+    return this.#member === undefined ? [] : this.#placement.placed(this.#member);
   }
 
   /** True if this node is a voter. */

@@ -1,4 +1,5 @@
 /** A node's Raft vote as a holder. */
+import { membersWithSubstitute, type PlacedMember } from "@mycnet/protocols/coordination";
 import { type Holder, type Holding, MycnetError, type Peers } from "../../../../core/mod.ts";
 import type { RaftSupervisor } from "./supervisor.ts";
 
@@ -24,6 +25,9 @@ export function voteHolder(
     if (isAlone) return "it is the only voter, and no other full node has the Raft log";
     return quorumProblem();
   };
+  // Followers need no link to each other.
+  const isRunning = (id: string): boolean =>
+    id === node || peers.link(id) !== undefined || peers.get(id)?.state === "alive";
   return {
     stage: "vote",
     holdings(absence): Holding[] {
@@ -33,7 +37,13 @@ export function voteHolder(
       if (supervisor.isAddingVoters) {
         return [{ name, waitingFor: "to promote the new Raft voters" }];
       }
-      return supervisor.isCatchingUp ? [{ name, waitingFor: "to catch up with the Raft log" }] : [];
+      if (supervisor.isCatchingUp) return [{ name, waitingFor: "to catch up with the Raft log" }];
+      if (!supervisor.votes) return [];
+      const members = supervisor.members.map((it) => ({
+        ...it,
+        isCaughtUp: it.isCaughtUp && !it.isGone && isRunning(it.node),
+      }));
+      return quorumHoldings(node, members);
     },
     async handOver({ operation, timeoutMs }) {
       if (operation !== "leave") return await supervisor.stepDown(timeoutMs);
@@ -42,4 +52,18 @@ export function voteHolder(
     },
     release: (other, timeoutMs) => supervisor.handOver(other, timeoutMs),
   };
+}
+
+/** Lists the vote of a node without which the group would have no quorum. */
+function quorumHoldings(node: string, members: readonly PlacedMember[]): Holding[] {
+  const voters = members.filter((it) => it.votes);
+  const absent = voters.filter((it) => !it.isCaughtUp);
+  const spare = voters.length - absent.length - (Math.floor(voters.length / 2) + 1);
+  if (spare > 0) return [];
+  if (spare === 0 && membersWithSubstitute(node, members) !== undefined) return [];
+  // A quorum that is already lost needs no protection, and its repair may need a restart.
+  if (voters.length < 3 || spare < 0) return [{ name, redundancy: "none" }];
+  const names = absent.map((it) => `"${it.node}"`).join(", ");
+  const waitingFor = `to get a spare Raft voter (down or behind: ${names})`;
+  return [{ name, redundancy: "lost", waitingFor }];
 }

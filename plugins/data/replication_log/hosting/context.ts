@@ -30,6 +30,8 @@ export interface LogHostDependencies {
   readonly handoverWorkMs: () => number | undefined;
   /** True once this node stops in order to leave the cluster. */
   readonly isLeavingCluster: () => boolean;
+  /** True if an operator has removed a node from the cluster. */
+  readonly isRemoved: (node: string) => boolean;
   /** True while this node sends or receives a new copy of any log. */
   readonly isCopying: () => boolean;
   /** Returns the number of logs that this node hosts. */

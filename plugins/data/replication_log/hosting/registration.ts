@@ -2,6 +2,7 @@
 import { coordinationLimits } from "@mycnet/protocols/coordination";
 import type { HostState, ShardHost } from "@mycnet/protocols/replication";
 import { raceTimeout } from "../../../../core/mod.ts";
+import { isLastSpare } from "../redundancy.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
 
@@ -74,7 +75,7 @@ export class Registration {
       .map(({ shard }) => this.#hosts.rankings()[shard.number][0].node)
       // An outdated host that runs would only register again.
       .filter((it) => !(this.#hosts.isOutdated(it) && dependencies.channel.isLinked(it)))
-      .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it));
+      .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it) && !this.#isMissed(it));
     if (gone !== undefined) this.#pauseDuring(records.setHost(gone, undefined, signal));
   }
 
@@ -107,6 +108,12 @@ export class Registration {
     change.catch((error) => this.#log.failed(error))
       .then(() => this.#log.host.sleep(watchDelayMs, this.#log.signal)).catch(() => {})
       .then(() => this.#isChanging = false);
+  }
+
+  /** Such a host stays listed. That tells a log that has lost a host from one that has shrunk. */
+  #isMissed(node: string): boolean {
+    const { records, dependencies: { config } } = this.#log;
+    return isLastSpare(node, records.hosts, config) && !this.#log.isRetired(node);
   }
 
   #holdsCopy(node: string): boolean {

@@ -3,7 +3,6 @@ import { defined, encode } from "@mycnet/protocols/codec";
 import { isNodeId, nodeTypes, type Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
 import {
-  codeOf,
   type DrainOptions,
   encodeFailure,
   errorFields,
@@ -77,6 +76,8 @@ const reportSchema = z.lazy(() =>
     blocksDeploy: z.literal(true).optional(),
     services: texts,
     owes: z.string().max(maxText).optional(),
+    awaitsRedundancy: z.literal(true).optional(),
+    withoutRedundancy: z.string().max(maxText).optional(),
     stopBlocker: z.string().max(maxText).optional(),
     holdings: z.string().max(maxText).optional(),
     leaveProgress: z.string().max(maxText).optional(),
@@ -148,31 +149,15 @@ export class NodeMaintenance implements Maintenance {
   async requestLeave(id: string, force: boolean): Promise<NodeReport> {
     const asked = { do: "leave", force } as const;
     if (id === this.#deps.self.id) return await this.#leave(force, id);
-    return await this.#ask(id, asked, answerMs + leaveHandoverMs).then(readReport).catch(
-      (cause) => {
-        if (codeOf(cause) !== "invalid_argument") throw cause;
-        throw new MycnetError(
-          "unhandled",
-          `"${id}" runs an earlier release that does not support leave requests`,
-          {
-            cause,
-            remedy: `Upgrade it first, or use \`mycnet remove ${id}\` and then stop it.`,
-          },
-        );
-      },
-    );
+    return readReport(await this.#ask(id, asked, answerMs + leaveHandoverMs));
   }
 
   /** Cancels a node's leave. @throws `conflict` if it is not leaving, or has almost left. */
   async cancelLeave(id: string): Promise<void> {
     await this.#dispatch(id, { do: "stay" }).catch((cause) => {
-      if (hasTrait(cause, "silent")) {
-        const message = `"${id}" does not answer, so it may have left already`;
-        throw new MycnetError("unreachable", message, { cause, remedy: rejoinRemedy });
-      }
-      if (codeOf(cause) !== "invalid_argument") throw cause;
-      const message = `"${id}" runs an earlier release, which cannot cancel a leave`;
-      throw new MycnetError("unhandled", message, { cause, remedy: rejoinRemedy });
+      if (!hasTrait(cause, "silent")) throw cause;
+      const message = `"${id}" does not answer, so it may have left already`;
+      throw new MycnetError("unreachable", message, { cause, remedy: rejoinRemedy });
     });
   }
 
@@ -318,7 +303,21 @@ export class NodeMaintenance implements Maintenance {
       services: names,
       ...this.#deps.departures.latest?.report,
     };
-    return defined({ ...report, owes: waitingFor, ...this.#holdingsReport() });
+    return defined({
+      ...report,
+      owes: waitingFor,
+      ...this.#redundancyReport(),
+      ...this.#holdingsReport(),
+    });
+  }
+
+  #redundancyReport(): Pick<NodeReport, "awaitsRedundancy" | "withoutRedundancy"> {
+    const holdings = holdingsOf(this.#deps.holders, "short");
+    const { behind, lost, none } = Object.groupBy(holdings, (it) => it.redundancy ?? "behind");
+    return {
+      awaitsRedundancy: lost !== undefined && behind === undefined ? true : undefined,
+      withoutRedundancy: none && describeHoldings(none).slice(0, maxText),
+    };
   }
 
   #holdingsReport(): Pick<NodeReport, "holdings" | "stopBlocker"> {

@@ -1,5 +1,5 @@
 /**
- * Restarts nodes one at a time, each after the previous node is back. The command line,
+ * Restarts nodes one at a time, each once the cluster can spare it. The command line,
  * `node.cluster.rollingRestart` and the admin endpoint all use this.
  *
  * One full node forwards the individual steps (plugin.ts) and normally restarts last. A node is back
@@ -53,7 +53,8 @@ export function mayBeRetired(waitingFor: string | undefined): boolean {
   return !waitingFor.startsWith(waitingForServices + runtimePrefix);
 }
 
-function mayRestart({ state, owes, blocksDeploy }: NodeReport): boolean {
+function mayRestart({ state, owes, blocksDeploy }: NodeReport, force = false): boolean {
+  if (force) return state !== "draining";
   if (owes !== undefined) return false;
   // A program that waits for data which it cannot host never becomes ready.
   if (state === "starting") return blocksDeploy === true;
@@ -81,8 +82,10 @@ function missing(
   if (lacking.length > 0) return waitingForServices + lacking.slice(0, 5).join(", ");
   // A harmless problem before the restart must not excuse a harmful one after it.
   const status = before.allowsDeploy ? "healthy" : before.status;
-  if (!isWorse(now, { ...before, status }) || now.allowsDeploy) return now.owes;
-  return `to be ${status}: ${reasons}`;
+  if (isWorse(now, { ...before, status }) && !now.allowsDeploy) {
+    return `to be ${status}: ${reasons}`;
+  }
+  return now.awaitsRedundancy ? undefined : now.owes;
 }
 
 /** The nodes to restart. @throws `usage` for none, or for an unknown name. */
@@ -109,15 +112,27 @@ function chosen(
 }
 
 /**
- * Puts first the nodes that a failed deploy has taken out, because no other node can be spared
- * until they are back. Among those and among the rest, `self` is last.
+ * Sorts the nodes. Those that a failed deploy has taken out come first, because no other node can be
+ * spared until they are back. A drained node precedes those that wait for it for the same reason.
+ * Nodes that hold nothing precede the holders, so that broken code meets no data.
+ * @param endsWithSelf true if the restart runs in `self`, and so cannot go on after it.
  */
-function inRestartOrder(nodes: readonly NodeReport[], self: string): readonly NodeReport[] {
-  const selfLast = nodes.toSorted((a, b) => Number(a.id === self) - Number(b.id === self));
-  return [
-    ...selfLast.filter((it) => it.blocksDeploy),
-    ...selfLast.filter((it) => !it.blocksDeploy),
+function inRestartOrder(
+  nodes: readonly NodeReport[],
+  self: string,
+  endsWithSelf: boolean,
+): readonly NodeReport[] {
+  // The weightiest comes first.
+  const reasonsToWait = (it: NodeReport): boolean[] => [
+    !it.blocksDeploy,
+    it.id === self && endsWithSelf,
+    it.awaitsRedundancy === true,
+    it.id === self,
+    it.holdings !== undefined,
   ];
+  const rank = (node: NodeReport) =>
+    reasonsToWait(node).reduce((sum, it) => 2 * sum + Number(it), 0);
+  return nodes.toSorted((a, b) => rank(a) - rank(b));
 }
 
 /**
@@ -132,6 +147,12 @@ function expectingRepair(
   const repairsAll = nodes.every((it) => !it.blocksDeploy || plan.includes(it));
   if (last === undefined || !repairsAll || last.reasons.length > 1) return plan;
   return plan.with(plan.indexOf(last), { ...last, status: "healthy" });
+}
+
+function timedOut(id: string, waitingFor: string, remedy: string): MycnetError {
+  const lacks = waitingFor.replace(/\.$/, "");
+  const message = `timed out waiting for "${id}" ${lacks}. The remaining nodes were not restarted`;
+  return new MycnetError("timeout", message, { remedy });
 }
 
 /** One rolling restart. Call `prepare`, then `run`. */
@@ -172,7 +193,9 @@ export class RollingRestart {
   async prepare(): Promise<string[]> {
     const { self, nodes, silent } = await this.#channel.nodes();
     this.#self = self;
-    this.#plan = expectingRepair(inRestartOrder(chosen(nodes, this.#options), self), nodes);
+    const endsWithSelf = this.#channel.reconnect === undefined;
+    const ordered = inRestartOrder(chosen(nodes, this.#options), self, endsWithSelf);
+    this.#plan = expectingRepair(ordered, nodes);
     const ids = this.#plan.map(({ id }) => id);
     if (silent.length > 0 && this.#options.only === undefined) {
       const message = `no response from ${silent.join(", ")}`;
@@ -180,7 +203,7 @@ export class RollingRestart {
         remedy: `Fix that first, or restart only the other nodes: --only ${ids}`,
       });
     }
-    if (this.#channel.reconnect === undefined && ids.slice(0, -1).includes(self)) {
+    if (endsWithSelf && ids.slice(0, -1).includes(self)) {
       const message = `"${self}" must restart first to undo a deploy, but it runs this restart`;
       throw new MycnetError("unavailable", message, {
         remedy: `Run \`mycnet rolling-restart\`, or first restart this node alone: --only ${self}`,
@@ -198,7 +221,7 @@ export class RollingRestart {
     return ids;
   }
 
-  /** Restarts the nodes. @throws `timeout` naming the node that is not back. */
+  /** Restarts the nodes. @throws `timeout` naming the node that cannot be spared or is not back. */
   async run(): Promise<RollingRestartResult> {
     // A failure surfaces at the next step, because the channel's node may be restarting.
     const hold = (ms: number) => this.#channel.hold(this.#turn, ms).catch(() => {});
@@ -207,9 +230,9 @@ export class RollingRestart {
     try {
       using _holding = repeatEvery(this.#host, () => renewHoldMs, () => void hold(holdMs));
       for (const [at, before] of this.#plan.entries()) {
-        const isSelf = restartsSelf && before.id === this.#self;
-        const isDone = isSelf ? await this.#untilUnblocked(before) : await this.#restart(before);
-        if (isDone) continue;
+        await this.#untilSpared(before, ids.slice(at));
+        if (restartsSelf && before.id === this.#self) continue;
+        if (await this.#restart(before)) continue;
         // Code that blocks a deploy must also be replaced on the nodes that it has reached.
         throw this.#timeoutError(before.id, this.#isBlocked ? ids : ids.slice(at));
       }
@@ -221,15 +244,51 @@ export class RollingRestart {
     return { restarted: ids.slice(0, -1), restartsSelf };
   }
 
-  /** Waits until nothing blocks a node's restart. Returns false on timeout. */
-  async #untilUnblocked({ id }: NodeReport): Promise<boolean> {
-    const untilMs = this.#host.now() + this.#timeoutMs;
-    while ((this.#waitingFor = (await this.#channel.report(id)).owes) !== undefined) {
-      if (this.#host.now() > untilMs) return false;
-      await this.#host.sleep(pollIntervalMs, this.#options.signal);
+  /**
+   * Waits until the cluster can do without a node, or warns that it cannot.
+   * @param left the nodes that have not restarted. @throws `timeout`.
+   */
+  async #untilSpared({ id, generation }: NodeReport, left: readonly string[]): Promise<void> {
+    const { force, signal, onProgress } = this.#options;
+    const sinceMs = this.#host.now();
+    let told: string | undefined;
+    let awaitedOthers = false;
+    while (true) {
+      const report = await this.#ask(() => this.#channel.report(id));
+      signal?.throwIfAborted();
+      if (report !== undefined && report.generation > generation) return;
+      if (report !== undefined && (report.owes === undefined || force)) {
+        if (!awaitedOthers) return this.#warnOfStop(report);
+        // The node that has just returned must stay up for as long as a restarted one.
+        awaitedOthers = false;
+        await this.#host.sleep(this.#delayMs, signal);
+        continue;
+      }
+      awaitedOthers ||= report?.awaitsRedundancy === true;
+      const waitingFor = report?.owes ?? "to respond";
+      const tookMs = this.#host.now() - sinceMs;
+      if (waitingFor !== told) onProgress?.({ id, waitingFor, tookMs });
+      told = waitingFor;
+      if (tookMs > this.#timeoutMs) {
+        const remedy = "Start or replace the nodes that are down, or let the copies catch up. " +
+          `If this deploy is the repair, add --force. Then continue with: ${this.#command(left)}`;
+        throw timedOut(id, waitingFor, remedy);
+      }
+      await this.#host.sleep(pollIntervalMs, signal);
     }
-    this.#options.signal?.throwIfAborted();
-    return true;
+  }
+
+  #warnOfStop({ id, owes, withoutRedundancy }: NodeReport): void {
+    if (owes !== undefined) this.#warn(`Restarting "${id}" by force, although it has yet ${owes}.`);
+    if (withoutRedundancy === undefined) return;
+    this.#warn(
+      `While "${id}" restarts, calls may wait or fail: no node is spare for ${withoutRedundancy}.`,
+    );
+  }
+
+  #warn(message: string): void {
+    if (this.#options.onWarning) this.#options.onWarning(message);
+    else this.#host.log.warn(message);
   }
 
   /** Restarts a node, and waits until it is back and has stayed up. Returns false on timeout. */
@@ -251,7 +310,16 @@ export class RollingRestart {
         ? undefined
         : await this.#restartAndWait(before, untilMs);
     }
-    return false;
+    return this.#options.force === true && await this.#excuseCatchUp(before);
+  }
+
+  /** Accepts a node that is back but behind. It may catch up only once the others are repaired. */
+  async #excuseCatchUp(before: NodeReport): Promise<boolean> {
+    const now = await this.#ask(() => this.#channel.report(before.id));
+    if (now?.owes === undefined) return false;
+    if (await this.#missing(before, { ...now, owes: undefined }) !== undefined) return false;
+    this.#warn(`Going on by force, although "${now.id}" has yet ${now.owes}.`);
+    return true;
   }
 
   /** Restarts a node unless it has already restarted, and waits until it is back. */
@@ -265,7 +333,7 @@ export class RollingRestart {
     while (true) {
       let now = await this.#ask(() => this.#channel.report(id));
       // Resend the request if it was lost, for example because the channel's node died.
-      if (now?.generation === generation && mayRestart(now)) {
+      if (now?.generation === generation && mayRestart(now, this.#options.force)) {
         signal?.throwIfAborted();
         now = await this.#ask(async () => {
           await this.#channel.restart(id, this.#turn);
@@ -317,23 +385,24 @@ export class RollingRestart {
 
   /** @param left the nodes to restart when the cause is fixed. */
   #timeoutError(id: string, left: readonly string[]): MycnetError {
-    const lacks = this.#waitingFor?.replace(/\.$/, "") ?? "to stay up";
-    const message =
-      `timed out waiting for "${id}" ${lacks}. The remaining nodes were not restarted`;
-    const retired = this.#options.retired ?? [];
-    const command = (names: readonly string[]): string => {
-      const option = names.length === 0 ? "" : ` --retired ${names.join(",")}`;
-      return `mycnet rolling-restart --only ${left.join(",")}${option}`;
-    };
     const ifRetired = mayBeRetired(this.#waitingFor)
       ? `If this deploy retires ${this.#lacking.join(", ")}, continue with ` +
-        `\`${command([...retired, ...this.#lacking])}\`. Otherwise check`
+        `\`${this.#command(left, this.#lacking)}\`. Otherwise check`
       : "Check";
     const advice = this.#isBlocked
       ? "Correct the code, or go back to the previous version."
       : `${ifRetired} the node's log and its supervisor.`;
-    const remedy = `${advice} Then continue with: ${command(retired)}`;
-    return new MycnetError("timeout", message, { remedy });
+    const remedy = `${advice} Then continue with: ${this.#command(left)}`;
+    return timedOut(id, this.#waitingFor ?? "to stay up", remedy);
+  }
+
+  /** Returns the command that continues this restart with the nodes that are `left`. */
+  #command(left: readonly string[], alsoRetired: readonly string[] = []): string {
+    const words = ["mycnet rolling-restart --only", left.join(",")];
+    const retired = [...this.#options.retired ?? [], ...alsoRetired];
+    if (retired.length > 0) words.push("--retired", retired.join(","));
+    if (this.#options.force) words.push("--force");
+    return words.join(" ");
   }
 
   /** Returns the response, or undefined after a retryable error. @throws other errors. */

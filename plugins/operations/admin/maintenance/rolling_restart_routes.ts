@@ -29,7 +29,10 @@ const body = z.lazy(() =>
     delay: duration.describe(
       "How long a node must stay healthy before the next one restarts. Default: 5s.",
     ),
-    timeout: duration.describe("How long to wait for a restarted node to return. Default: 2m."),
+    timeout: duration.describe(
+      "How long to wait until a node can be spared, and then until it is back. Default: 2m.",
+    ),
+    force: z.boolean().optional().describe("Also restart nodes that cannot be spared."),
   })
 );
 
