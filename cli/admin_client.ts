@@ -15,10 +15,10 @@ import {
   codeOf,
   type ErrorCode,
   errorCodes,
-  errorReason,
   type Host,
   MycnetError,
   onAbort,
+  statedReason,
   textOf,
   unquote,
 } from "../core/mod.ts";
@@ -250,7 +250,7 @@ async function responseError(response: Response, url: string): Promise<MycnetErr
   // If the body is no problem document, only the status is reported.
   const document: unknown = await response.json().catch(() => undefined);
   const error = errorOf(document, `${url} answered with status ${status}`);
-  if (errorReason(error) === "no_route") {
+  if (statedReason(error) === "no_route") {
     return new MycnetError("not_found", error.message, {
       details: { reason: "no_route" },
       remedy: "The node runs an older release, or the plugin for this command is disabled on it.",
@@ -268,7 +268,7 @@ async function responseError(response: Response, url: string): Promise<MycnetErr
 /** A rejection handler that explains the 404 of a node that lacks a feature's routes. */
 export function explainMissingRoute(feature: string): (error: unknown) => never {
   return (error) => {
-    if (errorReason(error) !== "no_route") throw error;
+    if (statedReason(error) !== "no_route") throw error;
     const message = `this node does not support \`${feature}\`: it runs an older release, ` +
       "or has no coordination plugin";
     throw new MycnetError("not_found", message, {

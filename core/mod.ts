@@ -319,7 +319,7 @@ export {
 export { defineSession } from "./kit/define_session.ts";
 export { checkWorkflow, defineWorkflow, isWorkflow } from "./kit/define_workflow.ts";
 export { exitOnOldDeno, unsupportedDeno } from "./kit/deno_version.ts";
-export { type ErrorReason, errorReason, statedReason } from "./kit/error_reason.ts";
+export { type ErrorReason, statedReason } from "./kit/error_reason.ts";
 export {
   CallError,
   type CallFailure,

@@ -1,5 +1,5 @@
 /** Tells apart errors that share a code, so that no caller has to read a message. */
-import { codeOf, partsOf } from "../kernel/errors.ts";
+import { partsOf } from "../kernel/errors.ts";
 
 const reasons = [
   "no_route",
@@ -18,12 +18,6 @@ const reasons = [
 /** The value of an error's `details.reason`. */
 export type ErrorReason = (typeof reasons)[number];
 
-/** Release 5 does not send these reasons, so they are recognized by code and message. */
-const olderMessages: readonly (readonly [ErrorReason, code: string, message: RegExp])[] = [
-  ["not_hosted", "unavailable", /that node does not host the type$/],
-  ["awaits_newer_host", "unavailable", /the shard moves to a newer host/],
-];
-
 /**
  * Returns the error's reason, if it is one of the runtime's. An application's own details are not
  * returned, so the result is safe to show to any client.
@@ -31,13 +25,4 @@ const olderMessages: readonly (readonly [ErrorReason, code: string, message: Reg
 export function statedReason(error: unknown): ErrorReason | undefined {
   const { reason } = partsOf(partsOf(error, "details").details, "reason");
   return reasons.find((it) => it === reason);
-}
-
-/** Returns the reason of an error from this node or from a node of the previous release. */
-export function errorReason(error: unknown): ErrorReason | undefined {
-  const { message } = partsOf(error, "message");
-  return statedReason(error) ??
-    olderMessages.find(([, code, pattern]) =>
-      code === codeOf(error) && typeof message === "string" && pattern.test(message)
-    )?.[0];
 }

@@ -3,7 +3,7 @@ import type { AuthenticatedClient, GatewayClient } from "../contracts/gateway.ts
 
 const claimPrefix = "client.";
 
-/** What a gateway demands of the server of one call. Servers of release 5 ignore it. */
+/** What a gateway demands of the server of one call. */
 export interface GatewayTerms {
   /** A server without an `authorize` function must refuse the call. */
   readonly isRequired?: boolean | undefined;

@@ -41,7 +41,7 @@ export interface SubscriptionMarker {
   readonly marker: true;
   /**
    * A random id. Subscriptions that have the same one get the same events and the same end, so a
-   * gateway needs only one of them. Absent where middleware wraps the stream, and before release 5.
+   * gateway needs only one of them. Absent where middleware wraps the stream.
    */
   readonly feed?: string | undefined;
 }

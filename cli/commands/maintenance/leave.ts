@@ -1,10 +1,10 @@
 /** `mycnet leave`: takes a node out of the cluster without losing the quorum or shards. */
 import {
   codeOf,
-  errorReason,
   hasTrait,
   MycnetError,
   type NodeReport,
+  statedReason,
   textOf,
 } from "../../../core/mod.ts";
 import { AdminClient, adminOptions, explainMissingRoute } from "../../admin_client.ts";
@@ -20,7 +20,7 @@ const silenceMs = 15_000;
 
 /** Restores the remedy, which is lost when another node relays the error. */
 function explainRefusal(cause: unknown): never {
-  if (errorReason(cause) === "leave_blocked") {
+  if (statedReason(cause) === "leave_blocked") {
     throw new MycnetError("unavailable", textOf(cause), {
       cause,
       remedy:

@@ -213,8 +213,7 @@ function remove(context: Context, type: string, key: string): Promise<void> {
     ? "timers, events and history"
     : "timers and events";
   const what = `the session ${printableJson(key)} of "${type}" with its ${parts}`;
-  // Release 5 refuses the parameter.
-  const query = { key, eraseHistory: context.options["erase-history"] || undefined };
+  const query = { key, eraseHistory: context.options["erase-history"] };
   return deleteConfirmed(
     context,
     what,

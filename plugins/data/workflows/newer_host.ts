@@ -6,9 +6,9 @@
  */
 import {
   codeOf,
-  errorReason,
   partsOf,
   type SessionCallOptions,
+  statedReason,
   type WorkflowDefinition,
 } from "../../../core/mod.ts";
 import { requestMs } from "../../shared/shards/client.ts";
@@ -39,7 +39,7 @@ export async function outlastMove<T>(
   } catch (first) {
     const isRepeatable = idempotencyKey !== undefined || !partsOf(first, "mayHaveRun").mayHaveRun;
     if (!isTimeout(first) || !isRepeatable) throw first;
-    if (errorReason(first) === "awaits_newer_host") {
+    if (statedReason(first) === "awaits_newer_host") {
       return await send({ idempotencyKey, timeout: moveMs });
     }
     return await send({ idempotencyKey, timeout: handoverMs }).catch((error) => {

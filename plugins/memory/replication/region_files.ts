@@ -33,8 +33,6 @@ import type { RegionImage } from "./image.ts";
 import { checkIsRegion, regionLost, type Regions } from "./regions.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 
-/** The first release whose primaries take snapshots. */
-const savingRelease = 6;
 /** The backoff and the limit of attempts to replace a record that keeps changing. */
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 const maxAttempts = 8;
@@ -173,15 +171,7 @@ export class RegionFiles {
     const found = await this.#replicas.find(name);
     checkIsRegion(found.record);
     if (await this.#replicas.isLost(found)) throw regionLost(name);
-    const { node } = found.record.primary;
-    if ((this.#dependencies.peers.get(node)?.release ?? Infinity) >= savingRelease) return node;
-    throw new MycnetError(
-      "unavailable",
-      `the primary "${node}" runs a release that cannot save regions`,
-      {
-        remedy: "Upgrade that node first.",
-      },
-    );
+    return found.record.primary.node;
   }
 
   async #askPrimary(node: string, request: ControlRequest, signal: AbortSignal): Promise<unknown> {

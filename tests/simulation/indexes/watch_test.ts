@@ -184,7 +184,7 @@ scenario("after a move, only the pages that have changed are read again", once, 
   await sim.run(100);
   assert.deepEqual(seen[11].pages, [[], [movedKey()]]);
 
-  // Release 5 refuses the request.
+  // The pages are read again if the request fails.
   indexReads.resume = () => Promise.reject(new Error("unknown operation"));
   const key = movedKey();
   await joined.stop();

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
-import { errorReason } from "../../../core/kit/error_reason.ts";
+import { statedReason } from "../../../core/kit/error_reason.ts";
 import { defineQueue, defineSession, defineWorkflow } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -12,7 +12,7 @@ const oneShard = { ...listParts, shards: 1 } as const;
 const start = (sim, names, parts = {}) =>
   SessionWorld.start(sim, names, defineSession("list", { ...oneShard, ...parts }));
 const pad = (bytes: number) => ({ state }) => void (state.padding = "x".repeat(bytes));
-const isRefusal = (error) => error.code === "unavailable" && errorReason(error) === "disk_short";
+const isRefusal = (error) => error.code === "unavailable" && statedReason(error) === "disk_short";
 const reasonsOf = (host) => host.value.health().reasons.join();
 
 async function setFree(sim, hosts, bytes: number): Promise<void> {

@@ -2,8 +2,7 @@
  * Takes a node out of the Raft group before it leaves the cluster or is removed from it.
  *
  * The leader makes the change, and only if the remaining voters have a quorum. A leader that takes
- * itself out passes leadership on when the change commits. A leader of an earlier release does not
- * know the request, so a voter that needs the change stands for election and makes it itself.
+ * itself out passes leadership on when the change commits.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
@@ -12,7 +11,7 @@ import {
   type PlacementPolicy,
 } from "@mycnet/protocols/coordination";
 import { z } from "zod";
-import { codeOf, type Host, type Messenger, MycnetError } from "../../../../core/mod.ts";
+import { type Host, type Messenger, MycnetError } from "../../../../core/mod.ts";
 import type { Member } from "./member.ts";
 
 const messageName = "consensus.message/coordination/handover";
@@ -22,8 +21,6 @@ const retryMs = 25;
 const answerMs = 500;
 /** How long a learner waits to be taken out, in ms. */
 const learnerMs = 1000;
-/** The least time between two elections that a handover starts, in ms. */
-const campaignMs = 700;
 
 /** Requests that are further apart than this, in ms, belong to different handovers. */
 const sameHandoverMs = 1000;
@@ -57,7 +54,6 @@ export interface HandoverSetup {
 export class Handover implements Disposable {
   readonly #setup: HandoverSetup;
   readonly #handler: Disposable;
-  #campaignFromMs = -Infinity;
   /** When the leader was first and last asked for the current handover. */
   #asked = { firstMs: -Infinity, lastMs: -Infinity };
 
@@ -136,7 +132,7 @@ export class Handover implements Disposable {
 
   /** Asks the leader once. @returns see {@linkcode answerSchema}. */
   async #attempt(node: string): Promise<string | null> {
-    const { host, messenger, self, signal } = this.#setup;
+    const { messenger, self, signal } = this.#setup;
     const member = this.#setup.member();
     const leader = member?.leader;
     if (member === undefined || leader === undefined || leader === self) return this.#step(node);
@@ -144,13 +140,8 @@ export class Handover implements Disposable {
       const options = { timeout: answerMs, priority: "critical", signal } as const;
       const answer = await messenger.request(leader, messageName, encode({ node }), options);
       return answerSchema.parse(decode(answer));
-    } catch (error) {
-      if (codeOf(error) !== "unhandled") return `the Raft leader "${leader}" is not responding`;
-      if (host.now() >= this.#campaignFromMs && rolesOf(member, self).includes("voter")) {
-        this.#campaignFromMs = host.now() + campaignMs;
-        member.campaign();
-      }
-      return `the Raft leader "${leader}" runs an earlier release, which cannot hand over a vote`;
+    } catch {
+      return `the Raft leader "${leader}" is not responding`;
     }
   }
 

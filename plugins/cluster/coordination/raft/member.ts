@@ -362,17 +362,6 @@ export class Member implements AsyncDisposable {
     this.#wake();
   }
 
-  /** Stands for election now, as if the leader had asked for that. */
-  campaign(): void {
-    const { id: to, leader: from, term } = this.#machine;
-    if (from === undefined) return;
-    this.#machine.handleMessage(
-      { type: "timeout_now", from, to, term },
-      this.#dependencies.host.now(),
-    );
-    this.#wake();
-  }
-
   /** Stops the member and waits for pending writes. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.isClosed = true;

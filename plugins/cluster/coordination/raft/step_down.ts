@@ -2,7 +2,7 @@
  * Gives a stopping voter's vote to a learner, since nobody knows whether the machine will return.
  *
  * The two swap roles, so the node keeps its log. Without a learner that is caught up and keeps
- * running, or with a leader of release 5, it keeps its vote too.
+ * running, it keeps its vote too.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { membersWithSubstitute } from "@mycnet/protocols/coordination";

@@ -126,7 +126,7 @@ export class SoleIssuer implements Holder, AsyncDisposable {
       const options = { timeout: answerMs, signal };
       return decode(await messenger.request(node, messageName, encode(null), options)) === true;
     } catch (error) {
-      // Release 5 does not know the question, and most full nodes do issue.
+      // The node runs but cannot be asked, and most full nodes do issue.
       return codeOf(error) === "unhandled" || codeOf(error) === "permission_denied" || undefined;
     }
   }

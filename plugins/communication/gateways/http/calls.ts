@@ -43,7 +43,6 @@ import {
   didYouMean,
   errorCodes,
   errorFields,
-  errorReason,
   type Host,
   type MethodDescription,
   MycnetError,
@@ -52,6 +51,7 @@ import {
   requestIdKey,
   type ServiceListing,
   type Services,
+  statedReason,
   unknownServiceRemedy,
   withoutCallContext,
 } from "../../../../core/mod.ts";
@@ -515,7 +515,7 @@ function isLightStream({ kind }: MethodDescription, headers: CallHeaders, input:
 /** True if a method was published, and its last server had gone when the call was sent. */
 function lacksMethod(error: unknown): boolean {
   return partsOf(error, "mayHaveRun").mayHaveRun === false &&
-    errorReason(error) === "unknown_method";
+    statedReason(error) === "unknown_method";
 }
 
 /**

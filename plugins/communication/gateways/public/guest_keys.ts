@@ -1,8 +1,8 @@
 /**
  * Decides whether a guest's random idempotency key holds at every address.
  *
- * A gateway of release 5 scopes it to the address. Until the upgrade is finalized, all gateways must
- * do so, or a retry that moves between the releases would change its session twice.
+ * Below format 6, a gateway of release 6 scopes it to the address. All gateways must agree, or a
+ * retry that moves between them would change its session twice.
  */
 import { type Host, inCleanContext, raceTimeout } from "../../../../core/mod.ts";
 import type { Upgrade } from "../../../shared/node/cluster_format.ts";

@@ -17,7 +17,6 @@ import {
   type Deadline,
   decodeFailure,
   type ErrorCode,
-  errorReason,
   type Exchange,
   type ExchangeHandlers,
   type Failure,
@@ -27,6 +26,7 @@ import {
   type PeerLink,
   type SessionCall,
   sessionLimits,
+  statedReason,
   storedKeyOf,
   textOf,
 } from "../../../../core/mod.ts";
@@ -457,7 +457,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     this.#endTurn();
     this.#mayHaveRun ||= mayHaveRun;
     this.#problem = message;
-    this.#awaitsNewerHost = errorReason(failure) === "awaits_newer_host";
+    this.#awaitsNewerHost = statedReason(failure) === "awaits_newer_host";
     this.#report?.retried(this.#node!, code, this.#attempts);
   }
 

@@ -35,7 +35,7 @@ export function subscriptionCheck(
   };
 }
 
-/** A `subscribe` call that ends after `authorize`. Release 5 opens a real subscription instead. */
+/** A `subscribe` call that ends after `authorize`. */
 class SubscriptionCheck extends OutgoingSessionCall {
   readonly outcome: PromiseWithResolvers<void> = Promise.withResolvers();
 
@@ -48,18 +48,11 @@ class SubscriptionCheck extends OutgoingSessionCall {
     return encodeSessionCall(this.subscribeCall(), this.args.input);
   }
 
-  override item(): void {
-    this.outcome.resolve();
-    this.abandon();
-  }
-
   protected override answered(): void {
     this.outcome.resolve();
   }
 
   protected override failed(error: CallError): void {
-    // The handler of release 5 has run, and no longer has the events after that position.
-    if (error.code === "state_lost" && error.mayHaveRun) this.outcome.resolve();
-    else this.outcome.reject(error);
+    this.outcome.reject(error);
   }
 }

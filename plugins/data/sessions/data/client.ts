@@ -9,7 +9,6 @@ import {
   type Deadlines,
   didYouMean,
   errorCodes,
-  errorReason,
   forEachConcurrently,
   hasTrait,
   type Host,
@@ -376,7 +375,7 @@ class ShardClient implements TypeShards, IndexHosts {
     const message = `shard ${shard} of "${this.type}" did not answer within ${timeoutMs} ms ` +
       `(${textOf(cause)}); ${this.#routes.describe(shard)}`;
     return new MycnetError(this.#routes.isLost(shard) ? "state_lost" : "unavailable", message, {
-      remedy: errorReason(cause) === "not_hosted" || errorReason(cause) === "type_retired"
+      remedy: statedReason(cause) === "not_hosted" || statedReason(cause) === "type_retired"
         ? "Host the type again. If its data is no longer needed, run `mycnet sessions drop`."
         : `Check \`mycnet status\` and \`mycnet sessions ${this.type}\`.`,
     });

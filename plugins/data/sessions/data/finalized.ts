@@ -1,4 +1,4 @@
-/** Keeps requests that release 5 does not know from a cluster that may have such hosts. */
+/** Refuses requests that need format 6 in a cluster of an older format. */
 import { Condition, type LogRoutes, type ReplicationLog } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { historyFormat } from "../../../shared/shards/history_requests.ts";
@@ -16,7 +16,7 @@ export function finalizedOpener(
     // The routes of a type that is new to this node know the format once a shard has answered.
     if (routes.shards === undefined) {
       const answered = shards.ask(0, "hasEngine", null).catch((error) => {
-        // Release 5 knows no operator's rights, but the missing upgrade is the better reason.
+        // Only the format matters here. The request itself reports other failures.
         if (routes.shards === undefined) throw error;
       });
       // That shard may be down, which must not hold up the others.

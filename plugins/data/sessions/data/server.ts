@@ -62,8 +62,7 @@ const requestSchema = z.lazy(() =>
       .optional(),
     input: z.record(z.string(), z.unknown()).nullable(),
     by: z.string().max(255).optional(),
-    // Release 5 sends none, and gives up an attempt after this time.
-    timeoutMs: z.number().min(0).default(15_000),
+    timeoutMs: z.number().min(0),
     client: z.string().max(512).optional(),
   })
 );
@@ -81,7 +80,7 @@ export interface DataRequest {
   readonly input: unknown;
   readonly by?: string | undefined;
   /** How long the sender waits for the answer. */
-  readonly timeoutMs?: number | undefined;
+  readonly timeoutMs: number;
   /** See `ShardsOptions.query`. */
   readonly client?: string | undefined;
 }

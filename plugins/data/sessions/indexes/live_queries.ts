@@ -301,7 +301,7 @@ export class LiveQueries {
       queries.sort((a, b) => b.reads - a.reads);
       const batches = Map.groupBy(queries, (_, at) => Math.floor(at / resumedWatches)).values();
       await forEachConcurrently(batches, concurrentResumes, (batch) =>
-        // A host of release 5 does not know the request. The reads report any other error.
+        // The reads report an error that lasts.
         this.#resumeBatch(shards, batch).catch(() => this.#markChanged(batch.map((it) => it.id))));
     }
     this.#unwatched.delete(source);

@@ -42,8 +42,8 @@ export interface WatchInput {
   readonly id: number;
   /** Rises with each of its reads. */
   readonly read: number;
-  /** True if the feed takes {@linkcode Notices}. Release 5 reads every page again after a move. */
-  readonly canResume?: boolean;
+  /** A host of release 6 sends {@linkcode Notices} only if this is set. */
+  readonly canResume?: true;
 }
 
 /** The most watches of one `resume` request. */

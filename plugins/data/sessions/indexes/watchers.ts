@@ -43,8 +43,8 @@ interface Feed {
   readonly instance: string;
   readonly watches: Map<number, Watch>;
   readonly changed: number[];
-  /** The shards that have moved since the last poll, unless its node cannot resume watches. */
-  readonly moved: Set<number> | undefined;
+  /** The shards that have moved since the last poll. */
+  readonly moved: Set<number>;
   expiry: Timer | undefined;
   wake: (() => void) | undefined;
 }
@@ -84,9 +84,9 @@ export class Watchers implements Disposable {
 
   /** Has a watch notified of later changes. Call it before its page is read. @throws `overloaded`. */
   register(node: string, input: PageInput): WatchedRead {
-    const { id, read, canResume = false } = input.watch!;
+    const { id, read } = input.watch!;
     const feed = this.#feeds.get(`${node} ${input.watch!.feed}`) ??
-      this.#addFeed(`${node} ${input.watch!.feed}`, canResume);
+      this.#addFeed(`${node} ${input.watch!.feed}`);
     const watch = feed.watches.get(id) ?? this.#addWatch(feed, input);
     if (read >= watch.read) {
       watch.requests = read === watch.read ? watch.requests + 1 : 1;
@@ -118,8 +118,7 @@ export class Watchers implements Disposable {
   /** Tells each feed that this host's term of a shard has ended. */
   notifyOfMove(shard: number): void {
     for (const feed of this.#feeds.values()) {
-      if (feed.moved === undefined) feed.watches.forEach(notify);
-      else feed.moved.add(shard);
+      feed.moved.add(shard);
       feed.wake?.();
     }
   }
@@ -140,7 +139,7 @@ export class Watchers implements Disposable {
     this.#renew(feed);
     for (const id of input.ended) this.#removeWatch(feed.watches.get(id));
     feed.wake?.();
-    if (feed.changed.length === 0 && !feed.moved?.size) {
+    if (feed.changed.length === 0 && feed.moved.size === 0) {
       const woken = Promise.withResolvers<void>();
       using _timer = this.#host.after(pollMs, woken.resolve);
       feed.wake = woken.resolve;
@@ -148,8 +147,8 @@ export class Watchers implements Disposable {
     }
     if (this.#feeds.get(feed.name) !== feed) return null;
     const changed = feed.changed.splice(0);
-    const moved = [...feed.moved ?? []];
-    feed.moved?.clear();
+    const moved = [...feed.moved];
+    feed.moved.clear();
     return moved.length === 0 ? changed : { changed, moved };
   }
 
@@ -157,13 +156,13 @@ export class Watchers implements Disposable {
     for (const feed of this.#feeds.values()) this.#removeFeed(feed);
   }
 
-  #addFeed(name: string, canResume: boolean): Feed {
+  #addFeed(name: string): Feed {
     const feed: Feed = {
       name,
       instance: this.#host.id(),
       watches: new Map(),
       changed: [],
-      moved: canResume ? new Set() : undefined,
+      moved: new Set(),
       expiry: undefined,
       wake: undefined,
     };

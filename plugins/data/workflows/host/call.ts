@@ -50,7 +50,6 @@ export function definitionWith(
   throw awaitsNewerHost(`"${workflow.parts.node}" lacks ${part}.${signal}`);
 }
 
-/** A caller of release 5 recognizes this error by its text. */
 function awaitsNewerHost(problem: string): CallError {
   const message = `${problem}; the shard moves to a newer host when its running steps have ended`;
   return notOwner(message, false, "awaits_newer_host");

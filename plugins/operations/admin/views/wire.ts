@@ -63,7 +63,6 @@ export const questionSchema = z.lazy(() =>
       after: name.optional(),
       most: boundedInt(0),
       level,
-      // Release 4 ignores it.
       request: name.optional(),
     }),
     z.object({ ask: z.literal("view"), view: name }),
