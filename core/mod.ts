@@ -310,6 +310,7 @@ export {
   defineService,
   describeMethod,
   describeService,
+  hasFields,
   inputError,
   isSessionType,
   jsonSchema,

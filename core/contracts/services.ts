@@ -38,8 +38,13 @@ export interface MethodDescription {
   readonly streamItem?: JsonSchema;
   /** True for a session's method that is declared `readOnly`. */
   readonly readOnly?: boolean;
-  /** For a session's method: the schemas that have no exact form, with dates and the like as any. */
-  readonly approximate?: { readonly input?: JsonSchema; readonly output?: JsonSchema };
+  /** The schemas that have no exact form, with dates and the like as any. */
+  readonly approximate?: {
+    readonly input?: JsonSchema;
+    readonly output?: JsonSchema;
+    readonly uploadItem?: JsonSchema;
+    readonly streamItem?: JsonSchema;
+  };
 }
 
 /** A service as one node advertises it. */
@@ -52,6 +57,8 @@ export interface ServiceDescription {
   readonly methods: readonly MethodDescription[];
   /** HTTP statuses of declared errors. See {@linkcode ServiceDefinition.httpStatuses}. */
   readonly httpStatuses?: Readonly<Record<string, number>>;
+  /** Fields that are removed on purpose. See {@linkcode ServiceDefinition.retiredFields}. */
+  readonly retiredFields?: readonly string[];
   /** True for a session type, whose calls need a key. */
   readonly session?: boolean;
   /** True for the session type of a workflow, whose keys are the ids of runs. */
@@ -242,6 +249,12 @@ export interface ServiceDefinition<
   readonly methods: M;
   /** Errors that the service declares, by name. */
   readonly errors: E;
+  /**
+   * Fields that no caller needs any more. They may be dropped from inputs and missing from results,
+   * which otherwise fails a call and stops a deploy. An entry is the end of a path that starts with
+   * the method: `"bio"`, `"author.bio"` or `"update.author.bio"`.
+   */
+  readonly retiredFields?: readonly string[];
   /** The HTTP status with which gateways answer a declared error: 400 to 499. Default 422. */
   readonly httpStatuses?: Readonly<Record<string, number>>;
 }
@@ -308,6 +321,8 @@ export interface ServiceParts<M extends Methods, E extends ErrorSchemas> {
   readonly errors?: E;
   /** HTTP statuses of declared errors. See {@linkcode ServiceDefinition.httpStatuses}. */
   readonly httpStatuses?: { readonly [K in keyof NoInfer<E>]?: number };
+  /** Fields that are removed on purpose. See {@linkcode ServiceDefinition.retiredFields}. */
+  readonly retiredFields?: readonly string[];
 }
 
 /** The context passed to a method's handler. */

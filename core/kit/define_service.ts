@@ -33,6 +33,7 @@ const partRules: OptionRules<AnyParts> = nullable<AnyParts>({
   methods: option.object,
   errors: option.object,
   httpStatuses: option.object,
+  retiredFields: option.delegated,
 });
 
 /** The options of a service's method. */
@@ -107,7 +108,21 @@ export function defineWithRules<M extends Methods, E extends ErrorSchemas>(
       throw invalid(`${name}: httpStatuses.${error} is ${status}; it must be from 400 to 499`);
     }
   }
-  return Object.freeze({ name, version, methods, errors, ...(httpStatuses && { httpStatuses }) });
+  const { retiredFields } = parts;
+  checkRetiredFields(name, retiredFields ?? []);
+  return Object.freeze({
+    name,
+    version,
+    methods,
+    errors,
+    ...(httpStatuses && { httpStatuses }),
+    ...(retiredFields && { retiredFields }),
+  });
+}
+
+function checkRetiredFields(service: string, fields: unknown): void {
+  if (Array.isArray(fields) && fields.every((it) => typeof it === "string" && it !== "")) return;
+  throw invalid(`${service}: retiredFields must be a list of field names, such as ["author.bio"]`);
 }
 
 /** Matches a valid service name. */
@@ -182,15 +197,19 @@ export function inputError(issues: readonly SchemaIssue[], what = "the input"): 
 export function describeService(definition: ServiceDefinition): ServiceDescription {
   // A workflow's other methods are for nodes. What the directory lacks, no gateway can call.
   const { workflowMethods } = definition as { workflowMethods?: readonly string[] };
+  const isSession = isSessionType(definition);
+  // The runtime's own services stay compatible without a comparison of their fields.
+  const isCompared = isSession || !definition.name.startsWith("mycnet.");
   return {
     name: definition.name,
     version: definition.version,
     methods: Object.entries(definition.methods)
-      .filter(([name]) => name !== "mycnetTransaction" || !isSessionType(definition))
+      .filter(([name]) => name !== "mycnetTransaction" || !isSession)
       .filter(([name]) => workflowMethods?.includes(name) ?? true)
-      .map(([name, method]) => describeMethod(name, method, isSessionType(definition))),
+      .map(([name, method]) => describeMethod(name, method, isSession, isCompared)),
     ...(definition.httpStatuses && { httpStatuses: definition.httpStatuses }),
-    ...(isSessionType(definition) && { session: true }),
+    ...(definition.retiredFields && { retiredFields: definition.retiredFields }),
+    ...(isSession && { session: true }),
     ...(workflowMethods && { workflow: true }),
   };
 }
@@ -200,22 +219,31 @@ export function isSessionType(definition: ServiceDefinition): boolean {
   return (definition as { session?: unknown } | undefined)?.session !== undefined;
 }
 
-/** Describes a method for the directory. */
+/**
+ * Describes a method for the directory.
+ * @param isCompared false to leave out approximate schemas, which only comparisons use.
+ */
 export function describeMethod(
   name: string,
   method: MethodDefinition & { readonly readOnly?: boolean },
   isSession: boolean,
+  isCompared = true,
 ): MethodDescription {
   const input = jsonSchema(method.input, "input");
   const uploadItem = jsonSchema(method.upload, "input");
   const output = jsonSchema(method.output, "output");
   const streamItem = jsonSchema(method.stream, "output");
-  const rough = (side: "input" | "output", exact: JsonSchema | undefined) => {
-    const schema = isSession && !exact ? approximateSchema(method[side], side) : undefined;
+  const rough = (part: string, given: AnySchema | undefined, side: "input" | "output") => {
+    const schema = isCompared ? approximateSchema(given, side) : undefined;
     const { $schema: _dialect, ...rest } = schema ?? {};
-    return schema && { [side]: rest };
+    return schema && (isSession || hasFields(schema)) ? { [part]: rest } : undefined;
   };
-  const approximate = { ...rough("input", input), ...rough("output", output) };
+  const approximate = {
+    ...(!input && rough("input", method.input, "input")),
+    ...(!output && rough("output", method.output, "output")),
+    ...(!uploadItem && rough("uploadItem", method.upload, "input")),
+    ...(!streamItem && rough("streamItem", method.stream, "output")),
+  };
   return {
     name,
     kind: kindOf(method),
@@ -229,6 +257,12 @@ export function describeMethod(
     ...(isSession && method.readOnly && { readOnly: true }),
     ...(Object.keys(approximate).length > 0 && { approximate }),
   };
+}
+
+/** Returns true if a schema declares a field at any depth. */
+export function hasFields(schema: unknown): boolean {
+  if (typeof schema !== "object" || schema === null) return false;
+  return "properties" in schema || Object.values(schema).some(hasFields);
 }
 
 /** Describes a zod set by its items, a map by its entries, and dates and the like as any. */

@@ -18,6 +18,7 @@ const partRules: OptionRules<AnyParts> = {
   methods: option.object,
   errors: option.object,
   httpStatuses: option.object,
+  retiredFields: option.delegated,
   state: option.delegated,
   events: option.delegated,
   expireAfter: option.delegated,
@@ -74,9 +75,9 @@ export function defineSession<
   },
 ): SessionDefinition<S, M, E, V, I> {
   validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
-  const { version, methods: given, errors, httpStatuses, ...session } = parts;
+  const { version, methods: given, errors, httpStatuses, retiredFields, ...session } = parts;
   const methods = withoutSubscribe(given);
-  const serviceParts = { version, methods, errors, httpStatuses };
+  const serviceParts = { version, methods, errors, httpStatuses, retiredFields };
   const service = defineWithRules<M, E>(name, serviceParts, sessionMethodRules);
   checkSchema(`${name}: state`, session.state);
   if (session.events !== undefined) checkSchema(`${name}: events`, session.events);

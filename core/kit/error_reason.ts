@@ -10,6 +10,7 @@ const reasons = [
   "memory_short",
   "disk_short",
   "newer_state",
+  "incompatible_field",
   "type_retired",
   "not_hosted",
   "awaits_newer_host",

@@ -194,6 +194,7 @@ function itemOf(parsed: SchemaResult<unknown>): Result<unknown> {
 export class UploadSender {
   readonly #exchange: Exchange;
   readonly #failed: (code: "too_large" | "cancelled", error: unknown) => void;
+  readonly #check: ((item: Uint8Array) => void) | undefined;
   #source: Source<unknown> | undefined;
   #room: (() => void) | undefined;
   #stopped = false;
@@ -201,12 +202,15 @@ export class UploadSender {
   /**
    * Starts sending at once.
    * @param failed Called if an item could not be read or sent.
+   * @param check Sees each item before it is sent, and may stop the upload.
    */
   constructor(
     exchange: Exchange,
     items: AsyncIterable<unknown> | Iterable<unknown>,
     failed: (code: "too_large" | "cancelled", error: unknown) => void,
+    check?: (item: Uint8Array) => void,
   ) {
+    this.#check = check;
     this.#exchange = exchange;
     this.#failed = failed;
     this.#send(items);
@@ -237,7 +241,10 @@ export class UploadSender {
           this.#source = undefined;
           return this.#exchange.end();
         }
-        const room = this.#exchange.item(encodeBody(value, "item"));
+        const item = encodeBody(value, "item");
+        this.#check?.(item);
+        if (this.#stopped) return;
+        const room = this.#exchange.item(item);
         if (!room && !this.#stopped) await new Promise<void>((resolve) => this.#room = resolve);
       }
     } catch (error) {

@@ -84,6 +84,8 @@ import { SessionRouter } from "./sessions/session_router.ts";
 import type { LayerSettings } from "./config.ts";
 import { GuardedNames } from "./authorization/guarded_names.ts";
 import { authorizeRoutes } from "./authorization/admin_routes.ts";
+import { MethodDeployCheck } from "./fields/deploy_check.ts";
+import { HostFields } from "./fields/host_fields.ts";
 
 /**
  * The longest wait for linked nodes to confirm that services are withdrawn. Healthy ones need one
@@ -138,6 +140,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   readonly #clusterRules: ClusterRules;
   readonly #guardedNames: GuardedNames;
   readonly #directory: Directory;
+  readonly #deployCheck: MethodDeployCheck;
   readonly #gossip: DirectoryGossip;
   readonly #caller: Caller;
   readonly #sessions: SessionRouter;
@@ -173,8 +176,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     const { keys, places, allowance } = memory;
     const rules = this.#rules = new RouteRules(settings, memory.routes, memory.clusterRules);
     places.limits = () => settings().results;
-    const limits = settings;
-    const base = { host, clock, deadlines, chain, limits, keys, tracing };
+    const base = { host, clock, deadlines, chain, limits: settings, keys, tracing };
     this.#server = new ServiceServer({
       ...base,
       policy,
@@ -190,6 +192,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       policy,
       changed: (record, gone) => this.#recordChanged(record, gone),
     });
+    this.#deployCheck = new MethodDeployCheck(directory);
     const guardedNames = this.#guardedNames = this.#stop.use(this.#newGuardedNames());
     const routing = this.#routing = new Routing({
       host,
@@ -206,6 +209,7 @@ export class ServiceNode implements Services, AsyncDisposable {
       deadlines,
       routing,
       router: new RuleRouter({ host, routing, rules, counts: memory.ruleCounts }),
+      hostFields: new HostFields(directory, (it) => this.#deployCheck.addCalled(it)),
       counts: this.#calls,
       sessions: this.#sessions,
       guardedNames,
@@ -223,8 +227,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#byName = new CallsByName({ caller, directory, guardedNames, routing, deadlines });
     this.#followEvents();
     this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
-    const { cluster } = self;
-    this.#gossip = new DirectoryGossip({ host, peers, directory, latent, cluster });
+    this.#gossip = new DirectoryGossip({ host, peers, directory, latent, cluster: self.cluster });
     for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
     const changed = (service: string) => this.#clusterRulesChanged(service);
     this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
@@ -457,11 +460,21 @@ export class ServiceNode implements Services, AsyncDisposable {
     if (addresses.join(" ") !== own.join(" ")) this.#directory.publish({ addresses });
   }
 
+  /** Reports methods that break running callers, and the first other problem. */
+  health(): HealthReport {
+    const report = this.#servingHealth();
+    const broken = this.#deployCheck.problem((id) => this.#gone(id));
+    if (broken === undefined) return report;
+    const reason = report.reason === undefined ? broken : `${broken}; ${report.reason}`;
+    const status = report.status === "healthy" ? "degraded" : report.status;
+    return { status, reason, blocksDeploy: true };
+  }
+
   /**
    * Reports degraded if a service is denied by policy, not ready or unhealthy, a configured
    * balancer is not running, or the concurrency limit is nearly reached.
    */
-  health(): HealthReport {
+  #servingHealth(): HealthReport {
     const ofMemory = this.#deps.memoryGuard?.health();
     if (ofMemory !== undefined && ofMemory.status !== "healthy") return ofMemory;
     const denied = this.#descriptions.keys().map((name) => this.#denied(name))
@@ -638,7 +651,12 @@ export class ServiceNode implements Services, AsyncDisposable {
     const services = [...this.#descriptions.values()]
       .filter(({ name }) => this.#checks.get(name)?.ready !== false)
       .filter(({ name }) => !this.#memory.drains || name === servedWhileDrained);
-    this.#directory.publish({ services, troubles: this.#problems }, this.#ruleFields(services));
+    const broken = this.#deployCheck.brokenCalls;
+    const brokenCalls = broken.length > 0 ? broken : undefined;
+    this.#directory.publish(
+      { services, troubles: this.#problems, brokenCalls },
+      this.#ruleFields(services),
+    );
   }
 
   #publishIfDue(): void {
@@ -660,7 +678,11 @@ export class ServiceNode implements Services, AsyncDisposable {
   #clusterRulesChanged(service: string): void {
     this.#routing.directoryChanged();
     if (!this.#descriptions.has(service)) return;
-    // The table of spores must finish its change first, even if a listener lists the services.
+    this.#publishAfterChange();
+  }
+
+  /** The table of spores must finish its change first, even if a listener lists the services. */
+  #publishAfterChange(): void {
     void Promise.resolve().then(() => this.#publishSoon());
   }
 
@@ -719,6 +741,7 @@ export class ServiceNode implements Services, AsyncDisposable {
 
   #recordChanged(record: ServiceRecord, gone: boolean): void {
     this.#warnOfClash(record);
+    if (this.#deployCheck.updateBrokenCalls()) this.#publishAfterChange();
     if (!gone) this.#guardedNames.recordChanged(record);
     if (record.node !== this.#deps.identity.self.id) this.#hint(record, gone);
     this.#gossip.recordChanged(record.node);

@@ -30,6 +30,7 @@ import { parseTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "./state/outcome.ts";
 import { describeThrown } from "./thrown.ts";
 import type { Assignment } from "./wire.ts";
+import { logDroppedFields } from "../../shared/encoding/dropped_fields.ts";
 
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;
@@ -148,10 +149,13 @@ export class JobRun {
     let kind: "unreadable" | "failed" | "fatal" = "unreadable";
     try {
       if (version > queue.version) throw new Error(newerVersionReason(version, queue.version));
-      const parsed = await parseValue(queue.input, decode(input));
+      const stored = decode(input);
+      const parsed = await parseValue(queue.input, stored);
       if (parsed.issues) {
         throw new Error(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
       }
+      const job = { kind: "job", subject: name, stored, parsed: parsed.value } as const;
+      logDroppedFields(this.#owner.log, job, { queue: name, id });
       kind = "failed";
       const value = await handler(parsed.value, this.#context());
       if (queue.output === undefined) return { kind: "completed" };

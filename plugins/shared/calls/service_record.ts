@@ -6,6 +6,7 @@ import { z } from "zod";
 import {
   boundedInt,
   isFullAddress,
+  type ServiceDescription,
   serviceName,
   type ServiceRecord,
   stringUpTo,
@@ -15,6 +16,21 @@ import { LruCache } from "../collections/lru_cache.ts";
 
 /** The longest reason of a failed health check in a record, in characters. */
 export const maxReason = 200;
+/** The most broken calls that a record lists. */
+export const maxBrokenCalls = 4;
+
+/** A version of a service whose fields break a node's calls. */
+export interface BrokenCall {
+  readonly service: string;
+  readonly version: number;
+  /** Names the method and the field. */
+  readonly reason: string;
+}
+
+/** A record with the parts that only the services plugin reads. */
+export interface DirectoryRecord extends ServiceRecord {
+  readonly brokenCalls?: readonly BrokenCall[] | undefined;
+}
 
 const maxAddresses = 32;
 const maxServices = 1024;
@@ -36,7 +52,12 @@ const method = z.object({
   uploadItem: jsonSchema,
   streamItem: jsonSchema,
   readOnly: flag,
-  approximate: z.object({ input: jsonSchema, output: jsonSchema }).optional().catch(undefined),
+  approximate: z.object({
+    input: jsonSchema,
+    output: jsonSchema,
+    uploadItem: jsonSchema,
+    streamItem: jsonSchema,
+  }).optional().catch(undefined),
 });
 const service = z.object({
   name: z.string().regex(serviceName),
@@ -45,6 +66,7 @@ const service = z.object({
   methods: z.array(method.nullable().catch(null)).max(maxMethods)
     .transform((all) => all.filter((it) => it !== null)),
   httpStatuses: z.record(stringUpTo(63), boundedInt(400, 499)).optional().catch(undefined),
+  retiredFields: z.array(z.string()).optional().catch(undefined),
   session: flag,
   workflow: flag,
   authorizes: flag,
@@ -53,11 +75,17 @@ const trouble = z.object({
   status: z.enum(["degraded", "unhealthy"]),
   reason: stringUpTo(maxReason).optional(),
 });
+const brokenCall = z.object({
+  service: stringUpTo(63),
+  version: count,
+  reason: stringUpTo(maxReason),
+});
 const serviceList = z.object({ services: z.array(service).max(maxServices) });
 const recordSchema = z.object({
   // Addresses that this build cannot dial are dropped, because others may still work.
   addresses: z.array(stringUpTo(255)).max(maxAddresses)
     .transform((all) => all.filter(isFullAddress)),
+  brokenCalls: z.array(brokenCall).max(maxBrokenCalls).optional().catch(undefined),
   troubles: z.record(stringUpTo(63), trouble).optional().catch(undefined),
 });
 
@@ -81,8 +109,15 @@ function readServices({ services }: { services: unknown }): ServiceRecord["servi
     parsedLists.set(key, serviceList.parse({ services }, withoutCodegen).services);
 }
 
+/** Parses the description of one service. Returns undefined if it is malformed. */
+export function readService(value: unknown): ServiceDescription | undefined {
+  return service.safeParse(value, withoutCodegen).data;
+}
+
 /** Parses the service record in a spore. @throws if it is malformed. */
-export function readRecord({ subject, type, clock, sequence, bound, body }: Spore): ServiceRecord {
+export function readRecord(
+  { subject, type, clock, sequence, bound, body }: Spore,
+): DirectoryRecord {
   if (!bound) throw new Error("a service record must be bound to its node");
   const record = decode(body);
   outline.parse(record, withoutCodegen);

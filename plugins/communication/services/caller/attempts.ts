@@ -34,6 +34,8 @@ import type { RoutedMethod, RuleRouter } from "../rules/method_routes.ts";
 import type { ServerNode } from "../routing/server_node.ts";
 import { callErrorOf } from "../wire.ts";
 import type { SessionTarget } from "../sessions/session_target.ts";
+import type { CallerFields } from "../fields/comparison.ts";
+import type { HostFields } from "../fields/host_fields.ts";
 
 /** Counts of outgoing calls since the node started. */
 export interface CallCounts {
@@ -81,6 +83,7 @@ export interface CallDependencies {
   readonly deadlines: Deadlines;
   readonly routing: Routing;
   readonly router: RuleRouter;
+  readonly hostFields: HostFields;
   readonly counts: CallCounts;
   readonly parking: ParkingLot;
   /** The nodes that calls with an idempotency key were sent to, by method and key. */
@@ -106,6 +109,8 @@ export interface MethodTarget extends RoutedMethod {
   readonly timeoutMs: number | undefined;
   /** Set for a method of a session type. */
   readonly session: SessionTarget | undefined;
+  /** The fields that a host must understand. Undefined for the runtime's own methods. */
+  fields: CallerFields | undefined;
   /** The cached plan for calls without options. */
   usual: CallPlan | undefined;
   /** The method's latency quantile, created by its first hedged call. */

@@ -26,6 +26,8 @@ import {
   type StreamOptions,
 } from "./client.ts";
 import type { GuardedNames } from "../authorization/guarded_names.ts";
+import { CallerFields } from "../fields/comparison.ts";
+import { hostedMethod } from "../fields/host_fields.ts";
 
 interface CallsByNameDependencies {
   readonly caller: Caller;
@@ -58,6 +60,7 @@ export class CallsByName {
    * nodes.
    */
   readonly #found = new Map<string, MethodTarget>();
+  readonly #fields = new Map<string, CallerFields>();
   #revision = -1;
 
   constructor(deps: CallsByNameDependencies) {
@@ -116,9 +119,25 @@ export class CallsByName {
       return loading.then(() => this.#prepare(service, method, input, options, streaming));
     }
     const target = this.#find(service, method, options);
+    if (target !== undefined && this.#needsOlderVersion(target, input)) {
+      const anyVersion = this.#find(service, method, { ...options, preferredVersion: 1 })!;
+      return this.#bind(anyVersion, input, options, streaming);
+    }
     if (target !== undefined) return this.#bind(target, input, options, streaming);
     return this.#awaitService(service, method, options)
       .then((target) => this.#bind(target, input, options, streaming));
+  }
+
+  /** True if the preferred versions of a service would drop a field of the input. */
+  #needsOlderVersion(target: MethodTarget, input: unknown): boolean {
+    const { service, method, fields, session, routing: { version }, leastVersion } = target;
+    if (fields === undefined || session !== undefined || version === leastVersion) return false;
+    return this.#deps.directory.serving(service).every((offer) => {
+      const hosted = offer.version >= version && hostedMethod(offer, method);
+      if (!hosted) return true;
+      const comparison = fields.compare(hosted);
+      return !comparison.isLossless && comparison.refusal(input) !== undefined;
+    });
   }
 
   /** Checks that the arguments suit the kind of method. */
@@ -180,10 +199,13 @@ export class CallsByName {
   #find(service: string, method: string, options: NamedOptions): MethodTarget | undefined {
     const { node, version = 1, preferredVersion = 1 } = options;
     const needsAuthorize = this.#needsAuthorize(service, options);
-    if (node !== undefined) return this.#search(service, method, options, needsAuthorize);
     const { revision } = this.#deps.directory;
-    if (revision !== this.#revision || this.#found.size >= maxTargets) this.#found.clear();
+    if (revision !== this.#revision || this.#found.size >= maxTargets) {
+      this.#found.clear();
+      this.#fields.clear();
+    }
     this.#revision = revision;
+    if (node !== undefined) return this.#search(service, method, options, needsAuthorize);
     const key = `${service}/${method}/${version}/${preferredVersion}/${needsAuthorize}`;
     const target = this.#found.get(key) ?? this.#search(service, method, options, needsAuthorize);
     if (target !== undefined) this.#found.set(key, target);
@@ -222,20 +244,22 @@ export class CallsByName {
     const { kind, timeoutMs } = able[versions.indexOf(highest)].description;
     // A method counts as idempotent only if it is so in every served version.
     const idempotent = able.every((it) => it.description.idempotent);
-    if (offers.some((it) => it.session)) {
-      const session = namedSessionTarget(able, version, least);
-      return methodTarget(service, version, method, kind, idempotent, timeoutMs, session);
-    }
-    return this.#target(
-      service,
-      method,
-      version,
-      least,
-      kind,
-      idempotent,
-      timeoutMs,
-      needsAuthorize,
-    );
+    const session = offers.some((it) => it.session) && namedSessionTarget(able, version, least);
+    const target = session
+      ? methodTarget(service, version, method, kind, idempotent, timeoutMs, session)
+      : this.#target(service, method, version, least, kind, idempotent, timeoutMs, needsAuthorize);
+    // A run has a version of its own, whose schemas the directory does not have.
+    const isCompared = target.isCounted && !offers.some((it) => it.workflow);
+    if (isCompared) target.fields = this.#fieldsOf(target);
+    return target;
+  }
+
+  /** Returns the fields that any server declares for a method. */
+  #fieldsOf({ service, method, route }: MethodTarget): CallerFields {
+    return this.#fields.getOrInsertComputed(route, () => {
+      const offers = this.#deps.directory.serving(service);
+      return CallerFields.ofServed(offers.flatMap((it) => hostedMethod(it, method)?.method ?? []));
+    });
   }
 
   #target(

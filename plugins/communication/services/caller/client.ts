@@ -16,6 +16,7 @@ import {
   CancellableIterator,
   type Client,
   codeOf,
+  controlMethod,
   currentCall,
   defaultTimeoutMs,
   type ErrorCode,
@@ -59,6 +60,7 @@ import { encodeInput, encodeMetadata, invalid } from "../wire.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import { attemptsOf, checkSessionOptions, hedgeOf, keyOf, merged } from "./call_options.ts";
 import { subscriptionCheck } from "../sessions/subscription_check.ts";
+import { CallerFields } from "../fields/comparison.ts";
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
@@ -75,12 +77,16 @@ export function makeClient<M extends Methods, E extends ErrorSchemas>(
   const defaults = caller.defaults(options);
   const client: Record<string, unknown> = {};
   const { name: service, version } = definition;
+  const hasUserSchemas = !isRuntimeService(service) && !("workflowMethods" in definition);
   for (const [name, method] of Object.entries(definition.methods)) {
     const { idempotent = false, timeout } = method;
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout);
     const kind = kindOf(method);
     const session = options?.keyed ? sessionTarget(definition, name) : undefined;
     const target = methodTarget(service, version, name, kind, idempotent, timeoutMs, session);
+    if (hasUserSchemas && name !== controlMethod) {
+      target.fields = CallerFields.ofDefinition(name, method);
+    }
     const call = target.streaming
       ? (args: CallArguments) => caller.stream(target, defaults, args)
       : (args: CallArguments) => caller.unary(target, defaults, args);
@@ -122,6 +128,7 @@ export function methodTarget(
     uploads: kind === "upload" || kind === "duplex",
     timeoutMs,
     session,
+    fields: undefined,
     usual: undefined,
   };
 }

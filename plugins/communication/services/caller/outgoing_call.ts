@@ -9,6 +9,7 @@
  *   failed unnoticed.
  * - If the node has read a state that needs newer code, an idempotent call tries all others, free of
  *   that budget.
+ * - If a field would be lost on the node, nothing is sent, and the call tries each other node once.
  * - If the link was lost and the call has an idempotency key, it is retried on the same incarnation
  *   of the same node, which knows whether it ran. Later calls with that key go there too
  *   ({@linkcode PinnedNode}).
@@ -67,8 +68,16 @@ import type { Choice } from "../routing/routing.ts";
 import type { Route } from "../rules/method_routes.ts";
 import type { ServerNode } from "../routing/server_node.ts";
 import { lacksAuthorize } from "../authorization/call_check.ts";
+import type { FieldComparison } from "../fields/comparison.ts";
+import { decodeBody } from "../wire.ts";
 
 const callType = messageTypes["service.call"];
+
+/** True if a node works, but its version of the program cannot answer the call. */
+function needsOtherCode(failure: AttemptFailure): boolean {
+  const reason = statedReason(failure);
+  return reason === "newer_state" || reason === "incompatible_field";
+}
 
 /** An outgoing call, attempted on nodes until one responds or attempts or time run out. */
 export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, ParkedCall {
@@ -94,6 +103,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   #link: PeerLink | undefined;
   readonly #candidates: Candidates;
   #lastFailure: AttemptFailure | undefined;
+  /** True once an attempt has failed for a reason other than the node's version. */
+  #hasOtherFailure = false;
   /** Undefined until the call waits for anything. */
   #waits: CallWaits | undefined;
   #deadline: Deadline | undefined;
@@ -330,6 +341,15 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     ) {
       return this.#attemptFailed({ ...lacksAuthorize, sent: false });
     }
+    const differences = this.deps.hostFields.differences(link, this.plan.target);
+    if (differences instanceof Promise) return this.#openLater(node, differences.then(() => link));
+    // The body has the input as it was when the call was made.
+    const refusal = differences?.refusal(decodeBody(this.#body));
+    if (refusal === undefined) this.#send(node, link, differences);
+    else this.#attemptFailed({ ...refusal, sent: false });
+  }
+
+  #send(node: ServerNode, link: PeerLink, differences: FieldComparison | undefined): void {
     this.#link = link;
     this.#candidates.pinKey(link.peer);
     const { plan } = this;
@@ -354,13 +374,18 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       return;
     }
     this.#askedAt = this.deps.clock.now();
-    node.asked(items);
+    node.asked(target.streaming || target.uploads);
     if (!target.uploads) return;
     this.#replayable = false;
     const failed = (code: "too_large" | "cancelled", error: unknown) =>
       this.fail(code, `the upload failed: ${textOf(error)}`, error);
+    const check = differences && ((item: Uint8Array): void => {
+      const refusal = differences.refusal(decodeBody(item), "uploadItem");
+      if (refusal === undefined) return;
+      this.#giveUp(callFailedLike(this.#progress(true), { ...refusal, sent: true }), "cancelled");
+    });
     const { exchange } = this;
-    this.#upload = this.#here!(() => new UploadSender(exchange, this.args.items!, failed));
+    this.#upload = this.#here!(() => new UploadSender(exchange, this.args.items!, failed, check));
   }
 
   /**
@@ -396,7 +421,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   }
 
   #attemptFailed(failure: AttemptFailure): void {
-    if (statedReason(failure) !== "newer_state") this.#blame(failure.code);
+    if (!needsOtherCode(failure)) this.#blame(failure.code);
     this.#leaveExchange();
     if (this.#mayRepeat(failure)) this.#repeat(failure);
     else this.#reject(failure);
@@ -424,7 +449,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     if (failure.code === "not_found" && !failure.mayHaveRun) {
       return this.#candidates.hasOtherThan(this.#node!.id, false);
     }
-    const seeksNewerCode = this.plan.target.idempotent && statedReason(failure) === "newer_state";
+    if (!failure.sent && needsOtherCode(failure)) {
+      // A node that has failed for another reason may understand the call in the next round.
+      return this.#hasOtherFailure || this.#candidates.hasOtherThan(this.#node!.id, false);
+    }
+    const seeksNewerCode = this.plan.target.idempotent && needsOtherCode(failure);
     if (seeksNewerCode && this.#candidates.hasOtherThan(this.#node!.id, false)) return true;
     return this.#retries.allowed(failure, host.now(), this.#link?.peer);
   }
@@ -432,6 +461,7 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
   /** Starts another attempt after a failure. */
   #repeat(failure: AttemptFailure): void {
     this.#lastFailure = failure;
+    this.#hasOtherFailure ||= !needsOtherCode(failure);
     this.#mayHaveRun ||= failure.mayHaveRun;
     const { host } = this.deps;
     const node = this.#node!.id;
@@ -458,9 +488,11 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
    * Returns true if the call waits for this node. It waits only for an unavailable node, not for
    * one that returned an error.
    */
-  #staysWith(node: string, { sent, code, mayHaveRun }: AttemptFailure): boolean {
+  #staysWith(node: string, failure: AttemptFailure): boolean {
+    const { sent, code, mayHaveRun } = failure;
     const { waitMs } = this.plan;
-    const away = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
+    const isUnanswered = !sent || code === "link_lost" || (code === "unavailable" && !mayHaveRun);
+    const away = isUnanswered && !needsOtherCode(failure);
     if (!away) this.#candidates.awaited = undefined;
     const hasWaited = this.#waits?.failoverWait !== undefined;
     if (!away || waitMs === 0 || hasWaited) return this.#candidates.awaited !== undefined;

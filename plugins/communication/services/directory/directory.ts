@@ -26,13 +26,14 @@ import {
 import { serviceKindOf } from "./name_clash.ts";
 import type { Offer, Offers } from "./offers.ts";
 import { nodeDetails } from "../rules/node_details.ts";
+import type { DirectoryRecord } from "../../../shared/calls/service_record.ts";
 
 /** The maximum number of denied nodes listed in an error. */
 const maxDenied = 5;
 const kind = "services";
 
 /** The content of a node's record. */
-type RecordBody = Pick<ServiceRecord, "addresses" | "services" | "troubles">;
+type RecordBody = Pick<DirectoryRecord, "addresses" | "services" | "troubles" | "brokenCalls">;
 
 /** The fields of a record that routing rules use. See `NodeDetails`. */
 interface RuleFields {
@@ -122,11 +123,13 @@ export class Directory implements Offers {
   }
 
   #encode(part: Partial<RecordBody>, ruleFields: RuleFields): Uint8Array {
-    const { addresses, services, troubles } = { ...this.#own, ...part };
-    let body = encode(defined({ addresses, services, troubles, ...ruleFields }));
+    const { addresses, services, troubles, brokenCalls } = { ...this.#own, ...part };
+    const encodeWith = (services: readonly ServiceDescription[]): Uint8Array =>
+      encode(defined({ addresses, services, troubles, brokenCalls, ...ruleFields }));
+    let body = encodeWith(services);
+    if (body.length > sporeLimits.bodyBytes) body = encodeWith(services.map(withExactSchemas));
     if (body.length > sporeLimits.bodyBytes) {
-      const bare = services.map(withoutSchemas);
-      body = encode(defined({ addresses, services: bare, troubles, ...ruleFields }));
+      body = encodeWith(services.map(withoutSchemas));
       if (body.length > sporeLimits.bodyBytes) {
         throw new MycnetError(
           "too_large",
@@ -228,7 +231,7 @@ export class Directory implements Offers {
   }
 
   /** Every record of a node that has not left, this node's first. */
-  records(): ServiceRecord[] {
+  records(): DirectoryRecord[] {
     const present = [...this.#held.values()].filter((it) => !it.left).map((it) => it.record);
     return [this.#own, ...present];
   }
@@ -325,6 +328,7 @@ export class Directory implements Offers {
         authorizes: service.authorizes,
         methods,
         described,
+        retiredFields: service.retiredFields,
         dialable,
         leaving,
         trouble,
@@ -352,6 +356,12 @@ function methodNames(methods: ServiceDescription["methods"]): ReadonlySet<string
     );
   }
   return names;
+}
+
+/** Drops a service's approximate schemas, to keep room for those that gateways publish. */
+function withExactSchemas(service: ServiceDescription): ServiceDescription {
+  if (service.session) return service;
+  return { ...service, methods: service.methods.map(({ approximate: _, ...exact }) => exact) };
 }
 
 /** Returns a service's description without its schemas, for a record that would be too large. */

@@ -31,6 +31,8 @@ export interface Offer {
   readonly methods: ReadonlySet<string>;
   /** The methods with their schemas. */
   readonly described?: readonly MethodDescription[];
+  /** See `ServiceDefinition.retiredFields`. */
+  readonly retiredFields?: readonly string[] | undefined;
   /** False if the node has no address, and is reachable only over links that it dials. */
   readonly dialable: boolean;
   /** The node's certified trust level. */

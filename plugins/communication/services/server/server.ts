@@ -18,6 +18,7 @@ import {
   admissionKey,
   type CachedClock,
   type Deadlines,
+  describeService,
   encodeFailure,
   type ErrorCode,
   type Failure,
@@ -55,10 +56,12 @@ import type { MiddlewareChain } from "../middleware.ts";
 import { ServedCall } from "./served_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 import { TurnServer } from "../sessions/suspect_turns.ts";
-import { decodeMetadata, noMetadata } from "../wire.ts";
+import { decodeMetadata, encodeBody, noMetadata } from "../wire.ts";
 import { isRuntimeService } from "../runtime_services.ts";
 import { LoadMeter } from "./load_meter.ts";
 import { enterKeyed } from "./keyed_call.ts";
+import { describeRoute } from "../fields/host_fields.ts";
+import { tryDecode } from "../../../shared/encoding/decoding.ts";
 
 /**
  * The maximum input bytes per caller in running handlers. The total for all callers is twice this.
@@ -125,6 +128,8 @@ class Service {
 interface Route extends ServedMethod {
   readonly owner: Service;
   readonly meter: MethodMeter;
+  /** The answer to `describeRoute`, once a caller has asked. */
+  description?: Uint8Array;
 }
 
 interface ServiceServerDependencies {
@@ -390,6 +395,7 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
   ): IncomingHandlers | undefined {
     const route = this.#routes.get(fields.route ?? "");
     if (route === undefined) {
+      if (fields.route === describeRoute) return this.#describe(exchange, body);
       return this.#turns.request(exchange, fields.route) ??
         this.#refuseUnknown(exchange, fields.route);
     }
@@ -450,6 +456,18 @@ export class ServiceServer implements ServedCallOwner<ServedCall>, MessageHandle
     } else this.#admit(call, body);
     if (call.over) return undefined;
     return keyed === undefined ? call : keyed.handlers(call);
+  }
+
+  /** Sends a method's schemas to a caller whose directory lacks them. */
+  #describe(exchange: IncomingCall, body: Uint8Array): undefined {
+    const route = this.#routes.get(tryDecode(body) as string);
+    if (route === undefined || this.#denied(route.owner, exchange.link) !== undefined) {
+      exchange.respond(encodeBody(undefined));
+      return;
+    }
+    const methods = { [route.name]: route.definition };
+    route.description ??= encodeBody(describeService({ ...route.service, methods }));
+    exchange.respond(route.description);
   }
 
   #admit(call: ServedCall, body: Uint8Array): void {

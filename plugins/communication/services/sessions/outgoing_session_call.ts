@@ -302,6 +302,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const isOlder = (host.offer?.version ?? Infinity) < session!.version;
     if (this.#wouldGoUnchecked(link, host.offer)) return false;
     if (host.refusal !== undefined || isOlder) return false;
+    if (this.deps.hostFields.differences(link, this.plan.target) !== undefined) return false;
     this.#isAhead = true;
     this.#send(link, withPredecessor(this.body()!, previous.sequence));
     return this.exchange !== undefined;
@@ -317,6 +318,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { method, session } = this.plan.target;
     const { version, minVersion, schemas } = session!;
     if (offer === undefined || offer.version >= version || method === controlMethod) {
+      if (!this.#checkFields(link, offer, body)) return;
       const isFollowed = this.#type.lane(this.#lane)?.isOpen;
       return this.#send(link, isFollowed ? withPredecessor(body, 0) : body);
     }
@@ -324,6 +326,7 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     const { call, input } = decodeSessionCall(body)!;
     const older = offer.described?.find((it) => it.name === method);
     if (older && offer.version >= minVersion && canAnswer(older, schemas(), input)) {
+      if (!this.#checkFields(link, offer, body)) return;
       return this.#send(link, encodeSessionCall({ ...call, version: offer.version }, input));
     }
     const needed = Math.max(minVersion, offer.version + 1);
@@ -333,6 +336,27 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
     // Later calls may not overtake this one, and the older host may be able to answer them.
     if (!this.#holdsUpLaterCalls) return this.#wait(problem);
     this.#failOnShard("unavailable", `${problem}, and later calls to this key cannot wait longer`);
+  }
+
+  /**
+   * Returns true if no field would be lost on the owner. Otherwise the call waits or fails. A shard
+   * never moves to an older host for a call, because newer callers would move it back.
+   */
+  #checkFields(link: PeerLink, offer: KnownHost["offer"], body: Uint8Array): boolean {
+    const differences = this.deps.hostFields.differences(link, this.plan.target);
+    if (differences instanceof Promise) {
+      this.#wait(`${link.peer.id} has not described its method`);
+      return false;
+    }
+    const refusal = differences?.refusal(decodeSessionCall(body)!.input);
+    if (refusal === undefined) return true;
+    // An unlisted owner is about to hand the shard over, or to be listed and asked to move it.
+    if (offer === undefined) this.#wait(refusal.message);
+    else {
+      this.#node = link.peer.id;
+      this.reject(refusal);
+    }
+    return false;
   }
 
   /** Fails a call that has waited so long in its lane that its handler would be given up. */

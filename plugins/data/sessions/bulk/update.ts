@@ -9,7 +9,7 @@ import {
   type SessionBulk,
   type SessionDefinition,
 } from "../../../../core/mod.ts";
-import { hasStrippedFields, strippedFields } from "../host/state/unknown_fields.ts";
+import { hasStrippedFields, strippedFields } from "../../../shared/encoding/unknown_fields.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** Returns the bytes of a state. */

@@ -33,7 +33,11 @@ import type { OutboxReceiver } from "../../../shared/shards/outbox.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { checkLimit, Draft, type Effects, noteAssignments, readOnlyError } from "./calls/draft.ts";
 import { fillDefaults } from "./state/state_defaults.ts";
-import { hasStrippedFields, strippedFields, withStoredFields } from "./state/unknown_fields.ts";
+import {
+  hasStrippedFields,
+  strippedFields,
+  withStoredFields,
+} from "../../../shared/encoding/unknown_fields.ts";
 import { isParked, parkedCheckMs } from "./timers/timers.ts";
 import { checkHandlers } from "../check_handlers.ts";
 

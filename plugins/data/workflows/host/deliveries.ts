@@ -17,7 +17,7 @@ import { noSuchRun } from "../wire.ts";
 import { type Call, definitionWith, type RunRef } from "./call.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import type { StagedBatch } from "./store.ts";
-import { checkOpen } from "./signals.ts";
+import { checkOpen, encodeSignal } from "./signals.ts";
 import { newRun, recordOf, startingVersion, startRun } from "./starts.ts";
 
 /** A committed signal cannot be refused, so it waits only at this many unreceived ones. */
@@ -197,7 +197,7 @@ function runOf(
 
 /** Without the run's version, or a signal that newer code has, it stores the value that its sender has checked. */
 function parsedSignal(
-  { runs }: RunRef,
+  { runs, id }: RunRef,
   run: RunRecord,
   { name, value }: NonNullable<RunMessage["signal"]>,
 ): Uint8Array {
@@ -206,5 +206,5 @@ function parsedSignal(
   const isKnown = Object.hasOwn(definition.workflow.signals ?? {}, name);
   const isLatest = runs.workflow.versions.keys().every((it) => it <= run.version);
   if (!isKnown && (runs.shard.requestNewerHost() || isLatest)) return value;
-  return encodeParsed(signalSchema(definition, name), decode(value), () => `the signal "${name}"`);
+  return encodeSignal({ runs, id }, definition, name, decode(value));
 }

@@ -1,6 +1,11 @@
 /** Stores the signals that callers send, and hands them the body's replies. */
 import { decode } from "@mycnet/protocols/codec";
-import { CallError, requestIdOf, workflowLimits } from "../../../../core/mod.ts";
+import {
+  CallError,
+  requestIdOf,
+  type WorkflowDefinition,
+  workflowLimits,
+} from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, hashOf, replySchema, signalSchema } from "../values.ts";
@@ -8,6 +13,7 @@ import { interactionsFormat, longPollMs, type ReplyAnswer, type SignalRequest } 
 import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { newRun, startRun } from "./starts.ts";
+import { logDroppedFields } from "../../../shared/encoding/dropped_fields.ts";
 
 /** The number of a run's latest signals whose idempotency keys are remembered. */
 const maxSignalKeys = 256;
@@ -43,7 +49,7 @@ export function sendSignal<T>(
   if (isRepeat) return answer(ticket);
   checkOpen(call, run);
   const definition = definitionWith(call, run.version, wantsReply ? "replies" : "signals", name);
-  const bytes = encodeParsed(signalSchema(definition, name), value, () => `the signal "${name}"`);
+  const bytes = encodeSignal(call, definition, name, value);
   if (wantsReply) replySchema(definition, name);
   return store.atomically(() => {
     if (isNew) startRun(call, run);
@@ -53,6 +59,20 @@ export function sendSignal<T>(
     runs.notify(run);
     return answer(ticket);
   }, context);
+}
+
+/** Encodes a signal as its run's version reads it, and logs the fields that this drops. */
+export function encodeSignal(
+  { runs: { workflow }, id }: RunRef,
+  definition: WorkflowDefinition,
+  name: string,
+  value: unknown,
+): Uint8Array {
+  const bytes = encodeParsed(signalSchema(definition, name), value, () => `the signal "${name}"`);
+  const subject = `${workflow.name}/${name}`;
+  const signal = { kind: "signal", subject, stored: value, parsed: decode(bytes) } as const;
+  logDroppedFields(workflow.parts.log, signal, { workflow: workflow.name, id, signal: name });
+  return bytes;
 }
 
 /**

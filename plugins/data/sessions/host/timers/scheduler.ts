@@ -34,7 +34,7 @@ import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "../c
 import { Effects } from "../calls/draft.ts";
 import type { Subscriptions } from "../calls/subscriptions.ts";
 import type { SessionMethod, SessionType } from "../session_type.ts";
-import { strippedFields } from "../state/unknown_fields.ts";
+import { strippedFields } from "../../../../shared/encoding/unknown_fields.ts";
 import type { Term } from "../term.ts";
 import { TimerLosses } from "./timer_losses.ts";
 import {
@@ -46,6 +46,7 @@ import {
   timerBackoff,
   withLosses,
 } from "./timers.ts";
+import { logDroppedFields } from "../../../../shared/encoding/dropped_fields.ts";
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
@@ -287,14 +288,15 @@ export class Scheduler {
     stored: StoredTimer,
     onAsync?: (handler: Promise<unknown>) => void,
   ): Promise<boolean> {
-    const { type, term, calls, counters } = this.#dependencies;
+    const { type, term, calls, counters, log } = this.#dependencies;
     const timer = withLosses(stored, undefined);
     const method = type.methods.get(timer[2]);
     let isTooOld = method === undefined || type.isNewer(record);
     const others = record.timers.filter((it) => it !== stored);
     try {
       if (method === undefined) throw new TypeError(`${type.name} has no method "${timer[2]}"`);
-      const parsing = Promise.resolve(parseValue(method.input, decode(timer[3])));
+      const sent = decode(timer[3]);
+      const parsing = Promise.resolve(parseValue(method.input, sent));
       const parsed = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
         return new CallError("deadline_exceeded", "the schema of the input did not answer");
       });
@@ -310,6 +312,9 @@ export class Scheduler {
         isTooOld = true;
         throw new TypeError(`the input has fields that need version ${version} of ${type.name}`);
       }
+      const subject = `${type.name}/${method.name}`;
+      const where = { type: type.name, key, timer: timer[0] };
+      logDroppedFields(log, { kind: "timer", subject, stored: sent, parsed: input }, where);
       const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
       const call = this.#contextOf(method);
       const keepsExpiry = isRepeating(timer);

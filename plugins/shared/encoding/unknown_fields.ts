@@ -7,7 +7,7 @@
  * that is moved or copied, and stored items are never matched with new ones by position.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { isPlain } from "../../../../../core/mod.ts";
+import { isPlain } from "../../../core/mod.ts";
 
 type Fields = Record<string, unknown>;
 
