@@ -222,7 +222,11 @@ export interface Replication {
   /** Opens a replicated memory region. See `Node.memory`. */
   region(name: string, options: RegionOptions): Promise<Region>;
   /** See `Node.hostRegion`. */
-  hostRegion?(name: string, options: HostRegionOptions, run: RegionCallback): HostedRegion;
+  hostRegion?(
+    name: string,
+    options: HostRegionOptions,
+    run: RegionCallback<PrimaryRegion>,
+  ): HostedRegion;
   /** See `Node.saveRegion`. */
   saveRegion?(
     name: string,
@@ -281,10 +285,51 @@ export interface RegionOptions {
 export interface HostRegionOptions extends Omit<RegionOptions, "bytes" | "wait" | "signal"> {
   /** The least size, in bytes or such as `"256Mi"`. See {@linkcode RegionOptions.bytes}. */
   readonly bytes: number | string;
+  /**
+   * Makes the region hold a WebAssembly module's heap of up to `bytes`, and names the module's build,
+   * such as `"sqlite-3.50"`. Code with another version is refused.
+   */
+  readonly version?: string | undefined;
 }
 
-/** The work of a region's primary. A disposable result is disposed of when the signal aborts. */
-export type RegionCallback = (region: Region, term: { readonly signal: AbortSignal }) => unknown;
+/** A `WebAssembly.Memory`. */
+export interface ModuleMemory {
+  /** Its contents. */
+  readonly buffer: ArrayBufferLike;
+  /** Adds pages of 64 KiB. */
+  grow(pages: number): number;
+}
+
+/** Options of `region.attach`. */
+export interface AttachOptions {
+  /**
+   * Allocates through the module, such as `() => module._malloc(1 << 20)`. It is called until the
+   * memory has the replicated heap's size. Default: `memory.grow`, which Emscripten does not notice.
+   */
+  readonly grow?: (() => unknown) | undefined;
+}
+
+/** The region that the callback of `node.hostRegion` gets. */
+export interface PrimaryRegion extends Region {
+  /**
+   * Runs a synchronous function at once, and undoes its writes if it throws. Its result or error
+   * comes when the backup has all that it has written or seen.
+   * @throws the function's error; `too_large` if a module outgrows the region; otherwise as
+   * {@linkcode Region.commit}, but after `overloaded` or `timeout` the function has not run.
+   */
+  update<T>(change: () => T): Promise<T>;
+  /**
+   * Replicates the memory of a new WebAssembly instance. It needs the option `version`.
+   * @returns true if the memory was overwritten with the last commit, and false for a new region.
+   */
+  attach(memory: ModuleMemory, options?: AttachOptions): boolean;
+}
+
+/** The work of a region's primary. Its registrations and a disposable result end with its term. */
+export type RegionCallback<R extends Region = Region> = (
+  region: R,
+  term: { readonly signal: AbortSignal },
+) => unknown;
 
 /** A node's part in hosting a region. Disposing waits up to 5 s for the callback to end. */
 export interface HostedRegion extends AsyncDisposable {
@@ -342,7 +387,10 @@ export interface SharedRegion {
 export interface Region extends AsyncDisposable {
   /** The region name. */
   readonly name: string;
-  /** The contents, starting from the last commit on any node. A new region is zeroed. */
+  /**
+   * The contents, starting from the last commit on any node. A new region is zeroed. In a region with
+   * a `version`, these are 4 KiB beside the heap, for root pointers.
+   */
   readonly bytes: Uint8Array<SharedArrayBuffer>;
   /** The handle to post to Workers that write to the region. */
   readonly shared: SharedRegion;

@@ -13,6 +13,8 @@ const writers = 0;
 const shut = 1;
 /** How long a commit, and so its whole thread, waits for writers, in ms. */
 const writerTimeoutMs = 500;
+/** The gates that this thread has shut. It may write itself, as in `region.update`. */
+const shutHere = new WeakSet<SharedRegion["gate"]>();
 
 /**
  * Writes to a region from a Worker atomically: a commit includes all of the write or none of it.
@@ -31,6 +33,7 @@ export function writeRegion<T>(
   write: (bytes: SharedRegion["bytes"]) => T,
 ): T {
   const { gate, bytes } = shared;
+  if (shutHere.has(gate)) return write(bytes);
   while (true) {
     Atomics.add(gate, writers, 1);
     try {
@@ -46,6 +49,7 @@ export function writeRegion<T>(
 /** Keeps writers out until disposed. @throws `timeout` if one does not leave. */
 export function pauseWriters(host: Pick<Host, "now">, { gate }: SharedRegion): Disposable {
   const resume = () => {
+    shutHere.delete(gate);
     Atomics.store(gate, shut, 0);
     Atomics.notify(gate, shut);
   };
@@ -63,5 +67,6 @@ export function pauseWriters(host: Pick<Host, "now">, { gate }: SharedRegion): D
       },
     );
   }
+  shutHere.add(gate);
   return { [Symbol.dispose]: resume };
 }

@@ -58,6 +58,7 @@ import {
   type PeerInfo,
   peers,
   type Presence,
+  type PrimaryRegion,
   publicGateway,
   type QueueClient,
   type QueueDefinition,
@@ -822,7 +823,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @param run the primary's work. It must stop when its signal aborts.
    * @throws `invalid_argument`, `duplicate_handler`, `permission_denied`, `plugin_missing`.
    */
-  hostRegion(name: string, options: HostRegionOptions, run: RegionCallback): HostedRegion {
+  hostRegion(
+    name: string,
+    options: HostRegionOptions,
+    run: RegionCallback<PrimaryRegion>,
+  ): HostedRegion {
     return hostRegion(this.#context, name, options, run);
   }
 

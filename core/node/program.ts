@@ -36,6 +36,7 @@ import {
   type Peers,
   peers,
   type Plugin,
+  RegistrationScope,
   type ReloadGuard,
   reloadGuards,
   type Services,
@@ -301,6 +302,7 @@ export class Program {
    * @throws what `attach` throws for a provider that runs now; `closed` as {@linkcode layers} does.
    */
   with<T>(capability: Capability<T>, attach: Attach<T>): AsyncDisposable {
+    const scope = RegistrationScope.current();
     const registration = new Registration(this.#kernel, capability, attach);
     // During a reload, it is started with the others when the reload ends.
     if (this.#layers !== undefined || !this.reloading) {
@@ -308,12 +310,15 @@ export class Program {
       registration.start();
     }
     this.#registrations.add(registration as Registration);
-    return {
+    const handle: AsyncDisposable = {
       [Symbol.asyncDispose]: async () => {
         if (!this.#registrations.delete(registration as Registration)) return;
+        scope?.registrations.delete(handle);
         await registration[Symbol.asyncDispose]();
       },
     };
+    scope?.registrations.add(handle);
+    return handle;
   }
 
   /**
@@ -467,7 +472,8 @@ export class Joiner {
 
   #keep(id: string | undefined, addresses: readonly string[], keep: boolean): KnownSeed {
     const hint = { ...(id === undefined ? {} : { id }), addresses, source: "program", keep };
-    const registration = this.#program.with(peers, (it) => it.learn(hint));
+    // The node stays joined after the term of a callback that has joined it.
+    const registration = inCleanContext(() => this.#program.with(peers, (it) => it.learn(hint)));
     return { id, [Symbol.asyncDispose]: () => registration[Symbol.asyncDispose]() };
   }
 }

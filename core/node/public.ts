@@ -101,10 +101,13 @@ export type {
   QueryReply,
 } from "../contracts/membership.ts";
 export type {
+  AttachOptions,
   HostedRegion,
   HostRegionOptions,
   LoadRegionOptions,
   MemoryEvent,
+  ModuleMemory,
+  PrimaryRegion,
   Region,
   RegionCallback,
   RegionCommit,

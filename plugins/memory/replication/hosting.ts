@@ -20,9 +20,12 @@ import {
   option,
   type OptionRules,
   parseByteSize,
+  partsOf,
+  type PrimaryRegion,
   raceTimeout,
   RateLimitedLogger,
   type RegionCallback,
+  RegistrationScope,
   textOf,
   untilAborted,
   validateStrictly,
@@ -40,6 +43,7 @@ const recoveredMs = 10_000;
 const rules: OptionRules<HostRegionOptions> = {
   bytes: option.delegated,
   commitEvery: option.delegated,
+  version: option.string,
   backup: option.string,
   requireBackup: option.boolean,
   ifLost: oneOf(["fail", "empty"]),
@@ -72,7 +76,7 @@ export class RegionHosts implements AsyncDisposable {
   }
 
   /** See `Node.hostRegion`. */
-  add(name: string, given: HostRegionOptions, run: RegionCallback): HostedRegion {
+  add(name: string, given: HostRegionOptions, run: RegionCallback<PrimaryRegion>): HostedRegion {
     if (typeof run !== "function") {
       throw new MycnetError(
         "invalid_argument",
@@ -109,10 +113,17 @@ function bytesOf(size: number | string): number {
   throw new MycnetError("invalid_argument", `bytes: "${size}" is not a size such as "256Mi"`);
 }
 
+function withRemedy(error: unknown): string {
+  const { remedy } = partsOf(error, "remedy");
+  return typeof remedy === "string" && remedy !== ""
+    ? `${textOf(error)}. ${remedy}`
+    : textOf(error);
+}
+
 interface StandbySetup {
   readonly host: Host;
   readonly name: string;
-  readonly run: RegionCallback;
+  readonly run: RegionCallback<PrimaryRegion>;
   readonly stopping: AbortSignal;
   open(signal: AbortSignal): Promise<OpenRegion>;
   withdrawn(): void;
@@ -170,7 +181,7 @@ class Standby implements HostedRegion {
         if (signal.aborted) return;
         isLost = this.#region === undefined && codeOf(error) === "memory_lost";
         this.#failures++;
-        this.#failure = `cannot host region "${name}": ${textOf(error)}`;
+        this.#failure = `cannot host region "${name}": ${withRemedy(error)}`;
         this.#log.say("warn", "Hosting a region failed; retrying.", {
           memory: name,
           ...errorFields(error),
@@ -202,8 +213,12 @@ class Standby implements HostedRegion {
   async #serve(region: OpenRegion): Promise<void> {
     const { host, name } = this.#setup;
     this.#region = region;
-    const work = this.#work(region);
-    await Promise.race([work, untilAborted(region.closed)]);
+    const scope = new RegistrationScope();
+    const work = this.#work(region, scope);
+    // Calls in flight can still commit while the callback's services drain.
+    await Promise.race([work, untilAborted(region.closed)]).finally(() =>
+      scope[Symbol.asyncDispose]()
+    );
     await raceTimeout(host, endingMs, work, () => {
       host.log.warn("The callback of a region still runs after its region has closed.", {
         memory: name,
@@ -214,11 +229,11 @@ class Standby implements HostedRegion {
     });
   }
 
-  async #work(region: OpenRegion): Promise<void> {
+  async #work(region: OpenRegion, scope: RegistrationScope): Promise<void> {
     const { signal } = region;
     const { run } = this.#setup;
     try {
-      const result = await inCleanContext(() => run(region, { signal }));
+      const result = await inCleanContext(() => scope.run(() => run(region, { signal })));
       await untilAborted(signal);
       await disposerOf(result)?.();
     } catch (error) {

@@ -1,6 +1,8 @@
 /** A region's replica: its bytes as of the last commit. */
 import { pageBytes } from "@mycnet/protocols/pages";
-import { type Host, MycnetError, type Primary, type Replica } from "../../../core/mod.ts";
+import { type Host, MycnetError, type Replica } from "../../../core/mod.ts";
+import type { Leadership } from "./leadership.ts";
+import { UnsentPages } from "./unsent_pages.ts";
 
 /** Bytes copied per event loop turn. */
 const turnBytes = 1024 * 1024;
@@ -33,7 +35,7 @@ export class RegionImage implements Replica {
   /** Each is called with the pages of a commit, while they still have their old contents. */
   readonly beforeWrite = new Set<(pages: readonly number[]) => void>();
   readonly #owner: ImageOwner;
-  #primary: Primary | undefined;
+  #unsent: UnsentPages | undefined;
   #enlarging: AbortController | undefined;
 
   constructor(name: string, bytes: Uint8Array, owner: ImageOwner) {
@@ -43,29 +45,37 @@ export class RegionImage implements Replica {
   }
 
   get idle(): boolean {
-    return this.#owner.isIdle();
+    return this.#owner.isIdle() && this.#unsent?.isEmpty !== false;
   }
 
-  lead(primary: Primary): void {
+  /** Takes the checkpoints. Only a primary's image has it. */
+  get unsent(): UnsentPages {
+    return this.#unsent!;
+  }
+
+  lead(primary: Leadership): void {
     this.#cancelEnlarging();
-    this.#primary = primary;
+    this.#unsent = new UnsentPages(this.#owner.host, primary);
   }
 
   applied(): void {
     this.#cancelEnlarging();
   }
 
-  /** An image is always consistent, so an empty checkpoint will do. */
+  /** An image is always consistent, so the program need not commit. */
   checkpointWanted(): void {
-    this.#primary?.checkpoint([]).catch(() => {}); // The requester learns of a failure itself.
+    this.#unsent?.send().catch(() => {}); // The requester learns of a failure itself.
   }
 
-  /** Copies the pages of a commit from the program's bytes. */
-  write(pages: readonly number[], from: Uint8Array): void {
-    for (const listener of this.beforeWrite) listener(pages);
+  /** Copies pages from the program's bytes, which start at `firstPage` of the image. */
+  write(pages: readonly number[], from: Uint8Array, firstPage: number): void {
+    const targets = pages.map((page) => firstPage + page);
+    for (const listener of this.beforeWrite) listener(targets);
     for (const page of pages) {
-      this.bytes.set(from.subarray(page * pageBytes, (page + 1) * pageBytes), page * pageBytes);
+      const contents = from.subarray(page * pageBytes, (page + 1) * pageBytes);
+      this.bytes.set(contents, (firstPage + page) * pageBytes);
     }
+    this.unsent.add(targets);
   }
 
   /** Moves to a larger buffer. @throws `unavailable` if the bytes or the role change meanwhile. */

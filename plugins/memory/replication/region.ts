@@ -1,41 +1,48 @@
 /**
  * An open region: the bytes that a program writes to, next to the image of the last commit.
  *
- * A commit copies the dirty pages into the image and checkpoints them. The bytes are a shared
+ * A commit copies the dirty pages into the image and checkpoints them. An update does that before
+ * the next one starts, so it can be undone by copying its pages back. The bytes are a shared
  * WebAssembly memory because that, unlike a plain buffer, is page-aligned.
  */
+import { pageBytes } from "@mycnet/protocols/pages";
 import {
   abortSafely,
+  asPromise,
+  type AttachOptions,
   bindMethods,
   errorFields,
   type Host,
+  invalidOption,
+  type ModuleMemory,
   MycnetError,
+  option,
   pauseWriters,
+  type PrimaryRegion,
   RateLimitedLogger,
   type Region,
   type RegionCommit,
   type SharedRegion,
-  textOf,
+  validateStrictly,
 } from "../../../core/mod.ts";
-import { changedPages, WrittenPages } from "../written_pages.ts";
 import { copyInTurns, type RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
-
-const wasmPageBytes = 65_536;
+import { isTrap, ModuleHeap, wasmPageBytes } from "./module_heap.ts";
+import { TrackedBytes, type TrackingSetting } from "./tracked_bytes.ts";
 
 export interface RegionSetup {
   readonly host: Host;
   readonly name: string;
   readonly primary: Leadership;
   readonly image: RegionImage;
-  readonly tracking: "auto" | "comparison";
+  readonly tracking: TrackingSetting;
   readonly everyMs: number | undefined;
   requireBackup(): boolean;
   closed(): void;
 }
 
 /** The {@linkcode Region} that a program has open. */
-export class OpenRegion implements Region {
+export class OpenRegion implements PrimaryRegion {
   static {
     bindMethods(this);
   }
@@ -44,9 +51,11 @@ export class OpenRegion implements Region {
   readonly bytes: Region["bytes"];
   readonly shared: SharedRegion;
   readonly epoch: number;
-  readonly tracking: Region["tracking"] = { by: "kernel" };
+  readonly tracking: Region["tracking"];
   readonly #setup: RegionSetup;
-  readonly #written: WrittenPages | undefined;
+  readonly #own: TrackedBytes;
+  #heap: ModuleHeap | undefined;
+  #isUpdating = false;
   /** Tells the program to stop using the region. In a planned move, that precedes the close. */
   readonly #over = new AbortController();
   readonly #closed = new AbortController();
@@ -57,7 +66,7 @@ export class OpenRegion implements Region {
   /** Opens a region with a copy of the image. */
   static async of(setup: RegionSetup): Promise<OpenRegion> {
     const { host, image, primary } = setup;
-    const length = primary.record.bytes;
+    const length = holdsHeap(primary) ? pageBytes : primary.record.bytes;
     const size = Math.ceil(length / wasmPageBytes);
     const { buffer } = new WebAssembly.Memory({ initial: size, maximum: size, shared: true });
     // TypeScript gives every memory's buffer the type ArrayBuffer, also a shared one.
@@ -73,12 +82,10 @@ export class OpenRegion implements Region {
     this.bytes = bytes;
     this.shared = { bytes, gate: new Int32Array(new SharedArrayBuffer(8)) };
     this.epoch = primary.epoch;
-    try {
-      if (tracking !== "auto") throw new Error('plugins.replication.tracking: "auto"');
-      this.#written = WrittenPages.of(bytes);
-    } catch (error) {
-      const missing = textOf(error);
-      this.tracking = { by: "comparison", missing };
+    this.#own = new TrackedBytes(bytes, setup.image, 0, tracking);
+    this.tracking = this.#own.tracking;
+    const { missing } = this.tracking;
+    if (missing !== undefined) {
       host.log.info("Dirty page tracking is unavailable; each commit compares the whole region.", {
         memory: name,
         missing,
@@ -102,24 +109,46 @@ export class OpenRegion implements Region {
     return this.#isWatched;
   }
 
-  async commit(): Promise<RegionCommit> {
-    const { host, primary, requireBackup } = this.#setup;
+  /** The most memory that the program's copy takes, in bytes. */
+  get size(): number {
+    return this.#setup.primary.record.bytes;
+  }
+
+  attach(memory: ModuleMemory, options: AttachOptions = {}): boolean {
+    const { primary, image, tracking } = this.#setup;
+    const refusal = (problem: string) => invalidOption("region.attach", problem);
+    validateStrictly("region.attach", options, { grow: option.function });
     this.#closed.signal.throwIfAborted();
-    // Checked before taking the dirty pages, which the kernel reports only once.
-    if (primary.full) {
-      throw new MycnetError(
-        "overloaded",
-        `128 MiB of changes to "${this.name}" are waiting for its backup`,
-      );
+    if (!holdsHeap(primary)) {
+      throw refusal("give hostRegion a version that names the module's build");
     }
-    const sinceMs = host.now();
-    const pages = this.#copyWritten();
-    const released = primary.checkpoint(pages);
-    primary.paused(host.now() - sinceMs);
+    if (!(memory instanceof WebAssembly.Memory)) throw refusal("expected a WebAssembly.Memory");
+    if (this.#heap !== undefined) throw refusal("the region already has a memory");
+    if (this.#isUpdating) throw refusal("call it before region.update, not inside");
+    this.#heap = new ModuleHeap(memory, { ...options, spec: primary.record, image, tracking });
+    return this.#heap.isRestored;
+  }
+
+  async commit(): Promise<RegionCommit> {
+    const { image } = this.#setup;
+    const { pages, released } = this.#whilePaused("region.commit", () => {
+      return { pages: this.#keepWrites(), released: image.unsent.send() };
+    });
     const checkpoint = await released;
-    const skipsBackup = primary.isAloneByPlan && !requireBackup();
-    const backup = skipsBackup ? undefined : await primary.backed(requireBackup);
-    return { checkpoint, pages: pages.length, backup };
+    return { checkpoint, pages, backup: await this.#backed() };
+  }
+
+  async update<T>(change: () => T): Promise<T> {
+    const { outcome, released } = this.#whilePaused("region.update", () => {
+      this.#keepWrites(); // Earlier writes are not this update's to undo.
+      // Requested first, because a trap closes the region, which sends what is waiting.
+      const released = this.#setup.image.unsent.sendSoon();
+      return { released, outcome: this.#tryChange(change) };
+    });
+    await released;
+    await this.#backed();
+    if (outcome.status === "rejected") throw outcome.reason;
+    return outcome.value;
   }
 
   /** Aborts once the region accepts no more commits. */
@@ -163,13 +192,79 @@ export class OpenRegion implements Region {
     return Promise.resolve();
   }
 
-  #copyWritten(): number[] {
-    const { host, image } = this.#setup;
+  /** Runs the synchronous part of a commit or an update, while no Worker writes. */
+  #whilePaused<T>(method: string, work: () => T): T {
+    const { host, primary } = this.#setup;
+    this.#closed.signal.throwIfAborted();
+    if (this.#isUpdating) throw invalidOption(method, "cannot be called inside region.update");
+    if (primary.full) {
+      const message = `128 MiB of changes to "${this.name}" are waiting for its backup`;
+      throw new MycnetError("overloaded", message);
+    }
+    const sinceMs = host.now();
     using _pause = pauseWriters(host, this.shared);
-    const pages = this.#written?.take() ??
-      changedPages(this.bytes, image.bytes.subarray(0, this.bytes.length));
-    image.write(pages, this.bytes);
-    return pages;
+    const result = work();
+    primary.paused(host.now() - sinceMs);
+    return result;
+  }
+
+  /** Copies the written pages to the image, and counts them. @throws `too_large`. */
+  #keepWrites(): number {
+    const heapPages = this.#heap?.keepWrites() ?? 0;
+    const pages = this.#own.takeWritten();
+    this.#own.keep(pages);
+    return heapPages + pages.length;
+  }
+
+  #tryChange<T>(change: () => T): PromiseSettledResult<T> {
+    const heapBytes = this.#heap?.bytes;
+    try {
+      const value = this.#runChange(change);
+      this.#closed.signal.throwIfAborted();
+      this.#keepWrites();
+      return { status: "fulfilled", value };
+    } catch (reason) {
+      if (!this.closed.aborted) this.#undo(reason, this.#heap?.bytes !== heapBytes);
+      return { status: "rejected", reason };
+    }
+  }
+
+  #runChange<T>(change: () => T): T {
+    const refusal = () => invalidOption("region.update", "expected a synchronous function");
+    if (Object.prototype.toString.call(change) !== "[object Function]") throw refusal();
+    this.#isUpdating = true;
+    try {
+      const value = change();
+      const pending = asPromise(value);
+      if (pending === undefined) return value;
+      pending.catch(() => {});
+      this.discard(); // The rest of the function would write half an update.
+      throw refusal();
+    } finally {
+      this.#isUpdating = false;
+    }
+  }
+
+  /** Undoes an update. Globals and growth cannot be undone, so those need a new instance. */
+  #undo(error: unknown, hasGrown: boolean): void {
+    this.#own.undo(this.#own.takeWritten());
+    if (this.#heap === undefined) return;
+    this.#heap.undoWrites();
+    if (!hasGrown && !isTrap(error)) return;
+    this.#setup.host.log.warn("An update failed; the region's callback starts again.", {
+      memory: this.name,
+      ...errorFields(error),
+    });
+    const reason = new MycnetError("closed", `the module of region "${this.name}" is restarting`);
+    // A memory that is only larger still serves the calls in flight.
+    if (isTrap(error)) this.#close(reason);
+    else this.#abort(reason);
+  }
+
+  async #backed(): Promise<string | undefined> {
+    const { primary, requireBackup } = this.#setup;
+    const skipsBackup = primary.isAloneByPlan && !requireBackup();
+    return skipsBackup ? undefined : await primary.backed(requireBackup);
   }
 
   async #commitEvery(ms: number): Promise<void> {
@@ -188,9 +283,11 @@ export class OpenRegion implements Region {
 
   #close(reason: unknown): void {
     if (this.#closed.signal.aborted) return;
-    const { primary, closed } = this.#setup;
+    const { primary, image, closed } = this.#setup;
     primary.signal.removeEventListener("abort", this.#deposed);
-    this.#written?.[Symbol.dispose]();
+    this.#own[Symbol.dispose]();
+    this.#heap?.[Symbol.dispose]();
+    if (!image.unsent.isEmpty) image.checkpointWanted();
     closed();
     this.#closed.abort(this.#over.signal.reason ?? reason);
     this.#abort(reason);
@@ -202,4 +299,8 @@ export class OpenRegion implements Region {
       this.#setup.host.log.error("Abort listener of a region threw.", errorFields(error));
     });
   }
+}
+
+function holdsHeap({ record }: Leadership): boolean {
+  return (record.details?.length ?? 0) > 0;
 }

@@ -29,6 +29,7 @@ import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
 import type { ControlRequest } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
+import { headerOf } from "./heap_layout.ts";
 import type { RegionImage } from "./image.ts";
 import { checkIsRegion, regionLost, type Regions } from "./regions.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
@@ -160,7 +161,8 @@ export class RegionFiles {
       onProgress?.(offset + size, spec.bytes);
     }
     if (await next() !== undefined) throw damaged(regionFile, place, "it has too many blocks");
-    const primary = await this.#install(spec, image, overwrite, signal);
+    const details = headerOf(image.bytes)?.version;
+    const primary = await this.#install({ ...spec, details }, image, overwrite, signal);
     failing.move();
     this.#audit(name, "loaded the region", token);
     await primary.backed();

@@ -22,6 +22,7 @@ import {
 import type { ReplicationDependencies } from "./dependencies.ts";
 import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
 import type { ControlRequest, Prospect } from "./control_messages.ts";
+import { checkVersion, withHeap } from "./heap_layout.ts";
 import { RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
 import type { LocalReplica } from "./local_replica.ts";
@@ -53,6 +54,11 @@ export interface Claim {
   readonly isStandby: boolean;
   /** The region, once it is open. */
   region?: OpenRegion;
+}
+
+/** A request for a region. Only `node.hostRegion` gives a version. */
+interface OpenOptions extends RegionOptions {
+  readonly version?: string | undefined;
 }
 
 /** A region of which this node is the primary. */
@@ -95,10 +101,14 @@ export class Regions {
   }
 
   /** Validates a request for a region. @throws `invalid_argument`, `permission_denied`. */
-  check(name: string, options: RegionOptions): { spec: MemorySpec; everyMs: number | undefined } {
-    const spec = checkSpec({ name, kind, bytes: options?.bytes });
+  check(name: string, options: OpenOptions): { spec: MemorySpec; everyMs: number | undefined } {
+    const plain = checkSpec({ name, kind, bytes: options?.bytes });
+    const spec = options.version === undefined ? plain : withHeap(plain, options.version);
     if (spec.bytes > maxBytes) {
-      throw new MycnetError("invalid_argument", "bytes: must be at most 4 GiB");
+      throw new MycnetError(
+        "invalid_argument",
+        "bytes: must be at most 4 GiB, or 8 KiB less with a version",
+      );
     }
     const { commitEvery } = options;
     const everyMs = commitEvery === undefined
@@ -111,7 +121,7 @@ export class Regions {
   }
 
   /** See `Node.memory`. */
-  async open(name: string, options: RegionOptions): Promise<OpenRegion> {
+  async open(name: string, options: OpenOptions): Promise<OpenRegion> {
     const { spec, everyMs } = this.check(name, options);
     const requireBackup = () => options.requireBackup || !!this.#dependencies.needsRemoteBackup?.();
     const claim: Claim = { isStandby: options.wait === Infinity };
@@ -190,6 +200,7 @@ export class Regions {
       }
       const local = this.#replicas.replicaOf(spec.name);
       const held = local && this.#held(local);
+      if (held !== undefined) checkVersion(spec, held.primary.record);
       if (held !== undefined && held.primary.record.bytes >= spec.bytes) return held;
       const news = new AbortController();
       using round = new DisposableStack();
@@ -279,6 +290,7 @@ export class Regions {
       throw regionLost(name);
     }
     checkIsRegion(found.record);
+    checkVersion(spec, found.record);
     if (spec.bytes > found.record.bytes) await this.#checkGrowth(spec);
     if (this.#replicas.replicaOf(name) === undefined) this.#checkRoom(found.record);
     const unavailable = (why: string) =>
@@ -350,8 +362,8 @@ export class Regions {
   }
 
   #freeMemory(): number {
-    const open = [...this.#claims.values()].flatMap((it) => it.region ?? []);
-    return this.#config.memoryLimitBytes() - reserveBytes - sizeOf([...this.#images, ...open]);
+    const openBytes = this.#claims.values().reduce((sum, it) => sum + (it.region?.size ?? 0), 0);
+    return this.#config.memoryLimitBytes() - reserveBytes - sizeOf([...this.#images]) - openBytes;
   }
 }
 

@@ -84,7 +84,7 @@ export class Snapshots {
       if (host.now() - snapshot.readAtMs >= idleMs) resources.dispose();
     }));
     // A file is output too: it must not hold a commit that the next primary could lack.
-    return { bytes, checkpoint: await primary.checkpoint([]) };
+    return { bytes, checkpoint: await image.unsent.send() };
   }
 
   #keep(snapshot: Snapshot, pages: readonly number[]): void {

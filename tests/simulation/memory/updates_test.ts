@@ -1,0 +1,150 @@
+// Updates of a region, the registrations of its callback, and a module's own memory.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineService, writeRegion } from "../../../mod.ts";
+import { scenario } from "../harness.ts";
+import { bytes, Site } from "./site.ts";
+
+const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
+const where = defineService("where", {
+  version: 1,
+  methods: { ask: { input: z.null(), output: z.string() } },
+});
+
+/** Hosts the region on nodes in turn, and returns the terms so far, the latest first. */
+async function host(site, names, options = {}) {
+  const terms = [];
+  for (const name of names) {
+    site.nodes[name].value.hostRegion("orders", { bytes, ...options }, (region) => {
+      const memory = new WebAssembly.Memory({ initial: 1 });
+      const isRestored = options.version && region.attach(memory);
+      terms.unshift({
+        name,
+        region,
+        memory,
+        isRestored,
+        heap: () => new Uint8Array(memory.buffer),
+      });
+    });
+    await site.sim.run(1000);
+  }
+  return terms;
+}
+
+function fail(error = new Error("a bug")) {
+  throw error;
+}
+
+scenario("an update that throws is undone, and no other write is", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const terms = await host(site, "xy");
+  const { update, commit, bytes, shared } = terms[0].region;
+  bytes[0] = 1;
+  const outcomes = await Promise.allSettled([
+    update(() => bytes[1] = 2),
+    update(() => bytes.fill(9) && fail()),
+    update(() => writeRegion(shared, (it) => it[2] = 3)),
+    update(async () => await bytes.fill(9)),
+    update(() => void assert.rejects(commit(), /inside region.update/)),
+  ]);
+  assert.deepEqual(outcomes.map((it) => it.value ?? it.reason?.code ?? it.reason?.message), [
+    2,
+    "a bug",
+    3,
+    "invalid_argument",
+    undefined,
+  ]);
+  sim.crash("x");
+  await sim.until(() => terms.length === 2, 20_000);
+  assert.deepEqual([...terms[0].region.bytes.filter(Boolean)], [1, 2, 3]);
+});
+
+scenario("a read or an error waits for the writes that it has seen", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const [{ region }] = await host(site, "xy");
+  sim.pause("y", 1000);
+  let settled = 0;
+  const count = () => settled++;
+  void region.update(() => region.bytes[0] = 1).then(count);
+  await sim.run(100);
+  void region.update(() => region.bytes[0]).then(count);
+  void region.update(() => fail()).catch(count);
+  await sim.run(800);
+  assert.equal(settled, 0);
+  await sim.until(() => settled === 3, 1000);
+});
+
+for (const ending of ["returns nothing", "throws", "never returns"]) {
+  scenario(`a service ends with the term of a callback that ${ending}`, once, async (sim) => {
+    const site = await Site.start(sim, "xy");
+    const { a, x, y } = site.nodes;
+    const first = x.value.hostRegion("orders", { bytes }, async (region) => {
+      await region.commit();
+      x.value.serve(where, { ask: () => "x" });
+      if (ending === "throws") fail();
+      if (ending === "never returns") await new Promise(() => {});
+    });
+    await sim.run(1000);
+    y.value.hostRegion("orders", { bytes }, () => void y.value.serve(where, { ask: () => "y" }));
+    await first[Symbol.asyncDispose]();
+    await sim.run(3000);
+    for (const it of [a, x, a, x]) assert.equal(await it.value.client(where).ask(null), "y");
+  });
+}
+
+scenario("a heap survives growth, a handover, a crash and a file", once, async (sim) => {
+  const site = await Site.start(sim, "xyz");
+  const terms = await host(site, "xyz", { version: "1" });
+  const moves = [
+    () => site.stop(terms[0].name),
+    async () => site.load(terms[0].name, await site.save("a"), { overwrite: true }),
+    () => sim.crash(terms[0].name),
+  ];
+  for (const [at, move] of moves.entries()) {
+    const { region, memory, heap, isRestored } = terms[0];
+    assert.equal(isRestored, at > 0);
+    await region.update(() => {
+      const end = memory.grow(2) * 65_536;
+      heap()[end] = ++region.bytes[0];
+    });
+    await move();
+    await sim.until(() => terms[0].region !== region, 20_000);
+    assert.deepEqual(terms[0].heap(), heap());
+    assert.equal(terms[0].region.bytes[0], at + 1);
+  }
+});
+
+scenario("a trap, a throw after growth and an overflow start a new instance", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const terms = await host(site, "x", { version: "1" });
+  const failures = [
+    [/unreachable/, () => fail(new WebAssembly.RuntimeError("unreachable"))],
+    [/a bug/, ({ memory }) => memory.grow(1) && fail()],
+    [{ code: "too_large" }, ({ memory, heap }) => memory.grow(16) && heap().fill(9)],
+  ];
+  for (const [at, [expected, change]] of failures.entries()) {
+    const [term] = terms;
+    const earlier = term.region.update(() => term.heap()[0]++);
+    await assert.rejects(term.region.update(() => term.heap().fill(9) && change(term)), expected);
+    await earlier;
+    await sim.until(() => terms[0] !== term, 2000);
+    assert.deepEqual([terms[0].heap().length, ...terms[0].heap().filter(Boolean)], [
+      65_536,
+      at + 1,
+    ]);
+  }
+});
+
+scenario("a standby with another version is degraded, and takes nothing", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const [{ region }] = await host(site, "x", { version: "1" });
+  await region.commit();
+  const newer = await host(site, "y", { version: "2" });
+  const reasons = () => site.nodes.y.value.health().reasons.join();
+  assert.match(reasons(), /has version "1", but this code has version "2".*export the data/);
+  await site.stop("x");
+  await sim.run(30_000);
+  assert.deepEqual(newer, []);
+  assert.match(reasons(), /has version "1"/);
+  await assert.rejects(site.nodes.y.value.memory("orders", { bytes }), /this code has no version/);
+});
