@@ -130,7 +130,7 @@ export interface ShardReport {
   readonly recovery: number;
 }
 
-/** Asks a copy whether it still follows the primary, or answers that it does. Release 5 cannot read it. */
+/** Asks a copy whether it still follows the primary, or answers that it does. */
 export interface ShardConfirmation {
   /** The kind of message: the question or its answer. */
   readonly kind: "confirm" | "confirmed";
@@ -209,7 +209,7 @@ export function encodeShardMessages(messages: readonly ShardMessage[]): Uint8Arr
   return writer.finish();
 }
 
-/** Encodes the messages of several logs as one host batch. Release 4 cannot read it. */
+/** Encodes the messages of several logs as one host batch. */
 export function encodeHostBatch(logs: readonly LogMessages[]): Uint8Array<ArrayBuffer> {
   const capacity = logs.reduce((sum, it) => sum + 5 + it.log.length + batchBytes(it.messages), 1);
   const writer = new ByteWriter(capacity).byte(hostBatchVersion);

@@ -230,10 +230,14 @@ export class ShardLeader {
     return this.#mayCommit && this.#backups.every(hasGranted) && this.#joining.every(hasGranted);
   }
 
-  /** Passes the appends that are due to `send`, for the nodes whose links have room. */
+  /**
+   * Passes the appends that are due to `send`, for the nodes whose links have room.
+   * @param admitCatchUp returns false to delay about `bytes` of old entries that no commit waits for.
+   */
   takeAppends(
     canSend: (node: string) => boolean,
     send: (node: string, append: ShardAppend) => void,
+    admitCatchUp?: (node: string, previous: number, bytes: number) => boolean,
   ): void {
     const { log, shard, lineage, commit, durable } = this.#copy;
     // Until the epoch is on disk, a restart could use it again for other entries.
@@ -246,6 +250,13 @@ export class ShardLeader {
       if (!isDue || room <= 0 || !canSend(it.node)) continue;
       const maxBytes = it.sent < commit ? Math.min(room, catchUpAppendBytes) : room;
       const { previous, previousEpoch, epochs, entries } = log.after(it.sent, maxBytes);
+      if (it.sent < commit && !this.#isCounted(it)) {
+        const bytes = log.bytesBetween(previous, previous + entries.length);
+        if (admitCatchUp?.(it.node, previous, bytes) === false) {
+          it.idleTicks = 0; // Its silence is no sign of a lost message.
+          continue;
+        }
+      }
       it.sent += entries.length;
       it.sentCommit = commit;
       const round = it.sentRound = this.#round;

@@ -56,11 +56,17 @@ export class Channel extends HostLinks {
   }
 
   /** Sends a message. Without a link it is dropped, and the node is dialled. */
-  send(node: string, type: number, route: string | undefined, body: Uint8Array): void {
+  send(
+    node: string,
+    type: number,
+    route: string | undefined,
+    body: Uint8Array,
+    priority: "high" | "low" = "high",
+  ): void {
     const link = this.#peers.link(node);
     if (link === undefined) return this.dial(node);
     try {
-      link.send(type, { route, priority: "high" }, body, true);
+      link.send(type, { route, priority }, body, true);
     } catch (error) {
       this.#log.say("debug", "Could not send to a host of shards.", {
         node,
@@ -77,6 +83,11 @@ export class Channel extends HostLinks {
       }
       this.send(node, batchType, log, encodeShardMessages(messages.slice(start, end)));
     }
+  }
+
+  /** Sends a chunk of a snapshot, which commits and calls overtake. */
+  sendChunk(node: string, log: string, message: ShardMessage): void {
+    this.send(node, batchType, log, encodeShardMessages([message]), "low");
   }
 
   /** Like `sendBatch`, but shares a message with other logs. Call {@linkcode flush} afterwards. */

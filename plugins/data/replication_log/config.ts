@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { boundedInt, duration } from "../../../core/mod.ts";
 
-/** The cluster format from which logs share a journal and batches, and are placed evenly. */
+/** The cluster format from which logs share a journal, and are placed evenly. */
 export const sharedFormat = 5;
 /** The cluster format from which placement knows machines, missing labels and slow copies. */
 export const domainsFormat = 6;

@@ -22,7 +22,7 @@ import {
 import { baseFormat } from "../../shared/node/cluster_format.ts";
 import { type Disk, isNearlyFull, spareBytes } from "../../shared/storage/disk_reserve.ts";
 import type { Channel } from "./channel.ts";
-import { type LogConfig, sharedFormat } from "./config.ts";
+import type { LogConfig } from "./config.ts";
 import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
 import { PingSchedule, rareTicks } from "./ping_schedule.ts";
 
@@ -30,8 +30,6 @@ import { PingSchedule, rareTicks } from "./ping_schedule.ts";
 export const statusType: number = messageTypes["shards.status"];
 /** How long a host is still tracked after the last question about it or message from it, in ms. */
 const interestMs = 5000;
-/** The first release that may ping rarely, and understands alerts. */
-const alertingRelease = 6;
 
 const statusSchema = z.lazy(() =>
   z.object({
@@ -92,6 +90,7 @@ export class HostMonitor implements Disposable {
   readonly #status: OwnStatus;
   readonly #schedule: PingSchedule;
   #isNearlyFull = false;
+  #freeBytes = 0;
   #isAnnouncing = false;
 
   constructor(dependencies: MonitorDependencies) {
@@ -181,6 +180,11 @@ export class HostMonitor implements Disposable {
     return this.#isNearlyFull;
   }
 
+  /** This node's free disk space at the last tick at which it was below the reserve. */
+  get ownFreeBytes(): number {
+    return this.#freeBytes;
+  }
+
   /** Notes any message from a host, which may have overtaken its pings. */
   heard(node: string): void {
     const it = this.#tracked.get(node);
@@ -214,6 +218,7 @@ export class HostMonitor implements Disposable {
     this.#tickMs = nowMs;
     if (this.#isBelowReserve() !== this.#status.isDiskShort) this.announce();
     this.#isNearlyFull = this.#status.isDiskShort && isNearlyFull(this.#dependencies.disk);
+    if (this.#status.isDiskShort) this.#freeBytes = this.#dependencies.disk?.freeBytes?.() ?? 0;
     const overdueMs = (rareTicks + 2) * periodMs;
     const asked: [string, Tracked][] = [];
     for (const [node, it] of this.#tracked) {
@@ -226,7 +231,7 @@ export class HostMonitor implements Disposable {
     }
     if (asked.length === 0) return;
     this.#schedule.tick(
-      asked.filter(([, it]) => !it.isDown && takesAlerts(it)).map(([node, it]) => ({
+      asked.filter(([, it]) => !it.isDown && hasAnswered(it)).map(([node, it]) => ({
         node,
         logs: it.logs!,
       })),
@@ -234,10 +239,7 @@ export class HostMonitor implements Disposable {
     const ping = this.#status.periodicPing();
     for (const [node, it] of asked) {
       if (nowMs - it.heardMs > overdueMs) this.#schedule.watch(node);
-      if (this.#schedule.isDue(node)) {
-        // Release 4 knows no checksums.
-        this.#send(node, (it.release ?? 0) >= sharedFormat ? ping : this.#status.encode(true));
-      }
+      if (this.#schedule.isDue(node)) this.#send(node, ping);
       if (this.#schedule.isWatched(node)) this.#judge(node, it, periodMs);
       else it.watchedSinceMs = Infinity;
     }
@@ -252,10 +254,10 @@ export class HostMonitor implements Disposable {
     const nowMs = this.#tickMs;
     it.watchedSinceMs = Math.min(it.watchedSinceMs, nowMs);
     // The host may not watch this node in turn.
-    if (nowMs - it.heardMs > 1.5 * periodMs && takesAlerts(it)) this.#askForStatus(node);
+    if (nowMs - it.heardMs > 1.5 * periodMs && hasAnswered(it)) this.#askForStatus(node);
     const silentMs = nowMs - Math.max(it.heardMs, it.watchedSinceMs);
     const isSuspect = silentMs > failureTimeout / 2;
-    const isNews = isSuspect && !it.isReported && takesAlerts(it) && it.logs!.size > 0;
+    const isNews = isSuspect && !it.isReported && hasAnswered(it) && it.logs!.size > 0;
     if (isNews && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
@@ -367,6 +369,6 @@ export class HostMonitor implements Disposable {
   }
 }
 
-function takesAlerts({ release = 0 }: Tracked): boolean {
-  return release >= alertingRelease;
+function hasAnswered({ logs }: Tracked): boolean {
+  return logs !== undefined;
 }

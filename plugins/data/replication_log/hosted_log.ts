@@ -16,7 +16,7 @@ import { notFinalized } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { partitionsFormat } from "../../shared/shards/placement.ts";
 import { type CommitSample, CommitSampler } from "./commit_sampler.ts";
-import { domainsFormat, sharedFormat } from "./config.ts";
+import { domainsFormat } from "./config.ts";
 import { diskShortage, isDiskShort } from "./disk_space.ts";
 import type { LogContext, LogHostDependencies } from "./hosting/context.ts";
 import { Departure } from "./hosting/departure.ts";
@@ -29,7 +29,7 @@ import { type CopyDelay, SlowCopies } from "./hosting/slow_copies.ts";
 import type { OwnState } from "./own_status.ts";
 import type { CompleteDefinition } from "./placement_context.ts";
 import { ShardPlacer } from "./placer.ts";
-import { confirmingRelease } from "./reads/confirmations.ts";
+import { leaseFormat } from "./reads/confirmations.ts";
 import type { LogRecords } from "./records.ts";
 import { Replicator } from "./replicator.ts";
 import type { Shard } from "./shard.ts";
@@ -98,10 +98,8 @@ export class LogHost implements HostedLog, LogContext {
       sampler: new CommitSampler(host, (sample) => this.#judgeCopies(sample)),
       budgets: dependencies.budgets,
       canSend,
-      canConfirm: (node) => canSend(node) && (this.releaseOf(node) ?? 0) >= confirmingRelease,
-      usesLeases: () => dependencies.config.readLeases && records.format >= confirmingRelease,
-      takesSharedFormat: (node) =>
-        Math.min(records.format, this.releaseOf(node) ?? 0) >= sharedFormat,
+      windows: dependencies.windows,
+      usesLeases: () => dependencies.config.readLeases && records.format >= leaseFormat,
       planLater,
       diskShortage: (shard) => diskShortage(this, hosts, shard),
       isDiskShort: (node) => isDiskShort(this, node),
@@ -248,14 +246,14 @@ export class LogHost implements HostedLog, LogContext {
     return this.dependencies.monitor.hasEnded(node, this.definition.name);
   }
 
+  hasGrown(shard: Shard): boolean {
+    return this.#offer.growth.hasGrown(shard);
+  }
+
   isRetired(node: string): boolean {
     const { self, monitor, isRemoved } = this.dependencies;
     if (node === self.node) return false;
     return isRemoved(node) || monitor.hasRetired(node, this.definition.name);
-  }
-
-  releaseOf(node: string): number | undefined {
-    return this.dependencies.monitor.releaseOf(node);
   }
 
   /** Handles a batch from another host. */
@@ -339,7 +337,7 @@ export class LogHost implements HostedLog, LogContext {
   }
 
   #judgeCopies(sample: CommitSample): void {
-    // Release 5 names no machine, and takes no report.
+    // Before that format, placement ignores machines.
     if (this.records.format < domainsFormat) return;
     const { self, channel, monitor } = this.dependencies;
     const copies: CopyDelay[] = [];

@@ -174,7 +174,7 @@ export class JointStop implements Disposable {
   }
 }
 
-/** Returns undefined without a valid answer. Release 4 refuses the question. */
+/** Returns undefined without a valid answer. */
 function readReport(body: Uint8Array | undefined): StopReport | undefined {
   try {
     return body && reportSchema.parse(decode(body));

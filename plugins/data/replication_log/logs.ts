@@ -39,6 +39,7 @@ import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import type { Disk } from "../../shared/storage/disk_reserve.ts";
 import { batchType, Channel } from "./channel.ts";
 import type { LogConfig } from "./config.ts";
+import { CopyWindows } from "./copying/window.ts";
 import { dropLog } from "./drop.ts";
 import { type EntryBudgets, entryBudgets } from "./entry_budget.ts";
 import { Flusher } from "./flusher.ts";
@@ -104,6 +105,7 @@ export class Logs implements AsyncDisposable {
   readonly #channel: Channel;
   readonly #flusher: Flusher;
   readonly #budgets: EntryBudgets;
+  readonly #windows: CopyWindows;
   readonly #storage: LogStorage | undefined;
   readonly #monitor: HostMonitor;
   readonly #sweeper: Sweeper;
@@ -126,6 +128,7 @@ export class Logs implements AsyncDisposable {
       channel.flush();
     });
     this.#budgets = entryBudgets(dependencies.memoryLimitBytes);
+    this.#windows = new CopyWindows(host);
     const written = () => flusher.handleWritten();
     const storage = store && { store, shared: new SharedJournal(host, store, written) };
     this.#storage = storage;
@@ -298,6 +301,7 @@ export class Logs implements AsyncDisposable {
         channel: this.#channel,
         flusher: this.#flusher,
         budgets: this.#budgets,
+        windows: this.#windows,
         monitor: this.#monitor,
         handoverWorkMs: () => this.#handoverWorkMs,
         isLeavingCluster: () => this.#dependencies.control?.leaving === true,
@@ -349,6 +353,7 @@ export class Logs implements AsyncDisposable {
     if (settings !== this.#settings) this.hosted.forEach((it) => it.planLater());
     this.#settings = settings;
     this.#monitor.tick(this.#tickMs);
+    this.#windows.tick();
     this.#storage?.shared.tick();
     const journal = this.#storage?.shared.journal;
     const disk = `${journal?.segments.segment} ${journal?.problem} ${journal?.slowSpells}`;

@@ -68,11 +68,16 @@ export class OutdatedCopy {
     };
   }
 
-  /** True if the members can commit, and this is not the only copy outside their machine or datacenter. */
+  /**
+   * True if the members can commit, this copy grows or has been replaced, and it is not the only one
+   * outside their machine or datacenter.
+   */
   #mayEvict(view: PlacementView, members: readonly ShardMember[]): boolean {
     const nodes = members.map((it) => it.node);
     if (nodes.length < Math.max(2, view.minCopies) || !spansDatacenters(view, nodes)) return false;
     if (this.#shard.copy.id === 0) return true; // Part of a snapshot restores nothing.
+    const isReplaced = nodes.length >= view.copies;
+    if (!isReplaced && !this.#context.hasGrown(this.#shard)) return false;
     const withSelf = [view.self, ...nodes];
     if (datacenterCount(view, nodes) === 1 && datacenterCount(view, withSelf) > 1) return false;
     return spansMachines(view.ranked, nodes) || !spansMachines(view.ranked, withSelf);

@@ -2,7 +2,6 @@
 import { crc32 } from "node:zlib";
 import { encode } from "@mycnet/protocols/codec";
 import { currentRelease } from "../../shared/node/release.ts";
-import { sharedFormat } from "./config.ts";
 
 /** A node's report on one of its working logs. */
 export type OwnState = "up" | "stopping" | "leaving";
@@ -15,7 +14,6 @@ export interface ReportedLog {
   /** Undefined while the log does not work. */
   readonly announced: OwnState | undefined;
   readonly definition: { readonly version: number };
-  readonly records: { readonly format: number };
 }
 
 /** Encodes this node's status. */
@@ -23,7 +21,7 @@ export class OwnStatus {
   /** True while the free space of the disk is below its reserve. */
   isDiskShort = false;
   readonly #hosted: ReadonlyMap<string, ReportedLog>;
-  /** The last periodic ping, and the version and format of each log at that time. */
+  /** The last periodic ping, and the version of each log at that time. */
   #periodic: { readonly body: Uint8Array; readonly inputs: readonly number[] } | undefined;
 
   constructor(hosted: ReadonlyMap<string, ReportedLog>) {
@@ -52,14 +50,13 @@ export class OwnStatus {
   /** Returns the ping of a tick. A receiver that does not know its checksum asks for all of it. */
   periodicPing(): Uint8Array {
     const inputs: number[] = [];
-    for (const it of this.#hosted.values()) inputs.push(it.definition.version, it.records.format);
+    for (const it of this.#hosted.values()) inputs.push(it.definition.version);
     const last = this.#periodic;
     if (last?.inputs.length === inputs.length && last.inputs.every((it, at) => it === inputs[at])) {
       return last.body;
     }
     const whole = this.encode(true);
-    const isFinalized = this.#hosted.values().some((it) => it.records.format >= sharedFormat);
-    const isShort = isFinalized && whole.length > maxPingBytes;
+    const isShort = whole.length > maxPingBytes;
     this.#periodic = { body: isShort ? encode({ checksum: crc32(whole) }) : whole, inputs };
     return this.#periodic.body;
   }

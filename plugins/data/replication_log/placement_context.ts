@@ -30,14 +30,14 @@ export interface PlacementContext {
   readonly awaitHostsMs: number;
   /** The shards of all logs that this node hosts. */
   readonly hostedShards: number;
+  /** See `Growth.hasGrown`. */
+  hasGrown(shard: Shard): boolean;
   /** See `HostMonitor.hasEnded`. */
   hasEnded(node: string): boolean;
   /** True if a host was removed from the cluster, or its program no longer hosts the log. */
   isRetired(node: string): boolean;
   /** Returns the `version` with which a running host hosts the log. */
   versionOf(node: string): number;
-  /** Returns the release of another host, if it is known. */
-  releaseOf(node: string): number | undefined;
   /** Schedules a placement step. */
   planLater(shard?: Shard): void;
   /** Notes that a shard which should have a copy on this node has dropped it, or is likely to. */

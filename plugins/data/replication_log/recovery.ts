@@ -29,8 +29,6 @@ const restoreMs = 3000;
  * number to show, so one from before an accepted loss must not have any that is used afterwards.
  */
 const historyGap = 1_000_000_000;
-/** The first release whose hosts restart an abandoned shard while they are held down or drained. */
-const claimingRelease = 6;
 
 /** Plans the changes of a shard whose record is missing, unconfirmed or without copies. */
 export class ShardRecovery {
@@ -129,8 +127,7 @@ export class ShardRecovery {
     const nodes = view.ranked.map((it) => it.node);
     const staying = nodes.filter((it) => ["up", "unknown"].includes(view.stateOf(it)));
     if (staying.length === 0) return [];
-    const departing = nodes.filter((it) => ["stopping", "leaving"].includes(view.stateOf(it)))
-      .filter((it) => it === view.self || (this.#context.releaseOf(it) ?? 0) >= claimingRelease);
+    const departing = nodes.filter((it) => ["stopping", "leaving"].includes(view.stateOf(it)));
     return [...staying, ...departing];
   }
 

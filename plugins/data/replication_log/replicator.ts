@@ -24,6 +24,7 @@ import { generationName } from "../../shared/shards/log_generation.ts";
 import type { Channel } from "./channel.ts";
 import { checkpointAll } from "./checkpoint.ts";
 import type { CommitSampler } from "./commit_sampler.ts";
+import type { CopyWindows } from "./copying/window.ts";
 import type { EntryBudgets } from "./entry_budget.ts";
 import type { Flushable, Flusher } from "./flusher.ts";
 import { type DiskContents, LogDisk } from "./journal/log_disk.ts";
@@ -51,7 +52,7 @@ export interface LogStorage {
 /** The dependencies of {@linkcode Replicator}. */
 export interface ReplicatorDependencies
   extends
-    Pick<ConfirmationDependencies, "canConfirm" | "usesLeases">,
+    Pick<ConfirmationDependencies, "usesLeases">,
     Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
   readonly host: Host;
   readonly self: string;
@@ -63,8 +64,7 @@ export interface ReplicatorDependencies
   readonly flusher: Flusher;
   readonly sampler: CommitSampler;
   readonly budgets: EntryBudgets;
-  /** See `ShardOwner.takesSharedFormat`. */
-  readonly takesSharedFormat: (node: string) => boolean;
+  readonly windows: CopyWindows;
   /** True if entries may be sent to a node now. */
   readonly canSend: (node: string) => boolean;
   /** Schedules a placement step for one shard, or for all. */
@@ -80,6 +80,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   readonly name: string;
   readonly isDurable: boolean;
   readonly budgets: EntryBudgets;
+  readonly windows: CopyWindows;
   readonly shards: readonly Shard[];
   readonly snapshots: Snapshots;
   readonly #dependencies: ReplicatorDependencies;
@@ -118,6 +119,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.name = dependencies.name;
     this.isDurable = dependencies.storage !== undefined;
     this.budgets = dependencies.budgets;
+    this.windows = dependencies.windows;
     this.#log = new RateLimitedLogger(dependencies.host);
     this.shards = Array.from(
       { length: dependencies.shards },
@@ -212,10 +214,6 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     return this.#dependencies.isDiskShort(node);
   }
 
-  takesSharedFormat(node: string): boolean {
-    return this.#dependencies.takesSharedFormat(node);
-  }
-
   flushLater(shard: Shard): void {
     this.#wake(shard);
     this.#markDirty(shard);
@@ -243,6 +241,10 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     this.#dependencies.flusher.flushSoon(this);
   }
 
+  sendChunk(node: string, message: ShardMessage): void {
+    this.#dependencies.channel.sendChunk(node, this.#route, message);
+  }
+
   async written(shard: Shard): Promise<void> {
     this.flushLater(shard);
     const isWritten = () => !shard.copy.hasWrite && this.#writing[shard.number] === 0;
@@ -262,6 +264,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         break;
       }
       case "ack":
+        shard.catchUp.handleAck(node, message.matched);
         if (shard.leader?.handleAck(node, message)) this.planLater(shard);
         this.#advance(shard);
         if (shard.leader?.hasAppends) break;
@@ -270,6 +273,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         shard.leader?.handleConfirmed(node, message);
         return this.#advance(shard);
       case "reject":
+        shard.catchUp.handleLoss(node);
         this.#handleReject(shard, node, message);
         break;
       case "snapshot":
@@ -284,6 +288,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   resend(node: string): void {
     this.snapshots.cancel(node);
     for (const shard of this.shards) {
+      shard.catchUp.handleLoss(node);
       if (shard.leader?.progressOf(node) === undefined || shard.snapshots.has(node)) continue;
       shard.leader.resend(node);
       this.flushLater(shard);
@@ -316,7 +321,8 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
       if (this.#disk === undefined) shard.copy.skipWrites();
       shard.term?.seal();
       sampler.handleSending(shard);
-      shard.leader?.takeAppends(canSend, this.#queue);
+      shard.leader?.takeAppends(canSend, this.#queue, shard.catchUp.admit);
+      shard.catchUp.releaseUnused();
       // Its acknowledgement may make it the primary, which must not begin with a backlog.
       if (shard.isCatchingUp) this.#advance(shard);
       const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
@@ -325,10 +331,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     if (this.#outbox.length === 0) return;
     const outbox = this.#outbox;
     this.#outbox = [];
-    for (const { node, messages } of outbox) {
-      if (this.takesSharedFormat(node)) channel.queueBatch(node, this.#route, messages);
-      else channel.sendBatch(node, this.#route, messages);
-    }
+    for (const { node, messages } of outbox) channel.queueBatch(node, this.#route, messages);
   }
 
   apply(): void {

@@ -15,6 +15,8 @@ import {
   type ShardState,
   tookOver,
 } from "../../../core/mod.ts";
+import { CatchUp } from "./copying/catch_up.ts";
+import type { CopyWindows } from "./copying/window.ts";
 import { BudgetShare, type EntryBudgets } from "./entry_budget.ts";
 import { leaseMs, ReadLease } from "./reads/lease.ts";
 import { decodeRecord, encodeRecord } from "./records.ts";
@@ -27,6 +29,7 @@ export interface ShardOwner {
   readonly name: string;
   readonly isDurable: boolean;
   readonly budgets: EntryBudgets;
+  readonly windows: CopyWindows;
   /** Schedules a flush of the shard. */
   flushLater(shard: Shard): void;
   /** Schedules a round that confirms the shard's reads. */
@@ -41,8 +44,8 @@ export interface ShardOwner {
   diskShortage(shard: Shard): string | undefined;
   /** True while a host's free disk space is below its reserve. */
   isDiskShort(node: string): boolean;
-  /** True if a node may be sent what release 4 would misread. */
-  takesSharedFormat(node: string): boolean;
+  /** Sends a chunk of a snapshot at once, at low priority. */
+  sendChunk(node: string, message: ShardMessage): void;
   /** Queues a message for the next flush. */
   send(node: string, message: ShardMessage): void;
   /** Resolves once the shard's pending writes are durable. */
@@ -84,6 +87,9 @@ export class Shard {
   readonly snapshotBytes: WeakMap<FollowerProgress, number> = new WeakMap();
   /** True while the primary cannot do without a further copy, which may then use a disk's reserve. */
   needsCopy = false;
+  /** The size of the entries and chunks that this copy has taken. `Growth` resets it. */
+  addedBytes = 0;
+  readonly catchUp: CatchUp;
   readonly #owner: ShardOwner;
   /** Runs `checkpoint`, `clear` and `load` one at a time. */
   readonly #turns = new SerialQueue(64, "operations are waiting for the state of a shard");
@@ -107,6 +113,7 @@ export class Shard {
     this.number = number;
     this.label = `shard ${number} of "${owner.name}"`;
     this.copy = new ShardCopy(number);
+    this.catchUp = new CatchUp(owner.windows, () => owner.flushLater(this));
     this.#absentShare = new BudgetShare(owner.budgets.absent);
     this.#learnerShare = new BudgetShare(owner.budgets.learners);
   }
@@ -328,6 +335,7 @@ export class Shard {
       this.#applied++;
       if (entry.length === 0) continue;
       this.#isEmpty = false;
+      this.addedBytes += entry.length;
       this.state.apply(entry, this.#applied);
     }
   }
@@ -411,6 +419,7 @@ export class Shard {
     return this.#turns.take(async () => {
       await this.#owner.written(this);
       await this.state.clear();
+      this.addedBytes = 0;
       this.#isEmpty = true;
     });
   }
@@ -419,6 +428,7 @@ export class Shard {
   load(chunk: Uint8Array): Promise<void> {
     return this.#turns.take(async () => {
       this.#isEmpty = false;
+      this.addedBytes += chunk.length;
       await this.state.load(chunk);
     });
   }

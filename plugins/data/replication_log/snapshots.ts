@@ -1,7 +1,8 @@
 /**
  * Copies a shard's state to a host that the log alone cannot catch up.
  *
- * One chunk is in flight at a time. A transfer that stalls is abandoned, and the primary starts again
+ * A transfer has one chunk in flight at a time, within its receiver's window (copying/window.ts).
+ * A transfer that stalls is abandoned, and the primary starts again
  * by asking what the follower has. An empty state takes a single step, and waits for no other transfer.
  */
 import type { FollowerProgress, ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
@@ -24,9 +25,9 @@ const stepMs = 15_000;
 const retryMs = 500;
 /** A transfer is failing after this many attempts in a row. */
 const maxFailures = 3;
-/** The step with which a receiver refuses a transfer. Release 3 ignores it, and times out. */
+/** The step with which a receiver refuses a transfer. */
 const refusedStep = 2 ** 31 - 1;
-/** The only step of the transfer of an empty state. Release 4 would refuse it. */
+/** The only step of the transfer of an empty state. */
 const emptyStep = 2 ** 31 - 2;
 const end = new Uint8Array(0);
 
@@ -61,9 +62,9 @@ export class Snapshots {
     for (const { node, needsSnapshot } of shard.leader?.followers ?? []) {
       if (!needsSnapshot || shard.snapshots.has(node) || !isUp(node)) continue;
       if (this.waitsForRoom(shard, node)) continue;
-      const isEmpty = shard.isEmpty && this.#owner.takesSharedFormat(node);
-      if (!isEmpty && this.#isFull) return void this.#waiting.add(shard);
-      void this.#send(shard, node, isEmpty ? emptyStep : 0);
+      if (shard.isEmpty) void this.#send(shard, node, emptyStep);
+      else if (this.#mayStart(shard, node)) void this.#send(shard, node, 0);
+      else this.#waiting.add(shard);
     }
   }
 
@@ -158,6 +159,19 @@ export class Snapshots {
     }
   }
 
+  /** A shard that cannot answer without the copy does not wait for the snapshots of other logs. */
+  #mayStart(shard: Shard, node: string): boolean {
+    if (this.#isFull) return false;
+    return shard.needsCopy || this.#owner.windows.to(node).admitsSnapshot(this.#wakeWaiting);
+  }
+
+  readonly #wakeWaiting = (): void => {
+    for (const next of this.#waiting.values().take(maxTransfers)) {
+      this.#waiting.delete(next);
+      this.#owner.planLater(next);
+    }
+  };
+
   get #isFull(): boolean {
     let transfers = 0;
     for (const { step } of this.#outgoing.values()) if (step < emptyStep) transfers++;
@@ -174,6 +188,9 @@ export class Snapshots {
     this.#outgoing.set(copy, it);
     shard.snapshots.set(node, shard.applied);
     try {
+      using _counted = step === emptyStep
+        ? undefined
+        : this.#owner.windows.to(node).countSnapshot();
       const sequence = await this.#transfer(shard, it, copy, signal);
       this.#failures.delete(follower);
       leader.handleInstalled(node, copy, sequence);
@@ -192,10 +209,7 @@ export class Snapshots {
       this.#outgoing.delete(copy);
       if (shard.leader === leader) shard.snapshots.delete(node);
       this.#owner.flushLater(shard);
-      for (const next of this.#waiting.values().take(maxTransfers)) {
-        this.#waiting.delete(next);
-        this.#owner.planLater(next);
-      }
+      this.#wakeWaiting();
     }
   }
 
@@ -208,7 +222,7 @@ export class Snapshots {
 
   /** Sends all steps, and returns the snapshot's sequence number. */
   async #transfer(shard: Shard, it: Outgoing, copy: number, signal: AbortSignal): Promise<number> {
-    const { host } = this.#owner;
+    const { host, windows } = this.#owner;
     const { epoch } = shard.leader!;
     const follower = shard.leader!.progressOf(it.node)!;
     const replaces = follower.copy ?? 0;
@@ -223,13 +237,18 @@ export class Snapshots {
       copy,
     } as const;
     const send = async (chunk: Uint8Array, sequence: number, sequenceEpoch: number) => {
+      const hasData = chunk.length > 0;
+      using grant = hasData ? await windows.to(it.node).take(chunk.length, signal) : undefined;
       signal.throwIfAborted();
       shard.snapshotBytes.set(follower, sentBytes += chunk.length);
       const loaded = new Promise<void>((resolve) => it.loaded = resolve);
-      this.#owner.send(it.node, { ...header, step: it.step, sequence, sequenceEpoch, chunk });
+      const message = { ...header, step: it.step, sequence, sequenceEpoch, chunk };
+      if (hasData) this.#owner.sendChunk(it.node, message);
+      else this.#owner.send(it.node, message);
       await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
         throw new MycnetError("timeout", `no confirmation within ${stepMs / 1000} s`);
       });
+      grant?.confirm();
       it.step++;
     };
     if (it.step === emptyStep) {

@@ -65,7 +65,7 @@ export class TransferWatch {
     this.#seen = [];
   }
 
-  /** A host that is silent, or runs release 5, names none. */
+  /** A host that is silent names none. */
   async #ask(node: string): Promise<Transfer[]> {
     const { host, peers, channel } = this.#dependencies;
     const link = peers.link(node);

@@ -34,17 +34,14 @@ const checkMs = 20;
 const graceMs = 5000;
 /** How long a drain waits for the program to close a region, in ms. It may await the drain first. */
 const closingMs = 500;
-/** The first release whose primaries replace a backup on request. */
-const replacingRelease = 6;
 
 /** The move of one replica. */
 interface Move {
   /**
    * - `closing`: the program has been asked to close the region.
    * - `deferred`: the program needs the region here. The backup is on a node that stays.
-   * - `excused`: the primary is of an older release, and replaces this backup once it has gone.
    */
-  state: "moving" | "closing" | "deferred" | "excused";
+  state: "moving" | "closing" | "deferred";
   /** True once the program has fetched the region back, which discards a copy in progress. */
   wasFetched?: boolean;
   /** Ends the pause after the current attempt. */
@@ -149,7 +146,7 @@ export class Evacuation implements Disposable {
       const { spec: { kind, name }, leadership } = local;
       const move = this.#moves.get(local);
       const movesLast = move?.state === "deferred" && this.#isLeavePending;
-      if ((movesLast || move?.state === "excused") && !local.isAlone) return [];
+      if (movesLast && !local.isAlone) return [];
       const copy = leadership ? leadership.copy : move?.copy;
       const progress = copy ? ` (${Math.floor(100 * copy.filled)}% copied to "${copy.node}")` : "";
       const isStranded = leadership !== undefined && leadership.search.others().length < 2;
@@ -250,11 +247,10 @@ export class Evacuation implements Disposable {
 
   /** Asks the primary for a replacement. @returns the obstacle, if any. */
   async #moveBackup(local: LocalReplica, move: Move): Promise<string | undefined> {
-    const { ask, peers } = this.#dependencies;
+    const { ask } = this.#dependencies;
     const { name, primary } = local.record;
-    const isOlder = (peers.get(primary.node)?.release ?? Infinity) < replacingRelease;
-    move.state = isOlder && !local.isAlone ? "excused" : "moving";
-    if (isOlder || local.isAlone) return undefined;
+    move.state = "moving";
+    if (local.isAlone) return undefined;
     try {
       const reply = await ask(primary.node, { do: "replace", name, id: local.id }, local.discarded);
       const { copy, problem } = replacementSchema.parse(reply);

@@ -67,12 +67,42 @@ scenario("a slow host returns if the shards cannot grow without it", once, async
   assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
 });
 
+/** Writes to shards while "z" is below its reserve, and then leaves it so many bytes of 100. */
+async function fillDisk(world: LogWorld, shards = [0, 1, 2, 3], leftBytes = 50): Promise<void> {
+  world.nodes.z.disk.freeBytes = 100;
+  for (let round = 0; round < 4; round++) {
+    await Promise.all(shards.map((it) => world.append(it)));
+    await world.sim.run(500);
+  }
+  world.nodes.z.disk.freeBytes = leftBytes;
+}
+
+for (const [what, shards, leftBytes] of [["idle", [], 50], ["updated in place", [0, 1], 100]]) {
+  scenario(`a nearly full host keeps copies that are ${what}`, once, async (sim) => {
+    const world = await LogWorld.start(sim, "xyz");
+    await world.appendToAll();
+    await sim.run(1500);
+    await fillDisk(world, shards, leftBytes);
+    await sim.run(40_000);
+    assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
+  });
+}
+
+scenario("a nearly full host deletes only the copy that grows", once, async (sim) => {
+  const world = await LogWorld.start(sim, "xyz");
+  await world.appendToAll();
+  await sim.run(1500);
+  await fillDisk(world, [0]);
+  await sim.run(70_000);
+  assert.deepEqual(await holders(world), ["xy", "xyz", "xyz", "xyz"]);
+  assert.equal(world.nodes.z.value.health().waitingFor, undefined);
+});
+
 /** The shards drop "z", whose disk is nearly full. */
 async function startWithFullHost(sim, options: WorldOptions, hosts = "xyz"): Promise<LogWorld> {
   const world = await LogWorld.start(sim, hosts, options);
   await world.appendToAll();
-  world.nodes.z.disk.freeBytes = 1e8;
-  await world.appendToAll();
+  await fillDisk(world);
   await sim.run(2000);
   for (const it of await holders(world)) assert.match(it, /^[^z]{2}$/);
   return world;
@@ -97,8 +127,7 @@ const sharedMachine: WorldOptions = {
 scenario("a nearly full host stays if the others share a machine", once, async (sim) => {
   const world = await LogWorld.start(sim, "xyz", sharedMachine);
   const shortage = () => world.logs.get(world.primaries(0)[0]).primary(0).diskShortage();
-  world.nodes.z.disk.freeBytes = 1e8;
-  await world.appendToAll();
+  await fillDisk(world);
   await sim.run(3000);
   assert.deepEqual(new Set(await holders(world)), new Set(["xyz"]));
   assert.match(shortage(), /below the reserve on "z"/);

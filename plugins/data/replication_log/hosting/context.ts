@@ -3,6 +3,7 @@ import type { ShardHost } from "@mycnet/protocols/replication";
 import type { Host, RateLimitedLogger, ShardState } from "../../../../core/mod.ts";
 import type { Channel } from "../channel.ts";
 import type { LogConfig } from "../config.ts";
+import type { CopyWindows } from "../copying/window.ts";
 import type { EntryBudgets } from "../entry_budget.ts";
 import type { Flusher } from "../flusher.ts";
 import type { HostMonitor } from "../host_monitor.ts";
@@ -25,6 +26,7 @@ export interface LogHostDependencies {
   readonly channel: Channel;
   readonly flusher: Flusher;
   readonly budgets: EntryBudgets;
+  readonly windows: CopyWindows;
   readonly monitor: HostMonitor;
   /** See `PlacementContext.handoverWorkMs`. */
   readonly handoverWorkMs: () => number | undefined;

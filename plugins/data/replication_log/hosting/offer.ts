@@ -3,6 +3,7 @@ import { HoldDown } from "@mycnet/protocols/replication";
 import { hostsWithRoom, isDiskShort, isSecondMachine } from "../disk_space.ts";
 import type { OwnState } from "../own_status.ts";
 import type { LogContext } from "./context.ts";
+import { Growth } from "./growth.ts";
 import type { HostStates } from "./host_states.ts";
 import { sharesMachine } from "./slow_copies.ts";
 
@@ -13,10 +14,12 @@ export class Offer {
   /** What the program or the operator has asked for. */
   intent: OwnState = "up";
   readonly holdDown: HoldDown = new HoldDown();
+  readonly growth: Growth;
 
   constructor(log: LogContext, hosts: HostStates) {
     this.#log = log;
     this.#hosts = hosts;
+    this.growth = new Growth(log);
   }
 
   /** A host that is held down looks like one that restarts: it keeps its place and its data. */
@@ -44,6 +47,7 @@ export class Offer {
     const { self, config } = this.#log.dependencies;
     if (config.copies === 1) return; // No other host has the data.
     const nowMs = this.#log.host.now();
+    this.growth.review();
     if (this.#isOutgrown()) this.holdDown.handleFullDisk(nowMs);
     const before = this.holdDown.reason;
     const stateOf = (node: string) => this.#hosts.stateOf(node, nowMs);
@@ -70,15 +74,12 @@ export class Offer {
 
   /**
    * True if shards that go on growing on other hosts would fill this one's disk. During the hold-down
-   * it deletes its copies, so it has room to take them again once they have shrunk.
+   * it deletes those copies, so it has room to take them again once they have shrunk.
    */
   #isOutgrown(): boolean {
-    const { replicator, dependencies: { self, config, monitor } } = this.#log;
+    const { dependencies: { self, config, monitor } } = this.#log;
     if (!monitor.isOwnDiskNearlyFull || !isDiskShort(this.#log, self.node)) return false;
-    const held = replicator.shards.filter((it) =>
-      it.copy.id !== 0 || replicator.snapshots.isLoading(it)
-    );
-    if (held.every((it) => it.isEmpty)) return false;
+    if (!this.growth.isFillingDisk) return false;
     if (isSecondMachine(this.#log, this.#hosts, [self.node])) return false;
     return hostsWithRoom(this.#log, this.#hosts).length >= Math.max(2, config.minCopies);
   }

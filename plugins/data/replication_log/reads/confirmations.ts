@@ -8,15 +8,15 @@ import type { Flushable, Flusher } from "../flusher.ts";
 import type { Shard, ShardOwner } from "../shard.ts";
 import { leaseMs } from "./lease.ts";
 
-/** The release that answers confirmations, and the cluster format that leases need. */
-export const confirmingRelease = 6;
+/** The cluster format that leases need. */
+export const leaseFormat = 6;
 
 /** The dependencies of {@linkcode Confirmations}. */
 export interface ConfirmationDependencies {
   readonly owner: ShardOwner;
   readonly flusher: Flusher;
   /** True if a node can be asked now. */
-  readonly canConfirm: (node: string) => boolean;
+  readonly canSend: (node: string) => boolean;
   readonly usesLeases: () => boolean;
   /** Adds messages to the channel's next flush. */
   queue(node: string, messages: readonly ShardMessage[]): void;
@@ -54,11 +54,11 @@ export class Confirmations implements Flushable {
   }
 
   collect(): void {
-    const { owner, canConfirm, usesLeases, queue } = this.#dependencies;
+    const { owner, canSend, usesLeases, queue } = this.#dependencies;
     const wantedMs = usesLeases() ? leaseMs : 0;
     const questions = new Map<string, ShardConfirmation[] | undefined>();
     const newList = (node: string): ShardConfirmation[] | undefined =>
-      canConfirm(node) ? [] : undefined;
+      canSend(node) ? [] : undefined;
     const send = (node: string, question: ShardConfirmation): boolean => {
       const list = questions.getOrInsertComputed(node, newList);
       list?.push(question);

@@ -1,0 +1,71 @@
+/**
+ * Sends the entries that learners have missed through their hosts' windows. They keep the priority of
+ * commits, since the later entries of their shard must not overtake them.
+ */
+import type { CopyWindows, Grant } from "./window.ts";
+
+interface Learner {
+  /** The room for its next append. */
+  next: Grant | "requested" | undefined;
+  /** The unacknowledged appends, by the sequence number that precedes each. */
+  readonly sent: Map<number, Grant>;
+}
+
+/** The learners of one shard that catch up from its log. */
+export class CatchUp {
+  readonly #windows: CopyWindows;
+  readonly #flushLater: () => void;
+  readonly #learners = new Map<string, Learner>();
+
+  constructor(windows: CopyWindows, flushLater: () => void) {
+    this.#windows = windows;
+    this.#flushLater = flushLater;
+  }
+
+  /** Returns true if an append may be sent now. Otherwise the shard is flushed when it may. */
+  readonly admit = (node: string, previous: number, bytes: number): boolean => {
+    const learner = this.#learners.getOrInsert(node, { next: undefined, sent: new Map() });
+    if (learner.next === undefined) this.#request(node, learner, bytes);
+    if (typeof learner.next !== "object") return false;
+    learner.sent.get(previous)?.[Symbol.dispose]();
+    learner.sent.set(previous, learner.next);
+    learner.next = undefined;
+    return true;
+  };
+
+  /** Call this after each flush. A learner may have gone while it waited. */
+  releaseUnused(): void {
+    if (this.#learners.size === 0) return;
+    for (const [node, learner] of this.#learners) {
+      if (learner.next === "requested") continue;
+      learner.next?.[Symbol.dispose]();
+      learner.next = undefined;
+      if (learner.sent.size === 0) this.#learners.delete(node);
+    }
+  }
+
+  handleAck(node: string, matched: number): void {
+    const sent = this.#learners.get(node)?.sent;
+    if (sent === undefined) return;
+    for (const [previous, grant] of sent) {
+      if (previous >= matched) continue;
+      sent.delete(previous);
+      grant.confirm();
+    }
+  }
+
+  /** Frees the room of appends that a node has refused, or that its link has lost. */
+  handleLoss(node: string): void {
+    const sent = this.#learners.get(node)?.sent;
+    sent?.forEach((it) => it[Symbol.dispose]());
+    sent?.clear();
+  }
+
+  #request(node: string, learner: Learner, bytes: number): void {
+    learner.next = "requested";
+    this.#windows.to(node).request(bytes, (grant) => {
+      learner.next = grant;
+      this.#flushLater();
+    });
+  }
+}

@@ -1,0 +1,154 @@
+/**
+ * Flow control for the copies that all logs of this node send to one host.
+ *
+ * A priority only orders what a link has queued. Commits and pings still wait behind the bytes in the
+ * socket's buffer, and a link whose queue is full takes no entries. So, as in TCP Vegas, the window
+ * holds only what the host confirms within its lowest latency plus a short delay.
+ */
+import type { Host } from "../../../../core/mod.ts";
+
+const minWindowBytes = 128 * 1024;
+const maxWindowBytes = 8 * 1024 * 1024;
+/** The queueing delay that copies aim to stay below, in ms. */
+const targetDelayMs = 100;
+/** Unconfirmed bytes stop counting after this time, so that a stalled shard holds up no other. */
+const expiryMs = 5000;
+/** Each snapshot keeps changed rows in memory and slows its writes, so few share the window. */
+const maxSnapshots = 4;
+
+/** Room for one message. */
+export interface Grant extends Disposable {
+  /** Frees the room, and measures the host's pace. Disposal only frees it. */
+  confirm(): void;
+}
+
+interface Request {
+  readonly bytes: number;
+  readonly granted: (grant: Grant) => void;
+}
+
+/** The window towards one host. A shard has at most one snapshot chunk and one append waiting. */
+export class CopyWindow {
+  readonly #host: Pick<Host, "now">;
+  readonly #requests = new Set<Request>();
+  /** When each grant was made. */
+  readonly #grants = new Map<Grant, number>();
+  #usedBytes = 0;
+  #windowBytes = minWindowBytes;
+  #lowestMs = Infinity;
+  #snapshots = 0;
+  /** Wakes the logs that wait for a snapshot to end. */
+  readonly #waiting = new Set<() => void>();
+
+  constructor(host: Pick<Host, "now">) {
+    this.#host = host;
+  }
+
+  get isIdle(): boolean {
+    return this.#grants.size === 0 && this.#snapshots === 0;
+  }
+
+  /** Returns true if a further snapshot may start. Otherwise calls `wake` when one has ended. */
+  admitsSnapshot(wake: () => void): boolean {
+    if (this.#snapshots < maxSnapshots) return true;
+    this.#waiting.add(wake);
+    return false;
+  }
+
+  /** Counts a snapshot until it is disposed. */
+  countSnapshot(): Disposable {
+    this.#snapshots++;
+    return {
+      [Symbol.dispose]: () => {
+        this.#snapshots--;
+        for (const wake of this.#waiting) wake();
+        this.#waiting.clear();
+      },
+    };
+  }
+
+  /** Calls `granted` in the order of the requests, perhaps at once. The last grant may overdraw. */
+  request(bytes: number, granted: (grant: Grant) => void): void {
+    this.#requests.add({ bytes, granted });
+    this.#grantRequests();
+  }
+
+  /** Like `request`. @throws the signal's reason. */
+  async take(bytes: number, signal: AbortSignal): Promise<Grant> {
+    signal.throwIfAborted();
+    const { promise, resolve, reject } = Promise.withResolvers<Grant>();
+    const request: Request = { bytes, granted: resolve };
+    const cancel = (): void => {
+      this.#requests.delete(request);
+      reject(signal.reason);
+    };
+    signal.addEventListener("abort", cancel);
+    this.#requests.add(request);
+    this.#grantRequests();
+    return await promise.finally(() => signal.removeEventListener("abort", cancel));
+  }
+
+  /** Ends the grants that have expired. */
+  tick(): void {
+    for (const [grant, sinceMs] of this.#grants) {
+      if (this.#host.now() - sinceMs < expiryMs) return;
+      this.#windowBytes = minWindowBytes;
+      grant[Symbol.dispose]();
+    }
+  }
+
+  #grantRequests(): void {
+    for (const request of this.#requests) {
+      if (this.#usedBytes >= this.#windowBytes) return;
+      this.#requests.delete(request);
+      request.granted(this.#grant(request.bytes));
+    }
+  }
+
+  #grant(bytes: number): Grant {
+    this.#usedBytes += bytes;
+    const inFlightBytes = this.#usedBytes;
+    const sinceMs = this.#host.now();
+    const grant: Grant = {
+      confirm: () => {
+        if (this.#grants.has(grant)) this.#resize(inFlightBytes, this.#host.now() - sinceMs);
+        grant[Symbol.dispose]();
+      },
+      [Symbol.dispose]: () => {
+        if (!this.#grants.delete(grant)) return;
+        this.#usedBytes -= bytes;
+        this.#grantRequests();
+      },
+    };
+    this.#grants.set(grant, sinceMs);
+    return grant;
+  }
+
+  #resize(confirmedBytes: number, tookMs: number): void {
+    this.#lowestMs = Math.min(this.#lowestMs, tookMs);
+    const bytesPerMs = confirmedBytes / Math.max(1, tookMs);
+    const fittingBytes = bytesPerMs * (this.#lowestMs + targetDelayMs);
+    this.#windowBytes = Math.max(minWindowBytes, Math.min(maxWindowBytes, fittingBytes));
+  }
+}
+
+/** The windows towards the hosts that get copies now. */
+export class CopyWindows {
+  readonly #host: Pick<Host, "now">;
+  readonly #byNode = new Map<string, CopyWindow>();
+
+  constructor(host: Pick<Host, "now">) {
+    this.#host = host;
+  }
+
+  to(node: string): CopyWindow {
+    return this.#byNode.getOrInsertComputed(node, () => new CopyWindow(this.#host));
+  }
+
+  tick(): void {
+    for (const [node, window] of this.#byNode) {
+      window.tick();
+      if (window.isIdle) this.#byNode.delete(node);
+    }
+  }
+}
