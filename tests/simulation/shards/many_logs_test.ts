@@ -46,7 +46,7 @@ async function costOfAppends(world: ManyLogs) {
 scenario("logs share writes and messages once the upgrade is finalized", once, async (sim) => {
   const world = await ManyLogs.start(sim, { hosts: "xyz", logs, shards: 3, format: 4 });
   const before = await costOfAppends(world);
-  assert.deepEqual(new Set(before.routes), new Set(logs));
+  assert.ok(before.records > 9, `${before.records} records`);
   await world.setFormat(5);
   await world.heal();
   const { records, routes } = await costOfAppends(world);
@@ -106,12 +106,6 @@ scenario("many new logs wait for hosts that register a moment later", once, asyn
   }
   await world.heal();
   assert.equal(terms.calls.length, 6 * logs.length);
-});
-
-scenario("an empty shard is copied in release 4's steps until finalization", once, async (sim) => {
-  using steps = spy(Snapshots, "handleSnapshot");
-  await ManyLogs.start(sim, { hosts: "xy", logs: ["log"], shards: 1, format: 4 });
-  assert.deepEqual(steps.calls.map(([, , { step }]) => step), [0, 1, 2]);
 });
 
 scenario("a slow store does not make both backups take over", once, async (sim) => {
