@@ -246,6 +246,7 @@ export class Network {
   readonly #trace: ((line: string) => void) | undefined;
   readonly #onHandlerError: (who: string, error: unknown) => void;
   readonly #cuts = new Set<Cut>();
+  readonly #rejectedPaths = new WeakMap<Disposable, readonly Path[]>();
   #default: LinkConditions;
 
   /** Creates an empty network. */
@@ -313,6 +314,25 @@ export class Network {
   /** Cuts one direction only: nothing from the first group reaches the second. */
   partitionOneWay(from: readonly string[], to: readonly string[]): Disposable {
     return this.#cut(this.#between(from, to), `${from.join(",")} > ${to.join(",")}`);
+  }
+
+  /**
+   * Partitions two groups like a firewall that rejects packets instead of dropping them: their
+   * connections are reset, and dials fail at once. To each side, the other seems to have crashed.
+   */
+  reject(group: readonly string[], others: readonly string[]): Disposable {
+    const paths = [...this.#between(group, others), ...this.#between(others, group)];
+    const cut = this.#cut(paths, `${group.join(",")} ! ${others.join(",")}`);
+    this.#rejectedPaths.set(cut, paths);
+    for (const a of group) for (const b of others) this.reset(a, b);
+    return cut;
+  }
+
+  /** True if dials in this direction are currently rejected. */
+  rejected(from: Machine, to: Machine): boolean {
+    const path = from.paths.get(to);
+    if (path === undefined || from === to) return false;
+    return this.#cuts.values().some((it) => this.#rejectedPaths.get(it)?.includes(path));
   }
 
   /** Removes all partitions. Link conditions are unchanged. */

@@ -608,7 +608,13 @@ class DialAttempt {
   };
 
   #request(target: Machine, port: number): void {
-    const { network, machine } = this.#options;
+    const { network, machine, address } = this.#options;
+    if (network.rejected(machine, target)) {
+      this.#next = network.scheduler.after(network.roundTripMs(machine, target), () => {
+        this.#fail("unreachable", `a firewall has rejected the connection to ${address}`);
+      });
+      return;
+    }
     const lost = network.blocked(machine, target) || network.lost(machine, target);
     if (lost) return this.#retry(target, port);
     const transit = network.transitMs(machine, target);

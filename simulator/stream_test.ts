@@ -349,6 +349,12 @@ Deno.test("dialling nobody is refused, dialling into silence times out, giving u
   scheduler.run(1000);
   await settle();
   assert.equal(patient.code, "connected");
+  const firewall = network.reject(["b"], ["a"]);
+  const rejected = attempt("b:7000");
+  scheduler.run(50);
+  await settle();
+  assert.equal(rejected.code, "unreachable");
+  firewall[Symbol.dispose]();
   network.machine("b").up = false;
   const dark = attempt("b:7000");
   scheduler.run(5100);
