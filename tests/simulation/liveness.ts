@@ -33,6 +33,8 @@ function shardFaults(nodes: readonly SimNode<Node>[], copies: number): Map<strin
 function names(reason: string, id: string): boolean {
   const [log, shard] = id.split("/");
   const lists = reason.matchAll(new RegExp(`"${log}" has \\d+ shards? [a-z ]+ \\(([^)]*)\\)`, "g"));
+  // Health describes only the first few logs, and counts the rest.
+  if (/^replication-log: .*; and \d+ more$/.test(reason)) return true;
   return new RegExp(`any shard of "${log}"|"${log}" has all shards`).test(reason) ||
     lists.some(([, list]) => list.split(", ").includes(shard));
 }
@@ -51,7 +53,12 @@ export function watchHealth(sim: Simulation, nodes: readonly SimNode<Node>[], co
   const upSince = new Map<string, number>();
   const namedAt = new Map<string, number>();
   let isOver = false;
-  const watch = { checks: 0, [Symbol.dispose]: () => void (isOver = true) };
+  const watch = {
+    checks: 0,
+    /** Call this before stopping a node, since shards may have been complete only for a moment. */
+    sample: () => check(),
+    [Symbol.dispose]: () => void (isOver = true),
+  };
   const check = () => {
     const faults = shardFaults(nodes, copies);
     for (const id of since.keys()) if (!faults.has(id)) since.delete(id);

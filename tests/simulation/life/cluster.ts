@@ -3,9 +3,12 @@ import type { MycnetConfig, Node } from "../../../mod.ts";
 import { type CrashOptions, type SimNode, simulatedNode } from "../../../simulation.ts";
 import type { Ledgers } from "./ledger.ts";
 import type { LifeState } from "./state.ts";
+import { workerRights } from "./setting_values.ts";
 import { type Change, withChanges } from "./settings.ts";
 
 export type Member = SimNode<Node>;
+
+type HostType = "sclerotia" | "rhizomorph";
 
 /** One run of a node. */
 interface Process {
@@ -13,6 +16,8 @@ interface Process {
   config: MycnetConfig;
   readonly ended: PromiseWithResolvers<undefined>;
   state: "running" | "stopping" | "ended";
+  /** Its entries in the record of faults, which last until the node starts again or is deleted. */
+  readonly absences: DisposableStack;
 }
 
 const isDown = ({ state }: Member) => state === "stopped" || state === "crashed";
@@ -23,7 +28,7 @@ interface Dependencies extends LifeState {
 }
 
 export class Cluster {
-  /** The full nodes that belong to the cluster, oldest first. */
+  /** The full nodes and workers that host the application, oldest first. */
   readonly hosts: Member[] = [];
   /** A worker node that hosts nothing, and runs for the whole life. */
   worker!: Member;
@@ -35,6 +40,7 @@ export class Cluster {
   readonly #processes = new WeakMap<Node, Process>();
   readonly #latest = new Map<string, Process>();
   readonly #addresses = new Map<string, string>();
+  readonly #types = new Map<string, HostType>();
   #maxDiskDelayMs = 2;
 
   constructor(life: Dependencies) {
@@ -45,6 +51,10 @@ export class Cluster {
     return [...this.hosts, this.worker];
   }
 
+  get fullNodes(): Member[] {
+    return this.hosts.filter((it) => this.typeOf(it) === "sclerotia");
+  }
+
   /** The nodes that run and have not begun to drain or stop. */
   get serving(): Member[] {
     return this.members.filter((it) => it.state === "running" && this.isServing(it.value));
@@ -52,16 +62,30 @@ export class Cluster {
 
   /** The addresses of the full nodes. */
   get seeds(): string[] {
-    return this.hosts.map((it) => this.#addresses.get(it.name)!);
+    return this.fullNodes.map((it) => this.#addresses.get(it.name)!);
   }
 
-  /** Picks a full node that has a process. */
-  anyHost(): Member {
-    return this.#life.sim.random.pick(this.hosts.filter((it) => !isDown(it)));
+  /** Picks a host, if possible one that has a process. */
+  anyHost(among: readonly Member[] = this.hosts): Member {
+    const alive = among.filter((it) => !isDown(it));
+    return this.#life.sim.random.pick(alive.length > 0 ? alive : among);
+  }
+
+  anyFullNode(): Member {
+    return this.anyHost(this.fullNodes);
+  }
+
+  typeOf(member: Member): HostType {
+    return this.#types.get(member.name)!;
+  }
+
+  machineOf(node: Node): string {
+    return this.#life.sim.nodes.find((it) => it.name === node.id)!.machine;
   }
 
   isServing(node: Node): boolean {
-    return !node.draining && !node.leaving && this.#processes.get(node)!.state === "running";
+    if (node.draining || node.leaving || node.restarting) return false;
+    return this.#processes.get(node)!.state === "running";
   }
 
   /** Returns the result of `work`, or undefined if the node's process ends first. */
@@ -88,9 +112,9 @@ export class Cluster {
     this.#maxDiskDelayMs = 15;
   }
 
-  /** Starts a full node with an empty disk, by default on a new machine. */
-  async addHost(machine?: string): Promise<Member> {
-    const host = await this.#add(`n${this.#addresses.size + 1}`, "sclerotia", machine);
+  /** Starts a host with an empty disk, by default on a new machine. */
+  async addHost(type: HostType = "sclerotia", machine?: string): Promise<Member> {
+    const host = await this.#add(`n${this.#addresses.size + 1}`, type, machine);
     this.hosts.push(host);
     return host;
   }
@@ -111,26 +135,36 @@ export class Cluster {
     await host.start();
   }
 
+  /** Notes that a node is about to drain or stop. */
+  withdraw(node: Node): void {
+    const cause = node.restarting ? "restart" : "stop";
+    const absence = this.#life.faults.withdraw(this.machineOf(node), cause);
+    this.#processes.get(node)!.absences.use(absence);
+  }
+
   /** Stops a node as SIGTERM does. */
   async stop(host: Member): Promise<void> {
     const node = await this.whenRunning(host);
     this.#life.note(`${host.name} stops`);
     const process = this.#processes.get(node)!;
     process.state = "stopping";
+    this.withdraw(node);
     await this.whileAlive(node, host.stop());
     this.#end(host, process);
   }
 
   /** Crashes a node, and returns it with those that a power loss has taken along. */
   async crash(host: Member, options: CrashOptions): Promise<Member[]> {
-    const { sim, ledgers } = this.#life;
+    const { sim, ledgers, faults } = this.#life;
     await sim.until(() => sim.nodes.every((it) => it.state !== "starting"));
     const before = this.hosts.filter((it) => !isDown(it));
     host.crash(options);
     const victims = before.filter(isDown);
     for (const victim of victims) {
       this.#life.note(`${victim.name} crashes (${options.connections})`);
-      this.#end(victim, this.#latest.get(victim.name)!);
+      const process = this.#latest.get(victim.name)!;
+      process.absences.use(faults.impair(victim.machine));
+      this.#end(victim, process);
       ledgers.allowLoss("crash", (write) => write.onlyOn === victim.name);
     }
     return victims;
@@ -140,7 +174,23 @@ export class Cluster {
   discard(host: Member): void {
     this.#life.note(`${host.name} is deleted`);
     this.hosts.splice(this.hosts.indexOf(host), 1);
+    this.#latest.get(host.name)!.absences.dispose();
     host.wipe();
+  }
+
+  /** Starts a node again that has exited for a restart, as systemd does. */
+  async #supervise(node: Node): Promise<void> {
+    const { sim } = this.#life;
+    const process = this.#processes.get(node)!;
+    await sim.until(() => node.restarting || process.state !== "running", Number.MAX_SAFE_INTEGER);
+    if (process.state !== "running") return;
+    this.withdraw(node);
+    await node.closed;
+    const host = this.hosts.find((it) => it.state === "running" && it.value === node);
+    if (host === undefined) return;
+    await this.stop(host);
+    await sim.run(200 + sim.random.below(2000));
+    if (host.state === "stopped") await this.start(host);
   }
 
   #end(host: Member, process: Process): void {
@@ -150,29 +200,37 @@ export class Cluster {
     this.#life.ledgers.noteLostMemory(host.machine);
   }
 
-  async #add(name: string, type: "sclerotia" | "rhizomorph", machine = name): Promise<Member> {
+  async #add(name: string, type: HostType, machine = name): Promise<Member> {
     const { sim } = this.#life;
     const offset = sim.nodes.filter((it) => it.machine === machine).length;
     this.#addresses.set(name, `${machine}:${7000 + offset}`);
+    this.#types.set(name, type);
     const member = await sim.node(name, async (host, context) => {
       this.#life.note(`${name} starts release ${this.release} at ${this.#addresses.get(name)}`);
       const config: MycnetConfig = {
-        node: { type, bindAddress: `0.0.0.0:${7000 + offset}` },
+        node: { type, supervised: true, bindAddress: `0.0.0.0:${7000 + offset}` },
         plugins: {
           file: {},
           raft: { bootstrap: context.claims("founder") },
           swim: { insecure: true, bindAddress: `0.0.0.0:${7946 + offset}` },
           static: { seeds: this.seeds },
-          policy: { allow: [{ nodes: ["web"], read: ["sessions"] }] },
+          policy: { allow: workerRights },
           replication: { tracking: "comparison" },
           "memory-exchange": { maxConnectionsPerNode: 1 },
         },
       };
       const node = await simulatedNode(withChanges(config, this.changes))(host, context);
-      const process: Process = { config, ended: Promise.withResolvers(), state: "running" };
+      const process: Process = {
+        config,
+        ended: Promise.withResolvers(),
+        state: "running",
+        absences: new DisposableStack(),
+      };
+      this.#latest.get(name)?.absences.dispose();
       this.#processes.set(node, process);
       this.#latest.set(name, process);
       this.#runApplication(node);
+      void this.#supervise(node);
       return node;
     }, { machine });
     member.disk.delayMs = sim.random.below(this.#maxDiskDelayMs + 1);
@@ -180,7 +238,7 @@ export class Cluster {
   }
 
   #runApplication(node: Node): void {
-    const isHost = node.self.type === "sclerotia";
+    const isHost = node.id !== "web";
     for (const workload of this.#life.workloads.values()) {
       if (isHost) workload.host?.(node, this.release);
       workload.start?.(node);

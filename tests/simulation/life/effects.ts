@@ -5,11 +5,20 @@ import { sleep } from "./watch.ts";
 
 export class Effects {
   readonly #done = new Set<string>();
+  readonly #tried = new Set<string>();
 
   constructor(readonly life: Life) {}
 
   get done(): string[] {
     return [...this.#done];
+  }
+
+  /** Like {@linkcode perform}, but some first attempts fail. */
+  async performUnreliably(node: Node, id: string): Promise<void> {
+    const isFirst = !this.#tried.has(id);
+    this.#tried.add(id);
+    if (isFirst && this.life.sim.random.chance(0.2)) throw new Error(`${id} needs a retry`);
+    await this.perform(node, id);
   }
 
   /** Has an effect, which takes a moment. Only a fault may make it happen twice. */

@@ -1,13 +1,18 @@
 /** What a file in events/ implements. */
+import type { Member } from "./cluster.ts";
 import type { Life } from "./life.ts";
 
 /** Something that happens to the cluster. It ends with at least three running full nodes. */
 export interface LifeEvent {
   /**
    * - `planned`: it may fail no request and end no watch.
-   * - `outage`: it interrupts the service, and happens alone.
-   * - `fault`: it may interrupt the service, and also strikes during planned events.
+   * - `outage`: it exceeds what the cluster promises to survive, and happens alone.
+   * - `fault`: it also strikes during other events.
+   *
+   * The kind excuses no failed request. An event tells `life.faults` what it breaks, and how long.
+   * `life.cluster` does that for crashes and stops.
    */
   readonly kind: "planned" | "outage" | "fault";
-  run(life: Life): Promise<void>;
+  /** @param aim waits for the moment to strike, and returns the host to hit. */
+  run(life: Life, aim: () => Promise<Member>): Promise<void>;
 }

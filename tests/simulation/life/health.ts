@@ -2,6 +2,7 @@
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { isUp, watchHealth } from "../liveness.ts";
 import type { Cluster, Member } from "./cluster.ts";
+import type { Failure } from "./faults.ts";
 import type { Ledgers } from "./ledger.ts";
 import type { LifeState } from "./state.ts";
 
@@ -29,6 +30,7 @@ interface Dependencies extends LifeState {
 export class Health {
   readonly #life: Dependencies;
   #lastBadMs = 0;
+  #shards: ReturnType<typeof watchHealth> | undefined;
 
   constructor(life: Dependencies) {
     this.#life = life;
@@ -38,7 +40,7 @@ export class Health {
   monitor(): Disposable {
     const { sim, cluster } = this.#life;
     const stack = new DisposableStack();
-    stack.use(watchHealth(sim, cluster.hosts));
+    this.#shards = stack.use(watchHealth(sim, cluster.hosts));
     const sample = () => {
       if (!this.#life.isDisturbed) return;
       if (cluster.members.some((it) => reasonsOf(it).length > 0)) this.#lastBadMs = sim.now;
@@ -47,12 +49,17 @@ export class Health {
     return stack;
   }
 
-  /** Fails unless a recent fault or bad health explains why something that began then has failed. */
-  explainFailure(problem: string, beganMs: number, cause: unknown): void {
-    const { sim, disturbedAtMs } = this.#life;
-    if (disturbedAtMs === undefined) return this.#life.failUnlessDisturbed(problem, cause);
-    if (beganMs - Math.max(disturbedAtMs, this.#lastBadMs) < noticeMs) return;
+  /** Fails unless the faults excuse a failure, and health has noticed them in time. */
+  explainFailure(problem: string, failure: Failure, cause: unknown): void {
+    const { sim, faults, disturbedAtMs = 0 } = this.#life;
+    if (!faults.excuse(failure)) return sim.fail(`no fault excuses that ${problem}`, cause);
+    if (failure.beganMs - Math.max(disturbedAtMs, this.#lastBadMs) < noticeMs) return;
     sim.fail(`every node has been healthy for ${noticeMs / 1000} s, but ${problem}`, cause);
+  }
+
+  /** Call this when the cluster has said that the next node may stop. */
+  sampleShards(): void {
+    this.#shards?.sample();
   }
 
   /** Waits as an operator does: until every node is healthy and waits for nothing. */
@@ -61,6 +68,7 @@ export class Health {
     const problems = () => cluster.members.flatMap((it) => [...reasonsOf(it), ...delaysOf(it)]);
     await sim.run(1000);
     await this.#life.eventually("health stays bad", recoverMs + 3000 * copySeconds, problems);
+    this.sampleShards();
     ledgers.noteRecovery();
     if (!this.#life.isDisturbed) await this.#checkVoters();
   }

@@ -18,19 +18,38 @@ interface Write {
 export class Ledger {
   readonly writes = new Map<string, Write>();
 
-  constructor(readonly hazards: readonly Hazard[], readonly now: () => number) {}
+  constructor(readonly hazards: readonly Hazard[], readonly life: LifeState) {}
 
   acknowledge(id: string, onlyOn?: string): void {
-    this.writes.set(id, { atMs: this.now(), onlyOn });
+    this.writes.set(id, { atMs: this.life.sim.now, onlyOn });
+  }
+
+  /** Makes a read, which must show once each write that was acknowledged before it began. */
+  async read(what: string, read: () => Promise<readonly string[]>): Promise<readonly string[]> {
+    const beganMs = this.life.sim.now;
+    const expected = [...this.writes.keys()];
+    const shown = await read();
+    const [problem] = this.#problems(shown, expected.filter((id) => this.writes.has(id)));
+    if (problem !== undefined) this.life.wrongAnswer(`in ${what}, ${problem}`, beganMs);
+    return shown;
   }
 
   /** Names the acknowledged writes that are not stored, and any that is stored twice. */
   compare(stored: readonly string[]): string[] {
-    const problems = stored.filter((id, index) => stored.indexOf(id) !== index)
-      .map((id) => `${id} was applied twice`);
-    for (const [id, write] of this.writes) {
-      if (stored.includes(id)) write.onlyOn = undefined;
-      else problems.push(`${id} is lost, but was acknowledged at ${Math.round(write.atMs)} ms`);
+    for (const [id, write] of this.writes) if (stored.includes(id)) write.onlyOn = undefined;
+    return this.#problems(stored, [...this.writes.keys()]);
+  }
+
+  #problems(stored: readonly string[], expected: readonly string[]): string[] {
+    const problems: string[] = [];
+    const seen = new Set<string>();
+    for (const id of stored) {
+      if (seen.has(id)) problems.push(`${id} was applied twice`);
+      seen.add(id);
+    }
+    for (const id of expected.filter((it) => !seen.has(it))) {
+      const atMs = Math.round(this.writes.get(id)!.atMs);
+      problems.push(`${id} is missing, but was acknowledged at ${atMs} ms`);
     }
     return problems;
   }
@@ -47,9 +66,13 @@ export class Ledgers {
     this.#life = life;
   }
 
+  get writeCount(): number {
+    return this.#ledgers.reduce((sum, it) => sum + it.writes.size, 0);
+  }
+
   /** Starts a ledger whose writes must survive everything but these hazards. */
   open(...hazards: Hazard[]): Ledger {
-    const ledger = new Ledger(hazards, () => this.#life.sim.now);
+    const ledger = new Ledger(hazards, this.#life);
     this.#ledgers.push(ledger);
     return ledger;
   }

@@ -1,9 +1,12 @@
 /** Sends the workloads' requests. They cost CPU time, so most come in bursts around an operation. */
 import { z } from "zod";
+import { withoutCallContext } from "../../../core/mod.ts";
 import { defineService, type Node } from "../../../mod.ts";
 import type { Cluster } from "./cluster.ts";
+import type { Failure } from "./faults.ts";
 import type { Health } from "./health.ts";
 import type { LifeState } from "./state.ts";
+import { failovers } from "./workload.ts";
 
 /** Runs a request inside a handler, so that it is work in flight when that node drains. */
 const front = defineService("front", {
@@ -12,7 +15,7 @@ const front = defineService("front", {
 });
 const burstMs = 300;
 /** The time between requests outside of bursts, in ms. */
-const trickleMs = 1000;
+const trickleMs = 500;
 /** The time after which a request counts as hanging, in ms. */
 const hangMs = 120_000;
 
@@ -24,11 +27,24 @@ interface Dependencies extends LifeState {
 export class Load {
   readonly #life: Dependencies;
   readonly #pending = new Set<string>();
+  /** The machines that each request in a handler needs. The handler adds its own. */
+  readonly #handlerMachines = new Map<string, string[]>();
   #timer: ReturnType<typeof setInterval> | undefined;
   #requests = 0;
+  #attempts = 0;
+  #failures = 0;
 
   constructor(life: Dependencies) {
     this.#life = life;
+  }
+
+  get summary(): string {
+    return `${this.#attempts} requests, ${this.#failures} excused failures`;
+  }
+
+  /** The name of each workload, as often as its weight says. */
+  get #mix(): string[] {
+    return [...this.#life.workloads].flatMap(([name, { weight = 1 }]) => Array(weight).fill(name));
   }
 
   serve(node: Node): void {
@@ -36,8 +52,8 @@ export class Load {
   }
 
   resume(): void {
-    const { sim, workloads } = this.#life;
-    this.#timer = setInterval(() => this.#send(sim.random.pick([...workloads.keys()])), trickleMs);
+    const { sim } = this.#life;
+    this.#timer = setInterval(() => this.#send(sim.random.pick(this.#mix)), trickleMs);
   }
 
   /** Stops the load, and waits for the requests in flight. */
@@ -46,9 +62,9 @@ export class Load {
     await this.#life.eventually("requests hang", hangMs, () => [...this.#pending]);
   }
 
-  /** Sends a request of each workload within the next moment, if given through that node. */
+  /** Sends requests of each workload within the next moment, if given through that node. */
   burst(through?: Node): void {
-    for (const name of this.#life.workloads.keys()) void this.#send(name, through);
+    for (const name of this.#mix) void this.#send(name, through);
   }
 
   /** Starts a burst, and returns in the middle of it. */
@@ -58,32 +74,60 @@ export class Load {
     await sim.run(sim.random.below(burstMs / 2));
   }
 
-  async #send(name: string, through?: Node): Promise<void> {
-    const { sim, cluster, health } = this.#life;
-    const id = `${name}-${++this.#requests}`;
-    this.#pending.add(id);
-    await sim.run(sim.random.below(burstMs));
-    const isGiven = through !== undefined && cluster.isServing(through);
-    const node = isGiven ? through : sim.random.pick(cluster.serving).value;
-    const isNested = !isGiven && sim.random.chance(0.3);
-    const beganMs = sim.now;
-    try {
-      const answer = isNested
-        ? node.client(front).request({ name, id }, { timeout: "30s" })
-        : this.#request(node, name, id);
-      await cluster.whileAlive(node, answer);
-    } catch (error) {
-      // A caller outside any handler ends with its own process.
-      if (!cluster.isServing(node)) return;
-      const route = `${node.id}${isNested ? " and a handler" : ""}`;
-      const problem = `request ${id}, sent through ${route} at ${Math.round(beganMs)} ms, failed`;
-      health.explainFailure(problem, beganMs, error);
-    } finally {
-      this.#pending.delete(id);
+  /** Starts a request through every node, outside of the handler that may be calling this. */
+  everywhere(what: string, request: (node: Node) => Promise<unknown>): void {
+    for (const { value: node } of this.#life.cluster.serving) {
+      void withoutCallContext(() => this.#attempt(what, node, () => request(node)));
     }
   }
 
+  /** Makes a request through a node, and fails the life unless it succeeds or a fault excuses it. */
+  async #attempt(
+    what: string,
+    node: Node,
+    request: () => Promise<unknown>,
+    { machines = [], failoverMs }: Partial<Failure> = {},
+  ): Promise<void> {
+    const { sim, cluster, health } = this.#life;
+    const beganMs = sim.now;
+    const label = `${what}, sent through ${node.id} at ${Math.round(beganMs)} ms`;
+    this.#attempts++;
+    this.#pending.add(label);
+    try {
+      await cluster.whileAlive(node, request());
+    } catch (error) {
+      // A caller outside any handler ends with its own process.
+      if (!cluster.isServing(node)) return;
+      this.#failures++;
+      const failure = { beganMs, machines: [cluster.machineOf(node), ...machines], failoverMs };
+      health.explainFailure(`${label}, failed`, failure, error);
+    } finally {
+      this.#pending.delete(label);
+    }
+  }
+
+  async #send(name: string, through?: Node): Promise<void> {
+    const { sim, cluster, workloads } = this.#life;
+    const { failoverMs, needsWorker } = workloads.get(name)!;
+    const machines = needsWorker ? [cluster.worker.machine] : [];
+    const id = `${name}-${++this.#requests}`;
+    this.#pending.add(id);
+    await sim.run(sim.random.below(burstMs));
+    this.#pending.delete(id);
+    const isGiven = through !== undefined && cluster.isServing(through);
+    const node = isGiven ? through : sim.random.pick(cluster.serving).value;
+    if (isGiven || sim.random.chance(0.7)) {
+      const request = () => this.#request(node, name, id);
+      return await this.#attempt(id, node, request, { machines, failoverMs });
+    }
+    this.#handlerMachines.set(id, machines);
+    const request = () => node.client(front).request({ name, id }, { timeout: "30s" });
+    const terms = { machines, failoverMs: Math.max(failoverMs ?? 0, failovers.link) };
+    await this.#attempt(`${id} in a handler`, node, request, terms);
+  }
+
   async #request(node: Node, name: string, id: string): Promise<void> {
-    await this.#life.workloads.get(name)!.request?.(node, id);
+    this.#handlerMachines.get(id)?.push(this.#life.cluster.machineOf(node));
+    await this.#life.workloads.get(name)?.request?.(node, id);
   }
 }

@@ -1,4 +1,5 @@
 /** The procedures of the operations manual, from which events are built. */
+import { coordination } from "../../../core/contracts/coordination.ts";
 import { type Maintenance, maintenance } from "../../../core/contracts/node.ts";
 import type { Node } from "../../../mod.ts";
 import type { Member } from "./cluster.ts";
@@ -15,23 +16,68 @@ export function leavesOf(node: Node): Leaves {
   return node.get(maintenance) as Leaves;
 }
 
-/** Restarts nodes in turn with the cluster's release, and waits for health after each. */
-export async function restart(life: Life, hosts: readonly Member[]): Promise<void> {
-  const { sim, cluster } = life;
-  for (const host of hosts) {
-    await life.load.rush();
-    await cluster.stop(host);
-    await sim.run(200 + sim.random.below(2000));
-    await cluster.start(host);
-    await life.health.untilGood();
-  }
+/** Runs a rolling restart on any full node, and waits until that node is back too. */
+async function rollingRestart(life: Life, hosts: readonly Member[]): Promise<void> {
+  const { sim, cluster, load, health } = life;
+  const runner = cluster.anyHost(cluster.fullNodes.filter((it) => cluster.serving.includes(it)));
+  const node = runner.value;
+  const only = hosts.map((it) => it.name);
+  life.note(`${runner.name} runs a rolling restart of ${only}`);
+  load.burst();
+  const restarting = node.cluster.rollingRestart({
+    only,
+    retired: [...life.workloads.values()].flatMap((it) => it.retired ?? []),
+    delay: sim.random.below(200), // The next node stops in the middle of a burst.
+    timeout: 120_000 + 3000 * life.copySeconds,
+    onProgress({ id, waitingFor }) {
+      life.note(`${id} ${waitingFor === undefined ? "is back" : `has ${waitingFor}`}`);
+      if (waitingFor !== undefined) return;
+      health.sampleShards();
+      load.burst();
+    },
+  });
+  const result = await cluster.whileAlive(node, restarting);
+  if (!result?.restartsSelf) return;
+  while (runner.state !== "running" || runner.value === node) await sim.run(100);
 }
 
-/** Adds full nodes on new machines, and waits for health. */
-export async function grow(life: Life, count: number): Promise<void> {
-  await life.load.rush();
-  for (let added = 0; added < count; added++) await life.cluster.addHost();
+/** Restarts nodes in turn with the cluster's release, and continues if a fault stops that. */
+export async function restart(life: Life, hosts: readonly Member[]): Promise<void> {
+  const before = new Map(hosts.map((it) => [it, it.incarnation]));
+  const left = () => hosts.filter((it) => it.incarnation === before.get(it));
+  await life.eventually("the rolling restart does not end", 300_000, async () => {
+    // The remedy for a node that does not respond is to restart only the others.
+    const running = left().filter((it) => it.state === "running");
+    if (running.length === 0) return left().map((it) => `${it.name} is down`);
+    await rollingRestart(life, running).catch((error) => {
+      life.note(`the rolling restart has stopped: ${error}`);
+      life.failUnlessDisturbed("the rolling restart has stopped", error);
+    });
+    return left().map((it) => `${it.name} has not restarted`);
+  });
   await life.health.untilGood();
+}
+
+/** Adds a host on a new machine, by default a full node, and waits for health. */
+export async function grow(life: Life, like?: Member): Promise<void> {
+  await life.load.rush();
+  await life.cluster.addHost(like && life.cluster.typeOf(like));
+  await life.health.untilGood();
+}
+
+/** Runs `mycnet remove` for a deleted node that still has a vote, as health advises. */
+export async function removeIfVoter(life: Life, { name }: Member): Promise<void> {
+  const { cluster } = life;
+  const remove = async (node: Node) => {
+    const { voters } = await node.get(coordination).status();
+    if (!voters.includes(name)) return [];
+    life.note(`${name} is removed`);
+    await node.cluster.remove(name);
+  };
+  await life.eventually(`${name} cannot be removed`, 120_000, async () => {
+    const node = await cluster.whenRunning(cluster.anyFullNode());
+    return await cluster.whileAlive(node, remove(node)) ?? ["it still votes"];
+  });
 }
 
 async function followLeave(life: Life, node: Node): Promise<void> {
@@ -90,7 +136,7 @@ export async function reconfigure(
   }));
 }
 
-/** Acts on every full node, each at a random moment within a time. */
+/** Acts on every host, each at a random moment within a time. */
 export async function staggered(
   { sim, cluster }: Life,
   withinMs: number,

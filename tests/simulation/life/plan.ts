@@ -3,18 +3,26 @@ import { parseArgs } from "node:util";
 import { Random } from "../../../simulation.ts";
 import { areSeedsGiven, seedsFor } from "../../harness/seeds.ts";
 import * as events from "./events/mod.ts";
-import type { LifeEvent } from "./event.ts";
-import * as workloads from "./workloads/mod.ts";
+import * as moments from "./moments.ts";
+import { allWorkloads, type EventName, eventsOf, type WorkloadName } from "./names.ts";
+import { type Arguments, standardLives } from "./standard_lives.ts";
 
-type WorkloadName = keyof typeof workloads;
-type EventName = keyof typeof events;
+/** The ways in which a cluster can differ from three full nodes with default settings. */
+const allTraits = ["workerHosts", "readLeases"] as const;
+
+/** An event, and for a fault or an outage the moment at which it strikes. */
+export interface Occurrence {
+  readonly event: EventName;
+  readonly moment?: keyof typeof moments | undefined;
+}
 
 /** All that determines a life. */
 export interface Plan {
   readonly seed: number;
   readonly workloads: readonly WorkloadName[];
-  /** Each step is an event, followed by the faults that strike during it. */
-  readonly steps: readonly (readonly EventName[])[];
+  /** The events of a step overlap: each starts a few seconds after the one before it. */
+  readonly steps: readonly (readonly Occurrence[])[];
+  readonly traits: readonly (typeof allTraits)[number][];
   /** How long a new copy of the `log` workload takes. Above 0, networks and disks are slow too. */
   readonly copySeconds: number;
   /** Whether to print the nodes' logs. */
@@ -28,20 +36,22 @@ const { values: given } = parseArgs({
   options: {
     "workloads": { type: "string" },
     "events": { type: "string" },
+    "traits": { type: "string" },
     "copy-seconds": { type: "string" },
     "logs": { type: "boolean" },
   },
 });
-const allWorkloads = Object.keys(workloads) as WorkloadName[];
 
-function eventsOf(kind: LifeEvent["kind"]): EventName[] {
-  return (Object.keys(events) as EventName[]).filter((it) => events[it].kind === kind);
-}
-
-function drawStep(random: Random): EventName[] {
-  if (random.chance(0.3)) return [random.pick([...eventsOf("outage"), ...eventsOf("fault")])];
-  const planned = random.pick(eventsOf("planned"));
-  return random.chance(0.5) ? [planned, random.pick(eventsOf("fault"))] : [planned];
+function drawStep(random: Random): Occurrence[] {
+  const strike = (names: EventName[]): Occurrence => ({
+    event: random.pick(names),
+    moment: random.pick([undefined, "commit", "answer"] as const),
+  });
+  if (random.chance(0.3)) return [strike([...eventsOf("outage"), ...eventsOf("fault")])];
+  const step: Occurrence[] = [{ event: random.pick(eventsOf("planned")) }];
+  if (random.chance(0.25)) step.unshift(strike(eventsOf("fault")));
+  if (random.chance(0.5)) step.push(strike(eventsOf("fault")));
+  return step;
 }
 
 /** Swarm testing (Groce et al., 2012): a life without some features stresses the others more. */
@@ -53,47 +63,57 @@ function drawPlan(seed: number): Plan {
     workloads: allWorkloads.filter((it) => random.chance(0.3) || it === certain),
     steps: Array.from({ length: stepsPerLife }, () => drawStep(random)),
     copySeconds: random.pick([0, 0, 5, 40]),
+    traits: allTraits.filter(() => random.chance(0.3)),
     logs: given.logs === true,
   };
 }
 
-function parseNames<T extends object>(text: string, separator: string, known: T): (keyof T)[] {
-  const names = text.split(separator);
-  const unknown = names.find((it) => !(it in known));
-  if (unknown === undefined) return names as (keyof T)[];
-  throw new Error(`"${unknown}" is not one of ${Object.keys(known).join(", ")}`);
+function parseName<T extends string>(name: string, known: readonly T[]): T {
+  if (known.includes(name as T)) return name as T;
+  throw new Error(`"${name}" is not one of ${known.join(", ")}`);
 }
 
-function withArguments(plan: Plan): Plan {
-  const chosen = given.workloads === "all" ? allWorkloads : given.workloads ?? plan.workloads;
-  const steps = `${given.events ?? stepsOf(plan)}`.split(",");
+function parseNames<T extends string>(text: string, known: readonly T[]): readonly T[] {
+  if (text === "all") return known;
+  return text === "none" ? [] : text.split(",").map((it) => parseName(it, known));
+}
+
+function parseOccurrence(text: string): Occurrence {
+  const [event, moment] = text.split("@");
+  return {
+    event: parseName(event, Object.keys(events)),
+    moment: moment && parseName(moment, Object.keys(moments)),
+  } as Occurrence;
+}
+
+function withArguments(plan: Plan, chosen: Arguments): Plan {
+  const steps = (chosen.events ?? stepsOf(plan)).split(",");
   return {
     ...plan,
-    workloads: parseNames(`${chosen}`, ",", workloads),
-    steps: steps.map((it) => parseNames(it, "+", events)),
-    copySeconds: Number(given["copy-seconds"] ?? plan.copySeconds),
+    workloads: chosen.workloads ? parseNames(chosen.workloads, allWorkloads) : plan.workloads,
+    steps: steps.map((it) => it.split("+").map(parseOccurrence)),
+    traits: chosen.traits ? parseNames(chosen.traits, allTraits) : plan.traits,
+    copySeconds: Number(chosen["copy-seconds"] ?? plan.copySeconds),
   };
 }
 
-/** Without arguments: every workload with every event but the faults, a slow copy, and 3 seeds. */
+/** Without arguments: the standard lives, and three seeds. */
 export function plansToRun(): Plan[] {
-  const drawn = seedsFor(10).map(drawPlan).map(withArguments);
+  const drawn = seedsFor(10).map((seed) => withArguments(drawPlan(seed), given as Arguments));
   if (areSeedsGiven || given.workloads || given.events) return drawn;
-  const base = { ...drawn[0], workloads: allWorkloads, copySeconds: 0 };
-  return [
-    ...[...eventsOf("planned"), ...eventsOf("outage")].map((it) => ({ ...base, steps: [[it]] })),
-    { ...base, workloads: ["log"], steps: [["blueGreen"]], copySeconds: 240 },
-    ...drawn,
-  ];
+  const base = { ...drawn[0], workloads: allWorkloads, traits: [], copySeconds: 0 };
+  return [...standardLives().map((it) => withArguments(base, it)), ...drawn];
 }
 
 function stepsOf(plan: Plan): string {
-  return plan.steps.map((it) => it.join("+")).join();
+  const textOf = ({ event, moment }: Occurrence) => moment ? `${event}@${moment}` : event;
+  return plan.steps.map((it) => it.map(textOf).join("+")).join();
 }
 
 /** Names a life in a few words. */
 export function titleOf(plan: Plan): string {
-  return `seed ${plan.seed}: ${stepsOf(plan)}${plan.copySeconds > 0 ? ", slow copies" : ""}`;
+  const traits = [...plan.traits, ...plan.copySeconds > 0 ? ["slow copies"] : []];
+  return `seed ${plan.seed}: ${[stepsOf(plan), ...traits].join(", ")}`;
 }
 
 /** Returns the command that repeats a life. */
@@ -101,5 +121,5 @@ export function commandOf(plan: Plan): string {
   const chosen = `${plan.workloads}` === `${allWorkloads}` ? "all" : plan.workloads;
   return "deno test -A --no-check tests/simulation/life/life_test.ts -- --seeds 1 " +
     `--from ${plan.seed} --workloads ${chosen} --events ${stepsOf(plan)} ` +
-    `--copy-seconds ${plan.copySeconds}`;
+    `--traits ${plan.traits.join() || "none"} --copy-seconds ${plan.copySeconds}`;
 }

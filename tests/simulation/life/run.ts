@@ -1,10 +1,11 @@
 /** Runs one life: starts the cluster, goes through the steps, and checks after each. */
 import { coordination, replicationLog } from "../../../plugin.ts";
-import { type SimLogLine, simulate, type Simulation } from "../../../simulation.ts";
+import { type SimLogLine, simulate } from "../../../simulation.ts";
 import { assertHeals } from "../liveness.ts";
 import * as events from "./events/mod.ts";
 import { Life } from "./life.ts";
-import { commandOf, type Plan } from "./plan.ts";
+import * as moments from "./moments.ts";
+import { commandOf, type Occurrence, type Plan } from "./plan.ts";
 import * as workloads from "./workloads/mod.ts";
 
 /** The time for jobs, runs and watches to finish once the cluster is healthy, in ms. */
@@ -14,10 +15,11 @@ const rareChecks = [
   { path: ["plugins", "peers", "paths", "checkInterval"], value: "500ms" },
   { path: ["plugins", "peers", "healthCheck", "activeInterval"], value: "500ms" },
 ];
+const readLeases = { path: ["plugins", "replication-log", "readLeases"], value: true };
 
 /** A node that has left leaves nothing behind. */
 async function remainsOfDeparted({ cluster, departed }: Life): Promise<string[]> {
-  const node = cluster.anyHost().value;
+  const node = cluster.anyFullNode().value;
   const { voters, learners } = await node.get(coordination).status();
   const logs = await node.get(replicationLog).status();
   return [{ name: "Raft", hosts: [...voters, ...learners] }, ...logs].flatMap(({ name, hosts }) =>
@@ -28,7 +30,7 @@ async function remainsOfDeparted({ cluster, departed }: Life): Promise<string[]>
 async function check(life: Life): Promise<void> {
   await life.load.pause();
   for (const [name, workload] of life.workloads) {
-    const problems = () => workload.check(life.cluster.anyHost().value);
+    const problems = () => workload.check(life.cluster.anyFullNode().value);
     await life.eventually(`${name} fails its check`, settleMs, problems);
   }
   if (!life.isDisturbed) return;
@@ -37,27 +39,42 @@ async function check(life: Life): Promise<void> {
   life.endDisturbance();
 }
 
-async function runStep(life: Life, step: Plan["steps"][number]): Promise<void> {
+async function runEvent(life: Life, { event, moment = "burst" }: Occurrence): Promise<void> {
+  life.note(`EVENT ${event}`);
+  if (events[event].kind !== "planned") life.disturb();
+  await events[event].run(life, async () => {
+    const host = await moments[moment](life);
+    life.load.burst(); // These requests meet the failover.
+    return host;
+  });
+}
+
+async function runStep(life: Life, step: readonly Occurrence[]): Promise<void> {
   const { sim, load } = life;
   load.resume();
   load.burst();
   await sim.run(700);
-  await Promise.all(step.map(async (name, index) => {
-    if (index > 0) await sim.run(sim.random.below(sim.random.pick([500, 3000, 7000])));
-    life.note(`EVENT ${name}`);
-    if (events[name].kind !== "planned") life.disturb();
-    await events[name].run(life);
+  let startMs = 0;
+  await Promise.all(step.map(async (occurrence, index) => {
+    if (index > 0) startMs += sim.random.below(sim.random.pick([500, 3000, 7000]));
+    await sim.run(startMs);
+    await runEvent(life, occurrence);
   }));
   await life.health.untilGood();
   load.burst();
   await check(life);
+  life.faults.clear();
 }
 
 async function live(life: Life, plan: Plan): Promise<void> {
   if (plan.copySeconds > 0) life.cluster.slowDown();
   if (plan.seed % 4 !== 0) life.cluster.changes.push(...rareChecks);
+  if (plan.traits.includes("readLeases")) life.cluster.changes.push(readLeases);
   for (const name of plan.workloads) life.workloads.set(name, workloads[name](life));
   for (let count = 0; count < 3; count++) await life.cluster.addHost();
+  if (plan.traits.includes("workerHosts")) {
+    for (let count = 0; count < 2; count++) await life.cluster.addHost("rhizomorph");
+  }
   await life.cluster.addWorker();
   using _monitor = life.health.monitor();
   await life.health.untilGood();
@@ -68,7 +85,8 @@ async function live(life: Life, plan: Plan): Promise<void> {
   await life.health.untilGood();
 }
 
-function printLogs(sim: Simulation): void {
+function printLogs({ sim, timeline }: Life): void {
+  console.log(timeline.join("\n"));
   const isShown = (line: SimLogLine) => line.level !== "debug";
   for (const { at, node, level, message, fields } of sim.logs.filter(isShown)) {
     console.log((at / 1000).toFixed(3), node, level, message, JSON.stringify(fields));
@@ -84,12 +102,13 @@ export async function runLife(plan: Plan): Promise<void> {
       life = new Life(sim);
       return live(life, plan);
     });
+    console.log(`${Math.round(life.sim.now / 1000)} s, ${life.load.summary}`);
   } catch (error) {
     const { cause } = error as Error;
     life.note("FAILED");
     const lines = [`seed ${plan.seed}: ${cause}`, ...life.timeline, `Repeat: ${commandOf(plan)}`];
     throw new Error(lines.join("\n"), { cause });
   } finally {
-    if (plan.logs) printLogs(life.sim);
+    if (plan.logs) printLogs(life);
   }
 }

@@ -1,9 +1,15 @@
 /** What the schema cannot tell about a setting. The patterns match its dotted path. */
 
+/** The policy that lets workers query sessions, and those among the hosts hold regions. */
+export const workerRights = [
+  { types: ["rhizomorph"], read: ["sessions"] },
+  { nodes: Array.from({ length: 30 }, (_, at) => `n${at + 1}`), hold: ["*"] },
+];
+
 /** The settings that no reload changes. */
 export const excluded: readonly RegExp[] = [
   // They differ between nodes, or make a node another one.
-  /^node\.(id|type|cluster|rack|machine)$|Address$|\.(addresses|seeds|join|bootstrap|found)$/,
+  /^node\.(id|type|cluster|rack|machine|supervised)$|Address$|\.(addresses|seeds|join|bootstrap|found)$/,
   // They need real files, keys or servers.
   /(Path|Dir|Key)$|\.(folder|dir|root|token|backups|insecure|verifyClient|encryption|tracking)$/,
   // The WAN profile refuses them.
@@ -23,7 +29,7 @@ export const examples: readonly (readonly [RegExp, ...unknown[]])[] = [
   [/\.maxEndlessStreams$/, 1000, 50_000],
   [/\.transports$/, ["tls"]],
   [/\.adaptation$/, { strategy: "bandwidth-based" }],
-  [/policy\.allow$/, [{ nodes: ["web", "other"], read: ["sessions"] }]],
+  [/policy\.allow$/, [...workerRights, { nodes: ["other"], read: ["sessions"] }]],
   [/policy\.callers$/, {}],
   [/tls\.cipherSuites$/, ["TLS_AES_256_GCM_SHA384"]],
   [/\.(handshakeTimeout|dormantInterval|directoryInterval)$/, "6s"],

@@ -17,7 +17,8 @@ export async function keepRunning(
   while (life.cluster.isServing(node)) {
     const error = await loop().catch((it) => it);
     if (!life.cluster.isServing(node)) return;
-    life.health.explainFailure(`${name} has ended on ${node.id}`, life.sim.now, error);
+    const failure = { beganMs: life.sim.now, machines: [life.cluster.machineOf(node)] };
+    life.health.explainFailure(`${name} has ended on ${node.id}`, failure, error);
     await sleep(1000);
   }
 }

@@ -1,4 +1,4 @@
-/** Three new machines join, and the old nodes leave without a wait for health or for the copies. */
+/** New machines join, and the old nodes leave without a wait for health or for the copies. */
 import { retire } from "../operator.ts";
 import type { LifeEvent } from "../event.ts";
 
@@ -7,7 +7,7 @@ export const blueGreen: LifeEvent = {
   async run(life) {
     const { sim, cluster } = life;
     const old = [...cluster.hosts];
-    for (let count = 0; count < 3; count++) await cluster.addHost();
+    for (const host of old) await cluster.addHost(cluster.typeOf(host));
     await sim.run(5000);
     for (const host of old) await retire(life, host);
   },

@@ -6,7 +6,7 @@ export const cancelledLeave: LifeEvent = {
   kind: "planned",
   async run(life) {
     const { sim, cluster } = life;
-    await grow(life, 1);
+    await grow(life);
     await life.load.rush();
     const host = cluster.anyHost();
     const node = await cluster.whenRunning(host);

@@ -3,11 +3,10 @@ import type { LifeEvent } from "../event.ts";
 
 export const crash: LifeEvent = {
   kind: "fault",
-  async run(life) {
+  async run(life, aim) {
     const { sim, cluster } = life;
-    await life.load.rush();
     const connections = sim.random.pick(["reset", "clean", "silent"] as const);
-    const victims = await cluster.crash(cluster.anyHost(), { connections });
+    const victims = await cluster.crash(await aim(), { connections });
     await sim.run(life.drawDurationMs());
     for (const host of victims) await cluster.start(host);
   },

@@ -6,13 +6,16 @@ const stages = [700e6, 400e6, 100e6];
 
 export const fillingDisk: LifeEvent = {
   kind: "fault",
-  async run(life) {
+  async run(life, aim) {
     const { sim, cluster } = life;
+    await aim();
+    using faults = new DisposableStack();
     const hosts = [...cluster.hosts];
     for (const freeBytes of stages) {
-      for (const { name, disk } of hosts) {
+      for (const { name, machine, disk } of hosts) {
         life.note(`the disk of ${name} has ${freeBytes / 1e6} MB left`);
         disk.freeBytes = freeBytes;
+        if (freeBytes === stages[1]) faults.use(life.faults.impair(machine));
         await sim.run(sim.random.below(2000));
       }
     }

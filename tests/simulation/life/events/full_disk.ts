@@ -3,12 +3,12 @@ import type { LifeEvent } from "../event.ts";
 
 export const fullDisk: LifeEvent = {
   kind: "fault",
-  async run(life) {
-    const { sim, cluster } = life;
-    const { name, disk } = cluster.anyHost();
+  async run(life, aim) {
+    const { sim } = life;
+    const { name, machine, disk } = await aim();
     life.note(`the disk of ${name} is full`);
+    using _fault = life.faults.impair(machine);
     disk.full = true;
-    life.load.burst();
     await sim.run(life.drawDurationMs());
     life.note(`the disk of ${name} has room`);
     disk.full = false;

@@ -1,5 +1,5 @@
 /** An autoscaling group replaces every machine. It knows only health and SIGTERM. */
-import { grow, reconfigure } from "../operator.ts";
+import { grow, reconfigure, removeIfVoter } from "../operator.ts";
 import type { LifeEvent } from "../event.ts";
 
 export const instanceRefresh: LifeEvent = {
@@ -7,12 +7,16 @@ export const instanceRefresh: LifeEvent = {
   async run(life) {
     const { cluster } = life;
     for (const host of [...cluster.hosts]) {
-      await grow(life, 1);
+      await grow(life, host);
       await life.load.rush();
       await cluster.stop(host);
       cluster.discard(host);
-      // A signal has a deadline, so a fault can keep the node from passing its last writes on.
-      if (life.isDisturbed) life.ledgers.allowLoss("wipe", (write) => write.onlyOn === host.name);
+      // A signal has a deadline, so a fault can keep the node from passing its writes and vote on.
+      if (life.isDisturbed) {
+        using _absence = life.faults.withdraw(host.machine);
+        life.ledgers.allowLoss("wipe", (write) => write.onlyOn === host.name);
+        await removeIfVoter(life, host);
+      }
       cluster.updateSeeds();
       await reconfigure(life, []);
     }

@@ -5,7 +5,7 @@ import type { LifeEvent } from "../event.ts";
 export const leave: LifeEvent = {
   kind: "planned",
   async run(life) {
-    await grow(life, 1);
+    await grow(life);
     await retire(life, life.cluster.anyHost());
   },
 };

@@ -3,12 +3,12 @@ import type { LifeEvent } from "../event.ts";
 
 export const pause: LifeEvent = {
   kind: "fault",
-  async run(life) {
-    const { sim, cluster } = life;
-    await life.load.rush();
-    const host = cluster.anyHost();
+  async run(life, aim) {
+    const { sim } = life;
+    const host = await aim();
     const pauseMs = life.drawDurationMs();
     life.note(`${host.name} pauses for ${pauseMs} ms`);
+    using _fault = life.faults.impair(host.machine);
     host.pause(pauseMs);
     await sim.run(pauseMs);
   },

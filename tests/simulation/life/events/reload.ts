@@ -8,7 +8,7 @@ export const reload: LifeEvent = {
   async run(life) {
     const { sim, cluster } = life;
     for (const share of [0, 0.2, 1]) {
-      const node = await cluster.whenRunning(cluster.anyHost());
+      const node = await cluster.whenRunning(cluster.anyFullNode());
       await reconfigure(life, drawChanges(sim.random, node, share), share === 1 ? 0 : undefined);
       await life.health.untilGood();
     }

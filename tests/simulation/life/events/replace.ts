@@ -6,7 +6,7 @@ export const replace: LifeEvent = {
   kind: "planned",
   async run(life) {
     for (const host of [...life.cluster.hosts]) {
-      await grow(life, 1);
+      await grow(life, host);
       await retire(life, host);
     }
   },

@@ -8,8 +8,8 @@ export const scale: LifeEvent = {
     const { sim, cluster } = life;
     const neighbour = cluster.anyHost();
     await cluster.whenRunning(neighbour);
-    const lodger = await cluster.addHost(neighbour.machine);
-    await grow(life, 1);
+    const lodger = await cluster.addHost("sclerotia", neighbour.machine);
+    await grow(life);
     const first = sim.random.pick([neighbour, lodger]);
     const second = sim.random.pick(cluster.hosts.filter((it) => it !== first));
     await Promise.all([retire(life, first), retire(life, second)]);

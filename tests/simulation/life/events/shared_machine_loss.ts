@@ -12,7 +12,10 @@ export const sharedMachineLoss: LifeEvent = {
   async run(life) {
     const { sim, cluster } = life;
     const { machine } = cluster.anyHost();
-    const lodgers = [await cluster.addHost(machine), await cluster.addHost(machine)];
+    const lodgers = [
+      await cluster.addHost("sclerotia", machine),
+      await cluster.addHost("sclerotia", machine),
+    ];
     await sim.run(settleMs);
     await life.health.untilGood();
     await life.load.rush();
@@ -20,7 +23,7 @@ export const sharedMachineLoss: LifeEvent = {
     const victims = await cluster.crash(lodgers[0], { connections: "silent" });
     await sim.run(settleMs);
     // Reading the status needs the Raft quorum.
-    for (const { name, shards } of await cluster.anyHost().value.get(replicationLog).status()) {
+    for (const { name, shards } of await cluster.anyFullNode().value.get(replicationLog).status()) {
       const stranded = shards.filter(({ copies }) =>
         victims.some((it) => it.name === copies[0].node)
       );

@@ -3,10 +3,9 @@ import type { LifeEvent } from "../event.ts";
 
 export const wipedDisk: LifeEvent = {
   kind: "fault",
-  async run(life) {
+  async run(life, aim) {
     const { sim, cluster } = life;
-    await life.load.rush();
-    for (const host of await cluster.crash(cluster.anyHost(), { connections: "reset" })) {
+    for (const host of await cluster.crash(await aim(), { connections: "reset" })) {
       host.wipe();
       life.ledgers.allowLoss("wipe", (write) => write.onlyOn === host.name);
       await sim.run(life.drawDurationMs());

@@ -16,6 +16,7 @@ export function authorize(life: Life): Workload {
   let checks = 0;
   const releases = new Map<string, number>();
   return {
+    retired: ["letters"], // A queue is a service only while it has the function.
     host(node, release) {
       releases.set(node.id, release);
       if (release === 1) return hostAll(node);

@@ -1,8 +1,9 @@
-/** Calls, bulk operations and undo. A consumer's copy must equal the listing, and skip no change. */
+/** Calls, bulk operations and undo. A consumer that often fails must still copy every change. */
 import { z } from "zod";
 import { defineSession } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
+import { sleep } from "../watch.ts";
 
 const tally = defineSession("tally", {
   version: 1,
@@ -32,6 +33,14 @@ export function history({ sim }: Life): Workload {
       copy.set(key, { state, listing, position });
     }
   };
+  let batches = 0;
+  const consume = async (changes, context) => {
+    await sleep(50);
+    batches++;
+    if (batches % 3 !== 0) return apply(changes, context);
+    apply(changes.slice(0, changes.length / 2), context);
+    throw new Error("the consumer has lost its database");
+  };
   const onListed = ({ listing, epoch }) => {
     apply([], { listing, epoch });
     for (const [key, row] of copy) if (row.listing !== listing) copy.delete(key);
@@ -45,7 +54,7 @@ export function history({ sim }: Life): Workload {
           if (context.state === 5) context.delete();
         },
       });
-      node.follow(tally, "copy", apply, { onListed });
+      node.follow(tally, "copy", consume, { onListed });
     },
     async request(node, id) {
       await node.session(tally, sim.random.pick(keys)).step();

@@ -1,4 +1,4 @@
-/** Jobs, some of them delayed. Each must run, and only once unless there is a fault. */
+/** Jobs, some delayed or failing. Each must run, and only once unless there is a fault. */
 import { z } from "zod";
 import { defineQueue } from "../../../../mod.ts";
 import { Effects, unfinished } from "../effects.ts";
@@ -11,7 +11,8 @@ export function jobs(life: Life): Workload {
   const ledger = life.ledgers.open("restore");
   const effects = new Effects(life);
   return {
-    host: (node) => void node.work(mails, (id) => effects.perform(node, id), { concurrency: 2 }),
+    host: (node) =>
+      void node.work(mails, (id) => effects.performUnreliably(node, id), { concurrency: 2 }),
     async request(node, id) {
       await node.queue(mails).add(id, life.sim.random.chance(0.5) ? { delay: "2s" } : {});
       ledger.acknowledge(id);

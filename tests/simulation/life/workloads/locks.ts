@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import type { Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../workload.ts";
+import { failovers, type Workload } from "../workload.ts";
 import { sleep } from "../watch.ts";
 
 export function locks(life: Life): Workload {
@@ -10,6 +10,7 @@ export function locks(life: Life): Workload {
   const leaders = new Set<Node>();
   let latest: { readonly node: Node; readonly lock: Awaited<ReturnType<Node["lock"]>> } | undefined;
   return {
+    failoverMs: failovers.lease,
     host(node) {
       node.elect("chair", async ({ signal }) => {
         life.startsWork(node, "to lead");

@@ -2,7 +2,7 @@
 import { replicationLog } from "../../../../core/contracts/replication_log.ts";
 import { store } from "../../../../core/contracts/store.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../workload.ts";
+import { failovers, type Workload } from "../workload.ts";
 import { sleep } from "../watch.ts";
 
 const encode = (value: unknown) => new TextEncoder().encode(JSON.stringify(value));
@@ -25,6 +25,7 @@ export function log(life: Life): Workload {
     return ids === undefined ? ["the log has no primary"] : ledger.compare(ids);
   };
   return {
+    failoverMs: failovers.link,
     host(node) {
       const { disk } = life.sim.nodes.find((it) => it.name === node.id)!;
       node.with(replicationLog, (logs) =>

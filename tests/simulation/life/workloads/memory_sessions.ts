@@ -1,6 +1,6 @@
 /** Sessions that exist only in the memory of their hosts. */
 import { z } from "zod";
-import { defineSession } from "../../../../mod.ts";
+import { defineSession, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
 
@@ -15,6 +15,8 @@ const cart = defineSession("cart", {
 
 export function memorySessions(life: Life): Workload {
   const ledger = life.ledgers.open("memory");
+  const items = async (node: Node) =>
+    (await Array.fromAsync(node.sessions(cart).list())).flatMap((it) => it.state);
   return {
     host(node) {
       node.host(cart, {
@@ -28,10 +30,8 @@ export function memorySessions(life: Life): Workload {
     async request(node, id) {
       await node.session(cart, `user-${life.sim.random.below(5)}`).add(id);
       ledger.acknowledge(id);
+      await ledger.read("the listing of carts", () => items(node));
     },
-    async check(node) {
-      const carts = await Array.fromAsync(node.sessions(cart).list());
-      return ledger.compare(carts.flatMap((it) => it.state));
-    },
+    check: async (node) => ledger.compare(await items(node)),
   };
 }

@@ -12,6 +12,7 @@ export function messages(life: Life): Workload {
   const ledger = life.ledgers.open("wipe");
   const received: string[] = [];
   return {
+    needsWorker: true,
     start(node) {
       node.handle(echo, (id) => id);
       node.handle(receipt, async (id, { transaction }) => {

@@ -1,6 +1,7 @@
 /** All workloads, under the names that `--workloads` takes. */
 export * from "./authorize.ts";
 export * from "./cron.ts";
+export * from "./deletions.ts";
 export * from "./disk_sessions.ts";
 export * from "./history.ts";
 export * from "./indexes.ts";
@@ -12,6 +13,7 @@ export * from "./messages.ts";
 export * from "./partitions.ts";
 export * from "./presence.ts";
 export * from "./regions.ts";
+export * from "./register.ts";
 export * from "./runs.ts";
 export * from "./services.ts";
 export * from "./stores.ts";

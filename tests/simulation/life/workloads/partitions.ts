@@ -24,10 +24,14 @@ export function partitions(life: Life): Workload {
       });
     },
     async request(node, id) {
+      const beganMs = life.sim.now;
       const tenant = life.sim.random.pick(tenants);
       await node.session(note, `${tenant}/${id}`).write();
       ledger.acknowledge(id);
-      await node.sessions(note).partition(tenant).index("written", { isWritten: true }).first();
+      const written = node.sessions(note).partition(tenant).index("written", { isWritten: true });
+      const { items } = await written.page({ limit: 1000 });
+      const isFound = items.some((it) => it.key === `${tenant}/${id}`);
+      if (!isFound) life.wrongAnswer(`the index of ${tenant} lacks ${id}`, beganMs);
     },
     async check(node) {
       const ids: string[] = [];

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineService, type Node } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../workload.ts";
+import { failovers, type Workload } from "../workload.ts";
 
 const tickets = defineService("tickets", {
   version: 1,
@@ -36,12 +36,15 @@ function host(life: Life, node: Node, release: number): void {
 
 export function regions(life: Life): Workload {
   const ledger = life.ledgers.open("memory");
+  const sold = async (node: Node) => (await node.client(tickets).sold()).split(" ");
   return {
+    failoverMs: failovers.lease,
     host: (node, release) => host(life, node, release),
     async request(node, id) {
       await node.client(tickets).sell(id);
       ledger.acknowledge(id);
+      await ledger.read("the region", () => sold(node));
     },
-    check: async (node) => ledger.compare((await node.client(tickets).sold()).split(" ")),
+    check: async (node) => ledger.compare(await sold(node)),
   };
 }

@@ -19,7 +19,7 @@ export function runs(life: Life): Workload {
   return {
     host(node, release) {
       node.host(shipment, async (id, run) => {
-        await run.step("pack", () => effects.perform(node, `packing of ${id}`), retries);
+        await run.step("pack", () => effects.performUnreliably(node, `packing of ${id}`), retries);
         if (release > 1) await run.step("label", () => {}, retries);
         // A request that fails between its two calls sends no signal.
         if (!await run.signal("paid", { timeout: "40s" })) return;

@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { defineService } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
-import type { Workload } from "../workload.ts";
+import { failovers, type Workload } from "../workload.ts";
 import { sleep } from "../watch.ts";
 
 const printer = defineService("printer", {
@@ -17,6 +17,7 @@ export function services(life: Life): Workload {
   const ledger = life.ledgers.open();
   const printed: string[] = [];
   return {
+    failoverMs: failovers.link,
     host(node) {
       node.serve(printer, {
         async print(id) {

@@ -8,6 +8,7 @@ import { Watch } from "../watch.ts";
 
 function storeWorkload(life: Life, tier: "primary" | "latent", ledger: Ledger): Workload {
   const notesOf = (node: Node) => node.store(`${tier}-notes`, z.boolean(), { tier });
+  const keysOf = async (node: Node) => (await notesOf(node).list()).map((it) => it.key);
   const watch = new Watch(life, `the watch of the ${tier} store`, async function* (node) {
     const keys = new Set<string>();
     for await (const records of notesOf(node).watchAll()) {
@@ -23,9 +24,10 @@ function storeWorkload(life: Life, tier: "primary" | "latent", ledger: Ledger): 
     async request(node, id) {
       await notesOf(node).set(id, true);
       ledger.acknowledge(id, node.id);
+      if (tier === "primary") await ledger.read("the listing of the store", () => keysOf(node));
     },
     async check(node) {
-      const keys = (await notesOf(node).list()).map((it) => it.key);
+      const keys = await keysOf(node);
       return [...ledger.compare(keys), ...watch.compare(keys)];
     },
   };

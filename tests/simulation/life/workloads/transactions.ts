@@ -29,6 +29,11 @@ export function transactions(life: Life): Workload {
         await tx.session(account, anyOwner()).credit(id);
       }, life.sim.random.chance(0.5) ? { idempotencyKey: id } : {});
       ledger.acknowledge(id);
+      const side = life.sim.random.pick(["debits", "credits"] as const);
+      await ledger.read(`the listing of ${side}`, async () => {
+        const all = await Array.fromAsync(node.sessions(account).list());
+        return all.flatMap((it) => it.state[side]);
+      });
     },
     async check(node) {
       const all = await Array.fromAsync(node.sessions(account).list());

@@ -1,0 +1,37 @@
+/** The lives that run without arguments, and so in CI. A new event or workload joins by itself. */
+import { allWorkloads, eventsOf } from "./names.ts";
+
+/** A life as on the command line. By default it has all workloads, no traits and fast copies. */
+export type Arguments = Partial<Record<"events" | "workloads" | "traits" | "copy-seconds", string>>;
+
+const operations = ["deploy", "leave", "reload", "canary"];
+/** The workloads of the events that take too long with all of them. */
+const fewerWorkloads = { slowHost: "indexes,jobs,primaryStore", schemaChange: "register" };
+
+/** Takes turns with the workloads, because a long life with all of them is slow. */
+function someWorkloads(turn: number): string {
+  return allWorkloads.filter((_, at) => at % 5 === turn % 5).join();
+}
+
+/** Hits one key again and again, since a race of a few milliseconds is not won each time. */
+function repeated(event: string, traits = "none"): Arguments {
+  return { events: Array(4).fill(event).join(), workloads: "register", traits };
+}
+
+export function standardLives(): Arguments[] {
+  return [
+    repeated("crash@commit"),
+    repeated("powerCut@answer"),
+    repeated("firewall@commit", "readLeases"),
+    ...eventsOf("fault").map((it) => ({ events: `${it}@commit`, workloads: fewerWorkloads[it] })),
+    ...eventsOf("fault").map((it, turn) => ({
+      events: `deadHost+${operations[turn % operations.length]}+${it}`,
+      workloads: someWorkloads(turn),
+    })),
+    { events: "deadHost+deploy", workloads: "register,primaryStore,regions" },
+    { events: "deploy,leave+crash", traits: "workerHosts" },
+    ...eventsOf("outage").map((it) => ({ events: it, workloads: fewerWorkloads[it] })),
+    ...eventsOf("planned").map((it) => ({ events: it })),
+    { events: "blueGreen", workloads: "log", "copy-seconds": "240" },
+  ];
+}
