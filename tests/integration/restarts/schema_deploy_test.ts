@@ -37,7 +37,7 @@ function renameSubject(folder: string): void {
   for (
     const [name, before, after] of [
       ["tickets.ts", "  subject: z.string(),", "  title: z.string(),"],
-      ["tickets.ts", "version: 2,", "version: 3, stateVersion: 2,"],
+      ["tickets.ts", "version: 2,", 'version: 3, stateVersion: 2, retiredFields: ["subject"],'],
       ["tickets.ts", 'subject: ""', 'title: ""'],
       ["tickets.ts", "create:", `${migrate} create:`],
       ["tickets.ts", "state.subject", "state.title"],
