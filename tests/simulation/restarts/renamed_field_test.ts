@@ -82,7 +82,7 @@ async function start(sim: Simulation) {
   await sim.run(20_000);
   const deploy = async (next: Program): Promise<void> => {
     program = next;
-    await nodes[0].value.cluster.rollingRestart({ delay: "3s" });
+    await nodes[0].value.cluster.rollingRestart({ delay: "3s", timeout: "45s" });
     await sim.until(() =>
       [...serving.values()].filter((it) => it === next).length === names.length
     );

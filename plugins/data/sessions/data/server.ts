@@ -62,7 +62,8 @@ const requestSchema = z.lazy(() =>
       .optional(),
     input: z.record(z.string(), z.unknown()).nullable(),
     by: z.string().max(255).optional(),
-    timeoutMs: z.number().min(0),
+    // An inspection of a host has none.
+    timeoutMs: z.number().min(0).default(15_000),
     client: z.string().max(512).optional(),
   })
 );
@@ -80,7 +81,7 @@ export interface DataRequest {
   readonly input: unknown;
   readonly by?: string | undefined;
   /** How long the sender waits for the answer. */
-  readonly timeoutMs: number;
+  readonly timeoutMs?: number | undefined;
   /** See `ShardsOptions.query`. */
   readonly client?: string | undefined;
 }
