@@ -35,12 +35,12 @@ else if (id === "server") {
   node.serve(sql, { run: (text) => db.exec(text, { returnValue: "resultRows" }) });
 }
 
-const { run } = node.client(sql);
+const { run } = node.client(sql, { timeout: "1m" });
 let rows = 0;
 
 /** Inserts rows of about 1 KiB. */
 async function fill(count: number): Promise<void> {
-  await run("create table t (id integer primary key, n, body)", { timeout: "1m" });
+  await run("create table t (id integer primary key, n, body)");
   for (; rows < count; rows += rowsPerInsert) {
     await run(`with c(i) as (select 1 union all select i + 1 from c limit ${rowsPerInsert})
       insert into t (n, body) select 1000, randomblob(1000) from c`);

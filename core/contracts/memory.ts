@@ -312,7 +312,7 @@ export interface AttachOptions {
 /** The region that the callback of `node.hostRegion` gets. */
 export interface PrimaryRegion extends Region {
   /**
-   * Runs a synchronous function at once, and undoes its writes if it throws. Its result or error
+   * Runs a synchronous function in a microtask, and undoes its writes if it throws. Its result or error
    * comes when the backup has all that it has written or seen.
    * @throws the function's error; `too_large` if a module outgrows the region; otherwise as
    * {@linkcode Region.commit}, but after `overloaded` or `timeout` the function has not run.

@@ -32,8 +32,10 @@ const apiVersion = 0xaan;
 const features = 1n | 1n << 12n | 1n << 13n | 1n << 15n;
 const registerModeWp = 2n;
 const protectModeWp = 1n;
-/** PM_SCAN_WP_MATCHING and PM_SCAN_CHECK_WPASYNC. */
-const scanFlags = 3n;
+/** PM_SCAN_CHECK_WPASYNC, with and without PM_SCAN_WP_MATCHING. */
+const scanFlags = { reset: 3n, peek: 2n };
+/** `peek` leaves the pages unprotected: they cost no further fault, and the next scan has them too. */
+export type ScanMode = keyof typeof scanFlags;
 const pageIsWritten = 2n;
 /** The maximum number of ranges from one scan. */
 const maxRanges = 4096;
@@ -92,15 +94,24 @@ export class WrittenPages implements Disposable {
     this.#owned = owned.move();
   }
 
-  /** The pages that were written since the last call, ascending. */
-  take(): number[] {
+  /** The pages that were written since the last reset, ascending. */
+  take(mode: ScanMode = "reset"): number[] {
     if (this.#owned.disposed) throw new Error("the pages are no longer tracked");
     const pages: number[] = [];
     const ranges = this.#ranges;
     const start = Number(this.#start);
     // `struct pm_scan_arg`. The kernel writes to the fifth field where it has stopped.
     const scan = BigUint64Array.of(
-      ...[96n, scanFlags, this.#start, this.#end, 0n, addressOf(ranges), BigInt(maxRanges), 0n],
+      ...[
+        96n,
+        scanFlags[mode],
+        this.#start,
+        this.#end,
+        0n,
+        addressOf(ranges),
+        BigInt(maxRanges),
+        0n,
+      ],
       ...[0n, pageIsWritten, 0n, pageIsWritten],
     );
     for (; scan[2] < this.#end; scan[2] = scan[4]) {

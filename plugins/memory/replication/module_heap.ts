@@ -7,6 +7,7 @@ import {
   type ModuleMemory,
   MycnetError,
 } from "../../../core/mod.ts";
+import type { ScanMode } from "../written_pages.ts";
 import { encodeHeader, firstHeapPage, headerOf, headerPage, heapOffset } from "./heap_layout.ts";
 import type { RegionImage } from "./image.ts";
 import { TrackedBytes, type TrackingSetting } from "./tracked_bytes.ts";
@@ -51,8 +52,8 @@ export class ModuleHeap implements Disposable {
   }
 
   /** Copies the written pages to the image. @throws `too_large`, with nothing copied. */
-  keepWrites(): number {
-    const written = this.#takeWritten();
+  keepWrites(mode?: ScanMode): number {
+    const written = this.#takeWritten(mode);
     const tracked = this.#tracked!;
     const pages = written.filter((page) => page * pageBytes < this.#capacity);
     if (written.slice(pages.length).some((page) => !isZero(tracked.bytes, page))) {
@@ -77,8 +78,8 @@ export class ModuleHeap implements Disposable {
   }
 
   /** Growth detaches the buffer, and may move it, so tracking then starts again. */
-  #takeWritten(): number[] {
-    if (this.#tracked?.bytes.length === this.bytes) return this.#tracked.takeWritten();
+  #takeWritten(mode?: ScanMode): number[] {
+    if (this.#tracked?.bytes.length === this.bytes) return this.#tracked.takeWritten(mode);
     const { image, tracking } = this.#setup;
     this.#stopTracking();
     const bytes = new Uint8Array(this.#memory.buffer);

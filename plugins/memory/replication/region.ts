@@ -25,10 +25,15 @@ import {
   type SharedRegion,
   validateStrictly,
 } from "../../../core/mod.ts";
+import type { ScanMode } from "../written_pages.ts";
 import { copyInTurns, type RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
 import { isTrap, ModuleHeap, wasmPageBytes } from "./module_heap.ts";
 import { TrackedBytes, type TrackingSetting } from "./tracked_bytes.ts";
+import { type Change, UpdateQueue } from "./update_queue.ts";
+
+/** Until tracking is reset, each update of a batch also copies the pages of those before it. */
+const updatesPerReset = 8;
 
 export interface RegionSetup {
   readonly host: Host;
@@ -55,6 +60,7 @@ export class OpenRegion implements PrimaryRegion {
   readonly #setup: RegionSetup;
   readonly #own: TrackedBytes;
   #heap: ModuleHeap | undefined;
+  readonly #updates = new UpdateQueue((changes) => this.#runUpdates(changes));
   #isUpdating = false;
   /** Tells the program to stop using the region. In a planned move, that precedes the close. */
   readonly #over = new AbortController();
@@ -124,14 +130,16 @@ export class OpenRegion implements PrimaryRegion {
     }
     if (!(memory instanceof WebAssembly.Memory)) throw refusal("expected a WebAssembly.Memory");
     if (this.#heap !== undefined) throw refusal("the region already has a memory");
-    if (this.#isUpdating) throw refusal("call it before region.update, not inside");
+    this.#checkOutsideUpdate("region.attach");
     this.#heap = new ModuleHeap(memory, { ...options, spec: primary.record, image, tracking });
     return this.#heap.isRestored;
   }
 
   async commit(): Promise<RegionCommit> {
     const { image } = this.#setup;
-    const { pages, released } = this.#whilePaused("region.commit", () => {
+    this.#checkOutsideUpdate("region.commit");
+    this.#updates.flush();
+    const { pages, released } = this.#whilePaused(() => {
       return { pages: this.#keepWrites(), released: image.unsent.send() };
     });
     const checkpoint = await released;
@@ -139,16 +147,9 @@ export class OpenRegion implements PrimaryRegion {
   }
 
   async update<T>(change: () => T): Promise<T> {
-    const { outcome, released } = this.#whilePaused("region.update", () => {
-      this.#keepWrites(); // Earlier writes are not this update's to undo.
-      // Requested first, because a trap closes the region, which sends what is waiting.
-      const released = this.#setup.image.unsent.sendSoon();
-      return { released, outcome: this.#tryChange(change) };
-    });
-    await released;
-    await this.#backed();
-    if (outcome.status === "rejected") throw outcome.reason;
-    return outcome.value;
+    this.#checkOutsideUpdate("region.update");
+    if (Object.prototype.toString.call(change) !== "[object Function]") throw notSynchronous();
+    return await this.#updates.add(change);
   }
 
   /** Aborts once the region accepts no more commits. */
@@ -168,6 +169,7 @@ export class OpenRegion implements PrimaryRegion {
 
   close(): void {
     const { host, everyMs } = this.#setup;
+    this.#updates.flush();
     // The program counts on the next periodic commit. The handover waits for this checkpoint.
     if (this.isClosing && everyMs !== undefined) {
       this.#finalCommit = this.commit().catch((error) => {
@@ -192,11 +194,30 @@ export class OpenRegion implements PrimaryRegion {
     return Promise.resolve();
   }
 
+  #checkOutsideUpdate(method: string): void {
+    if (this.#isUpdating) throw invalidOption(method, "cannot be called inside region.update");
+  }
+
+  async #runUpdates(changes: readonly Change[]): Promise<PromiseSettledResult<unknown>[]> {
+    const { outcomes, released } = this.#whilePaused(() => {
+      this.#keepWrites(); // Earlier writes are not an update's to undo.
+      // Requested first, because a trap closes the region, which sends what is waiting.
+      const released = this.#setup.image.unsent.sendSoon();
+      const outcomes = changes.map((change, at) => {
+        const left = changes.length - 1 - at;
+        return this.#tryChange(change, left % updatesPerReset === 0 ? "reset" : "peek");
+      });
+      return { released, outcomes };
+    });
+    await released;
+    await this.#backed();
+    return outcomes;
+  }
+
   /** Runs the synchronous part of a commit or an update, while no Worker writes. */
-  #whilePaused<T>(method: string, work: () => T): T {
+  #whilePaused<T>(work: () => T): T {
     const { host, primary } = this.#setup;
     this.#closed.signal.throwIfAborted();
-    if (this.#isUpdating) throw invalidOption(method, "cannot be called inside region.update");
     if (primary.full) {
       const message = `128 MiB of changes to "${this.name}" are waiting for its backup`;
       throw new MycnetError("overloaded", message);
@@ -209,19 +230,19 @@ export class OpenRegion implements PrimaryRegion {
   }
 
   /** Copies the written pages to the image, and counts them. @throws `too_large`. */
-  #keepWrites(): number {
-    const heapPages = this.#heap?.keepWrites() ?? 0;
-    const pages = this.#own.takeWritten();
+  #keepWrites(mode?: ScanMode): number {
+    const heapPages = this.#heap?.keepWrites(mode) ?? 0;
+    const pages = this.#own.takeWritten(mode);
     this.#own.keep(pages);
     return heapPages + pages.length;
   }
 
-  #tryChange<T>(change: () => T): PromiseSettledResult<T> {
+  #tryChange(change: Change, mode: ScanMode): PromiseSettledResult<unknown> {
     const heapBytes = this.#heap?.bytes;
     try {
       const value = this.#runChange(change);
       this.#closed.signal.throwIfAborted();
-      this.#keepWrites();
+      this.#keepWrites(mode);
       return { status: "fulfilled", value };
     } catch (reason) {
       if (!this.closed.aborted) this.#undo(reason, this.#heap?.bytes !== heapBytes);
@@ -229,9 +250,8 @@ export class OpenRegion implements PrimaryRegion {
     }
   }
 
-  #runChange<T>(change: () => T): T {
-    const refusal = () => invalidOption("region.update", "expected a synchronous function");
-    if (Object.prototype.toString.call(change) !== "[object Function]") throw refusal();
+  #runChange(change: Change): unknown {
+    this.#closed.signal.throwIfAborted();
     this.#isUpdating = true;
     try {
       const value = change();
@@ -239,7 +259,7 @@ export class OpenRegion implements PrimaryRegion {
       if (pending === undefined) return value;
       pending.catch(() => {});
       this.discard(); // The rest of the function would write half an update.
-      throw refusal();
+      throw notSynchronous();
     } finally {
       this.#isUpdating = false;
     }
@@ -303,4 +323,8 @@ export class OpenRegion implements PrimaryRegion {
 
 function holdsHeap({ record }: Leadership): boolean {
   return (record.details?.length ?? 0) > 0;
+}
+
+function notSynchronous(): Error {
+  return invalidOption("region.update", "expected a synchronous function");
 }

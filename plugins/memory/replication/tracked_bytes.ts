@@ -1,7 +1,7 @@
 /** Bytes that a program writes to, and that stand for a part of a region's image. */
 import { pageBytes } from "@mycnet/protocols/pages";
 import { type Region, textOf } from "../../../core/mod.ts";
-import { changedPages, WrittenPages } from "../written_pages.ts";
+import { changedPages, type ScanMode, WrittenPages } from "../written_pages.ts";
 import type { RegionImage } from "./image.ts";
 
 /** The setting `plugins.replication.tracking`. */
@@ -29,8 +29,8 @@ export class TrackedBytes implements Disposable {
   }
 
   /** Returns the written pages. Keep or undo them, because the kernel reports them only once. */
-  takeWritten(): number[] {
-    return this.#written?.take() ?? this.compare();
+  takeWritten(mode?: ScanMode): number[] {
+    return this.#written?.take(mode) ?? this.compare();
   }
 
   /** Returns the pages that differ from the image, also from before tracking began. */
