@@ -1,5 +1,4 @@
 /** The standard plugins and the defaults of every node, as one import. */
-import "./preload/base.ts";
 
 export * as suspects from "./cluster/suspects/plugin.ts";
 export * as identity from "./cluster/identity/plugin.ts";

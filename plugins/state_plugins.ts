@@ -1,5 +1,4 @@
 /** Raft and the default plugins that are built on coordination, as one import. */
-import "./preload/state.ts";
 
 export * as file from "./cluster/storage/file.ts";
 export * as raft from "./cluster/coordination/raft.ts";

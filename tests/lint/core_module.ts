@@ -1,6 +1,6 @@
 /** The rules for core/mod.ts, through which higher layers import the kernel, contracts and kit. */
 import { type Import, resolveRelative, type ScannedFile } from "./scan.ts";
-import { type Finding, isPreloadList, isTest } from "./tree.ts";
+import { type Finding, isTest } from "./tree.ts";
 
 /** The module's path. */
 export const coreModule = "core/mod.ts";
@@ -27,7 +27,7 @@ export function checkCoreImports(files: readonly ScannedFile[]): Finding[] {
       const isNamed = it.names.length > 0;
       if (isNamed && parts.test(target)) {
         say(`imports "${target}": export the names from ${coreModule}, and import that`);
-      } else if (!isNamed && target === coreModule && !isPreloadList(file.path)) {
+      } else if (!isNamed && target === coreModule) {
         say(`takes ${coreModule} whole: import names from it, or re-export them from their file`);
       }
     }

@@ -5,7 +5,7 @@
 import { withCoreParts } from "./core_module.ts";
 import { isBeneathFeatures } from "./feature_names.ts";
 import { resolveRelative, type ScannedFile } from "./scan.ts";
-import { type Finding, isPreloadList, isTest } from "./tree.ts";
+import { type Finding, isTest } from "./tree.ts";
 
 interface Layer {
   readonly name: string;
@@ -114,7 +114,7 @@ export function checkLayers(
 ): Finding[] {
   const findings: Finding[] = [];
   const byPath = new Map(files.map((it) => [it.path, it]));
-  for (const file of withCoreParts(files).filter((it) => !isPreloadList(it.path))) {
+  for (const file of withCoreParts(files)) {
     const test = isTest(file.path);
     const layer = layerOf(file.path);
     for (const { specifier, line, typeOnly } of file.imports) {

@@ -8,7 +8,6 @@ import { checkFileReferences } from "./file_references.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import house, { directReaders, impure, longFunctions } from "./plugin.ts";
-import { checkPreloads } from "./preloads.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkWords } from "./text.ts";
 import { type Finding, isCode, lineAt, type SourceFile } from "./tree.ts";
@@ -39,7 +38,6 @@ export function repositoryRules(
       checkLayers(code, members, packages),
     "core implements no feature": () => checkCore(code),
     "higher layers import core as one module": () => checkCoreImports(code),
-    "the preload lists name what their importers load": () => checkPreloads(code),
     "the layers beneath queues and workflows name neither": () => checkFeatureNames(files),
     "every imported name is exported": () => checkImportedNames(code, members),
     "nothing imports in a circle": () => checkCycles(code, members),

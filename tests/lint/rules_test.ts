@@ -6,7 +6,6 @@ import { checkFileReferences } from "./file_references.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import plugin, { maxFunctionLines } from "./plugin.ts";
-import { checkPreloads } from "./preloads.ts";
 import { scan } from "./scan.ts";
 import { checkHeaders, checkIgnores, checkLock, checkWords } from "./text.ts";
 import { type SourceFile } from "./tree.ts";
@@ -199,25 +198,6 @@ Deno.test("core's parts are imported as one module, and keep their rules", () =>
   for (const start of ["export { store }", "import * as core"]) {
     sees(found(checkCoreImports, "cli/a.ts", `${start} from "../core/mod.ts";`), /whole/);
   }
-});
-
-Deno.test("a preload list has exactly the indirect imports", () => {
-  const found = (list) =>
-    checkPreloads(
-      plant({
-        "mod.ts": 'import "./plugins/preload/entry.ts"; import "./plugins/a.ts";',
-        "plugins/a.ts": 'import "./b.ts"; import type { C } from "./c.ts"; import("./c.ts");',
-        "plugins/b.ts": 'import "zod";',
-        "plugins/c.ts": "",
-        "plugins/preload/entry.ts": list,
-      }).map(scan),
-    ).map((it) => it.message);
-  sees(found('import "../b.ts"; import "zod";'));
-  sees(
-    found('import "../c.ts"; import "zod";'),
-    /add import "..\/b.ts"/,
-    /remove import "..\/c.ts"/,
-  );
 });
 
 Deno.test("a comment may name only files that exist", () => {

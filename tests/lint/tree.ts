@@ -81,8 +81,3 @@ export function render(findings: readonly Finding[]): string {
     .map(({ path, line, message }) => `${path}${line === undefined ? "" : `:${line}`}: ${message}`)
     .join("\n");
 }
-
-/** Whether a file only repeats the imports of others. See preloads.ts. */
-export function isPreloadList(path: string): boolean {
-  return /^plugins\/preload\/(entry|base|state)\.ts$/.test(path);
-}

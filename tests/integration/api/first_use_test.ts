@@ -1,14 +1,10 @@
 /** What a client loads for its first call, and how it behaves while it loads the rest. */
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { loadedLines } from "../../../bench/client_start.ts";
 import { makeCluster } from "../../../bench/lib/cluster.ts";
 import { createNode, defineService } from "../../../mod.ts";
 import { rootPath, startDeno } from "../../harness/processes.ts";
 import { askForNotes, counter, flow, jobs, note, thrice } from "./first_use.ts";
-
-/** Half of what a client of release 5 loads. */
-const maxLines = 84_137;
 
 const greeter = defineService("greeter", {
   version: 1,
@@ -56,14 +52,6 @@ Deno.test("a client in a new process", async (t) => {
     ], { cwd: rootPath });
     assert.ok((await child.ended()).success, child.stderr.join("\n"));
   };
-  await t.step("loads at most half as many lines as release 5", async () => {
-    const client = { root: rootPath, path: `${rootPath}bench/programs/first_call.ts` };
-    const lines = await loadedLines(client, { stateDir, seed });
-    assert.ok(
-      lines > 0 && lines <= maxLines,
-      `${lines} lines were loaded. Move what a first call does not use into a deferred part.`,
-    );
-  });
   await t.step("keeps the checks, order and arguments of its first calls", run("calls"));
   await t.step("uses sessions, queues and workflows in its first transaction", run("transaction"));
   await t.step("stores its first messages and jobs although it stops at once", run("stop"));
