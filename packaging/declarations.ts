@@ -12,9 +12,6 @@ const members = new Map(
     .map(([name, path]) => [posix.join("@mycnet/protocols", name), path]),
 ).set("@mycnet/client", "client/mod.ts");
 
-/** An import that only preloads a module. TypeScript keeps it, but it gives users no type. */
-const bareImport = /^import "[^"]+";\n/gm;
-
 /**
  * Writes the declarations.
  * @param base the folder of the repository that `out` mirrors.
@@ -38,7 +35,7 @@ export async function writeDeclarations(
   });
   const files = new Set(entries);
   for (const file of files) {
-    let text = declarationOf(program, file).replace(bareImport, "");
+    let text = declarationOf(program, file);
     for (const { fileName: specifier, pos } of ts.preProcessFile(text).importedFiles.toReversed()) {
       if (specifier.startsWith("node:") || allowed.includes(specifier)) continue;
       const target = specifier.startsWith(".")
