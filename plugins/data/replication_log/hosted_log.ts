@@ -169,7 +169,9 @@ export class LogHost implements HostedLog, LogContext {
   get isCatchingUp(): boolean {
     // Only the records show whether the cause is a changed definition, which must stop a deploy.
     if (this.problem !== undefined) return !this.records.isLoaded;
-    if (!this.#planner.knowsHosts || !this.#registration.isListed) return true;
+    if (!this.#planner.knowsHosts) return true;
+    // A drained node does not register again until it has restarted.
+    if (!this.#registration.isListed && this.#offer.intent !== "leaving") return true;
     return this.placers.some((it) => it.isShort && !it.awaitsRoom && !this.#awaitsRepair(it));
   }
 
