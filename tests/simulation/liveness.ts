@@ -11,8 +11,15 @@ export function isUp(node: SimNode<Node>): boolean {
 
 const running = (nodes: readonly SimNode<Node>[]) => nodes.filter(isUp);
 
-/** Returns what is wrong with each shard, by `log/shard`. It looks into all hosts at once. */
-function shardFaults(nodes: readonly SimNode<Node>[], copies: number): Map<string, string> {
+/**
+ * Returns what is wrong with each shard, by `log/shard`. It looks into all hosts at once.
+ * @param onMembers gets the nodes in each shard's latest record.
+ */
+function shardFaults(
+  nodes: readonly SimNode<Node>[],
+  copies: number,
+  onMembers?: (id: string, members: Set<string>) => void,
+): Map<string, string> {
   const views = running(nodes).flatMap(({ name, value }) =>
     [...value.get(replicationLog).hosted].flatMap(([log, { replicator }]) =>
       replicator.shards.map((shard) => ({ node: name, id: `${log}/${shard.number}`, shard }))
@@ -22,6 +29,7 @@ function shardFaults(nodes: readonly SimNode<Node>[], copies: number): Map<strin
   for (const [id, hosts] of Map.groupBy(views, (it) => it.id)) {
     const [record] = hosts.flatMap((it) => it.shard.record ?? [])
       .sort((a, b) => b.version - a.version);
+    onMembers?.(id, new Set(record?.members.map((it) => it.node)));
     const members = (record?.members ?? [])
       .map(({ node, copy }) => hosts.find((it) => it.node === node && it.shard.copy.id === copy));
     if (members.includes(undefined) || !members[0]?.shard.primary) faults.set(id, "unavailable");
@@ -53,14 +61,16 @@ export function watchHealth(sim: Simulation, nodes: readonly SimNode<Node>[], co
   const upSince = new Map<string, number>();
   const namedAt = new Map<string, number>();
   let isOver = false;
-  const watch = {
-    checks: 0,
-    /** Call this before stopping a node, since shards may have been complete only for a moment. */
-    sample: () => check(),
-    [Symbol.dispose]: () => void (isOver = true),
+  const watch = { checks: 0, [Symbol.dispose]: () => void (isOver = true) };
+  const lastMembers = new Map<string, Set<string>>();
+  // Between two samples, a shard may regain its last copy and lose another to the next restart.
+  const noteRepair = (id: string, members: Set<string>) => {
+    const before = lastMembers.get(id) ?? members;
+    if (before.size < copies && before.union(members).size >= copies) since.delete(id);
+    lastMembers.set(id, members);
   };
   const check = () => {
-    const faults = shardFaults(nodes, copies);
+    const faults = shardFaults(nodes, copies, noteRepair);
     for (const id of since.keys()) if (!faults.has(id)) since.delete(id);
     const hosts = running(nodes).filter((it) => it.value.get(replicationLog).hosted.size > 0);
     // A process knows nothing of the time before its start.

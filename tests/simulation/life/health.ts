@@ -30,7 +30,6 @@ interface Dependencies extends LifeState {
 export class Health {
   readonly #life: Dependencies;
   #lastBadMs = 0;
-  #shards: ReturnType<typeof watchHealth> | undefined;
 
   constructor(life: Dependencies) {
     this.#life = life;
@@ -40,7 +39,7 @@ export class Health {
   monitor(): Disposable {
     const { sim, cluster } = this.#life;
     const stack = new DisposableStack();
-    this.#shards = stack.use(watchHealth(sim, cluster.hosts));
+    stack.use(watchHealth(sim, cluster.hosts));
     const sample = () => {
       if (!this.#life.isDisturbed) return;
       if (cluster.members.some((it) => reasonsOf(it).length > 0)) this.#lastBadMs = sim.now;
@@ -57,18 +56,12 @@ export class Health {
     sim.fail(`every node has been healthy for ${noticeMs / 1000} s, but ${problem}`, cause);
   }
 
-  /** Call this when the cluster has said that the next node may stop. */
-  sampleShards(): void {
-    this.#shards?.sample();
-  }
-
   /** Waits as an operator does: until every node is healthy and waits for nothing. */
   async untilGood(): Promise<void> {
     const { sim, cluster, copySeconds, ledgers } = this.#life;
     const problems = () => cluster.members.flatMap((it) => [...reasonsOf(it), ...delaysOf(it)]);
     await sim.run(1000);
     await this.#life.eventually("health stays bad", recoverMs + 3000 * copySeconds, problems);
-    this.sampleShards();
     ledgers.noteRecovery();
     if (!this.#life.isDisturbed) await this.#checkVoters();
   }

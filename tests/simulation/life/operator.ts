@@ -18,7 +18,7 @@ export function leavesOf(node: Node): Leaves {
 
 /** Runs a rolling restart on any full node, and waits until that node is back too. */
 async function rollingRestart(life: Life, hosts: readonly Member[]): Promise<void> {
-  const { sim, cluster, load, health } = life;
+  const { sim, cluster, load } = life;
   const runner = cluster.anyHost(cluster.fullNodes.filter((it) => cluster.serving.includes(it)));
   const node = runner.value;
   const only = hosts.map((it) => it.name);
@@ -31,9 +31,7 @@ async function rollingRestart(life: Life, hosts: readonly Member[]): Promise<voi
     timeout: 120_000 + 3000 * life.copySeconds,
     onProgress({ id, waitingFor }) {
       life.note(`${id} ${waitingFor === undefined ? "is back" : `has ${waitingFor}`}`);
-      if (waitingFor !== undefined) return;
-      health.sampleShards();
-      load.burst();
+      if (waitingFor === undefined) load.burst();
     },
   });
   const result = await cluster.whileAlive(node, restarting);
