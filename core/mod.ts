@@ -53,6 +53,7 @@ export {
   raceTimeout,
   slackFor,
   sleepOn,
+  stopExtended,
   type Timer,
   type Topic,
   topic,

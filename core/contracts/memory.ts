@@ -115,6 +115,8 @@ export interface MemorySpec {
   readonly bytes: number;
   /** Kind-specific data needed to prepare a replica; at most 64 KiB. */
   readonly details?: Uint8Array | undefined;
+  /** True if a stopping node saves the copy that it cannot hand over, and resumes it later. */
+  readonly saveOnStop?: boolean | undefined;
 }
 
 /** One node's copy of a memory. It is disposed of when it is no longer primary or backup. */
@@ -139,6 +141,23 @@ export interface Replica extends AsyncDisposable {
   migrate?(): Promise<void>;
   /** True if it has no writer, so another node may take over and this copy becomes the backup. */
   readonly idle?: boolean;
+  /**
+   * Called when its node stops, once its role has ended. It stops all writes, and returns what the
+   * node is to save, if anything: the first `length` bytes, and a `state` of at most 15 MiB.
+   */
+  suspend?(): Promise<{ readonly length: number; readonly state: Uint8Array } | undefined>;
+  /**
+   * Called on a complete backup before each {@linkcode rehearse}, for slow work such as syncing
+   * files. Checkpoints continue meanwhile. Failing discards the replica.
+   */
+  settle?(epoch: number): Promise<void>;
+  /**
+   * Proves that this copy could take over, before it counts as the backup. The primary is `full`
+   * meanwhile. Failing discards the replica.
+   */
+  rehearse?(): Promise<void>;
+  /** Called often while `bytes` are copied to or from another node, so that it can unmap files. */
+  accessed?(): void;
 }
 
 /** The primary role for a memory, which grants the right to write to it. */
@@ -149,7 +168,7 @@ export interface Primary {
   readonly backup: string | undefined;
   /** Aborts when the primary role ends: `lease_lost`, or `closed` when the node stops. */
   readonly signal: AbortSignal;
-  /** True while the backlog for the backup is so large that a checkpoint would be rejected. */
+  /** True while no checkpoint may be taken: the backlog is too large, or a backup rehearses. */
   readonly full: boolean;
   /**
    * Copies the pages synchronously. Resolves, in order, with the checkpoint number once dependent
@@ -168,6 +187,8 @@ export interface Primary {
    * Moves the backup to a node, keeping the old one until the copy is complete. Throws on failure.
    */
   moveBackup(node: string): Promise<void>;
+  /** Has the backup prove again that it could take over. See {@linkcode Replica.rehearse}. */
+  checkBackup?(): Promise<void>;
   /** Promotes the backup to primary at the last checkpoint. @throws `unavailable` without one. */
   handOver(): Promise<void>;
 }
@@ -204,8 +225,14 @@ export interface MemoryStatus extends MemorySpec {
 
 /** Primary-backup replication of memories, each on two nodes. */
 export interface Replication {
-  /** Lets this node back up memories of a kind. `prepare` throws to decline one. */
-  keep(kind: string, prepare: (spec: MemorySpec) => Replica | Promise<Replica>): Disposable;
+  /**
+   * Lets this node back up memories of a kind. `prepare` throws to decline one. For a replica that
+   * resumes, it gets the `state` from {@linkcode Replica.suspend}. Pass the result to `own`.
+   */
+  keep(
+    kind: string,
+    prepare: (spec: MemorySpec, state?: Uint8Array) => Replica | Promise<Replica>,
+  ): Disposable;
   /**
    * Creates a memory with `replica` as its primary. Replaces a definitely lost one of that name.
    * @param backup the preferred backup node.
@@ -290,6 +317,11 @@ export interface HostRegionOptions extends Omit<RegionOptions, "bytes" | "wait" 
    * such as `"sqlite-3.50"`. Code with another version is refused.
    */
   readonly version?: string | undefined;
+  /**
+   * Lets the region outlive a graceful stop of all nodes. A stopping node then writes the copy that
+   * it cannot hand over to its state folder. Default false.
+   */
+  readonly saveOnStop?: boolean | undefined;
 }
 
 /** A `WebAssembly.Memory`. */

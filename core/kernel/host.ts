@@ -29,6 +29,9 @@ export function topic<T>(id: string): Topic<T> {
   return { id };
 }
 
+/** Emitted by a stopping plugin that needs so many ms beyond the timeout, as to save its data. */
+export const stopExtended: Topic<number> = topic("kernel.stop-extended");
+
 /** Structured fields of a log line. Values must be JSON-like. */
 export type LogFields = Readonly<Record<string, unknown>>;
 

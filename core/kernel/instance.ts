@@ -15,7 +15,7 @@ import { textOf } from "@mycnet/protocols/text";
 import { abortSafely, type Disposer, disposerOf } from "./callback.ts";
 import { sameRaw } from "./config.ts";
 import { MycnetError, partsOf } from "./errors.ts";
-import { errorFields, type Host, raceTimeout } from "./host.ts";
+import { errorFields, type Host, raceTimeout, stopExtended } from "./host.ts";
 import type { ContributionList } from "./live_list.ts";
 import type { PreparedEntry } from "./plan.ts";
 import type { ContractAdapter, LiveList, Need, Needs, Plugin, Scope, Slot } from "./plugin.ts";
@@ -268,10 +268,14 @@ async function withStopTimeout(
       });
     }
   });
-  return await raceTimeout(host, stopTimeoutMs, work, () => {
-    late = true;
-    return [new Error(`took more than ${stopTimeoutMs} ms to ${what}`)];
-  });
+  let extraMs = 0;
+  using _listener = host.on(stopExtended, (ms) => extraMs = Math.max(extraMs, ms));
+  const waitFor = (ms: number) =>
+    raceTimeout<unknown[] | undefined>(host, ms, work, () => undefined);
+  let errors = await waitFor(stopTimeoutMs);
+  if (extraMs > 0) errors ??= await waitFor(extraMs);
+  late = errors === undefined;
+  return errors ?? [new Error(`took more than ${stopTimeoutMs + extraMs} ms to ${what}`)];
 }
 
 interface ScopeOptions {

@@ -9,6 +9,7 @@
  * - replica_manager.ts manages this node's replicas, and answers control_messages.ts.
  * - local_replica.ts is one replica, and leadership.ts its role as primary, with backup_search.ts.
  * - evacuation.ts moves the replicas away for a stop, a drain or a leave.
+ * - suspension.ts saves and resumes those that cannot move, with replica_files.ts.
  * - records.ts reads and writes the records.
  * - regions.ts, region.ts and image.ts implement regions, one kind of memory.
  * - hosting.ts runs a program's standby, and region_files.ts saves and loads, with snapshots.ts.
@@ -25,6 +26,7 @@ import {
   holders,
   identity,
   live,
+  maybe,
   memoryExchange,
   messenger,
   metricFamilies,
@@ -39,9 +41,10 @@ import {
   type Replication,
   replication,
   settings,
+  store,
 } from "../../core/mod.ts";
 import { auditLogs } from "../shared/node/audit.ts";
-import { upgrade } from "../shared/node/cluster_format.ts";
+import { type Upgrade, upgrade } from "../shared/node/cluster_format.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";
 import { RegionHosts } from "./replication/hosting.ts";
 import { LostMemories } from "./replication/lost_memories.ts";
@@ -51,6 +54,7 @@ import { controlClient, controlHandler } from "./replication/control_messages.ts
 import { Evacuation } from "./replication/evacuation.ts";
 import { Records } from "./replication/records.ts";
 import { Regions } from "./replication/regions.ts";
+import { Suspension } from "./replication/suspension.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
 import { RestoreVerifier } from "./replication/restore_verifier.ts";
 
@@ -71,6 +75,7 @@ const plugin: Plugin<Replication> = definePlugin({
     nodeRemoval,
     exchange: memoryExchange,
     control: nodeControl,
+    store: maybe(store),
     settings: live(settings),
     upgrades: live(upgrade),
     auditLogs: live(auditLogs),
@@ -89,9 +94,9 @@ const plugin: Plugin<Replication> = definePlugin({
           "wait while there is none.",
       ),
   }).meta({ "x-remote": ["maxRegionBytes", "tracking", "minDatacenters"] }),
-  setup(scope): Replication {
-    const { host, own, contribute, needs: { identity, policy, peers, messenger, exchange } } =
-      scope;
+  async setup(scope): Promise<Replication> {
+    const { host, own, contribute, needs } = scope;
+    const { identity, policy, peers, messenger, exchange } = needs;
     const ask = controlClient(messenger);
     const verifier = new RestoreVerifier({ ...scope.needs, ask });
     const records = new Records(host, scope.needs.coordination, verifier);
@@ -109,25 +114,15 @@ const plugin: Plugin<Replication> = definePlugin({
       ask,
       needsRemoteBackup,
       isRemoved: (node) => scope.needs.nodeRemoval.plan(node).isRemoved,
-      async requireGrowth(name) {
-        const [provider] = scope.needs.upgrades;
-        const feature = `growing region "${name}"`;
-        if (provider !== undefined) return await provider.require(growthFormat, feature);
-        throw new MycnetError("plugin_missing", `${feature} needs the mycnet.upgrade plugin`);
-      },
+      requireGrowth: (name) => requireGrowth(scope.needs.upgrades, name),
     };
-    const replicas = own(
-      new ReplicaManager(dependencies, scope.lasting("remains", () => []), scope.closing),
-    );
+    const suspension = own(new Suspension(dependencies, scope.needs.store));
+    await suspension.scan();
+    const retained = scope.lasting("remains", () => []);
+    const replicas = own(new ReplicaManager(dependencies, suspension, retained, scope.closing));
     const regions = new Regions(dependencies, replicas, config, scope.signal);
     const hosts = own(new RegionHosts(host, regions, scope.signal));
-    const files = new RegionFiles(
-      dependencies,
-      replicas,
-      regions,
-      scope.needs.auditLogs,
-      scope.signal,
-    );
+    const files = new RegionFiles(dependencies, replicas, regions, needs.auditLogs, scope.signal);
     const lost = own(new LostMemories(dependencies, replicas));
     const police = () => replicas.led().forEach(([, it]) => it.police());
     scope.onReconfigure((next) => {
@@ -140,10 +135,11 @@ const plugin: Plugin<Replication> = definePlugin({
     );
     own(host.on(policyChanged, police));
     contribute(adminRoutes, memoryRoutes(replicas, lost, files));
-    contribute(
-      healthSources,
-      () => memoryHealth(replicas, records, [...lost.problems(), ...hosts.problems()]),
-    );
+    const problems = () => [lost, hosts, suspension].flatMap((it) => it.problems());
+    contribute(healthSources, () => memoryHealth(replicas, records, problems()));
+    contribute(holders, {
+      holdings: (absence) => absence === "short" ? [] : suspension.holdings(),
+    });
     const evacuation = own(new Evacuation(dependencies, replicas, regions, scope.needs.control));
     for (const holder of evacuation.holders) contribute(holders, holder);
     contribute(reloadGuards, {
@@ -153,6 +149,7 @@ const plugin: Plugin<Replication> = definePlugin({
           : undefined,
     });
     for (const family of memoryFamilies(replicas, lost)) contribute(metricFamilies, family);
+    suspension.resume(replicas, scope.signal);
     return {
       keep: (kind, prepare) => replicas.keep(kind, { prepare }),
       create: (spec, replica, backup) => replicas.create(spec, replica, backup),
@@ -167,3 +164,9 @@ const plugin: Plugin<Replication> = definePlugin({
   },
 });
 export default plugin;
+
+async function requireGrowth([provider]: Iterable<Upgrade>, name: string): Promise<void> {
+  const feature = `growing region "${name}"`;
+  if (provider !== undefined) return await provider.require(growthFormat, feature);
+  throw new MycnetError("plugin_missing", `${feature} needs the mycnet.upgrade plugin`);
+}

@@ -21,6 +21,10 @@ const requestSchema = z.discriminatedUnion("do", [
   z.object({ do: z.literal("offer"), name, kind: name, bytes: z.int().optional() }),
   /** Tells the node to prepare a replica with this id, and to accept its channel. */
   z.object({ do: z.literal("prepare"), name, id, epoch: z.int() }),
+  /** Runs `Replica.settle`, if `prepare` was answered with true. The response is true when done. */
+  z.object({ do: z.literal("settle"), name, id }),
+  /** Runs `Replica.rehearse`, after `settle`. */
+  z.object({ do: z.literal("rehearse"), name, id }),
   /** Asks whether the node has the replica with this id. */
   z.object({ do: z.literal("has"), name, id }),
   /**
@@ -100,6 +104,8 @@ export type Ask = (node: string, question: ControlRequest, signal: AbortSignal) 
 
 const slowRequests: readonly ControlRequest["do"][] = [
   "prepare",
+  "settle",
+  "rehearse",
   "take",
   "grow",
   "snapshot",

@@ -22,7 +22,8 @@ import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";
 import type { LocalReplica } from "./local_replica.ts";
 import type { Regions } from "./regions.ts";
-import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
+import { rolesChanged } from "./records.ts";
+import type { ReplicaManager } from "./replica_manager.ts";
 
 /** The pauses between attempts to move a replica. */
 const retries = { initial: 25, cap: 1000, least: 0.5 };
@@ -118,12 +119,15 @@ export class Evacuation implements Disposable {
 
   /** The memories whose second copy is missing, is being replaced, or could not be replaced. */
   #unprotected(): Holding[] {
-    return this.#replicas.all().flatMap(({ spec, isAlone, leadership }): Holding | [] => {
+    return this.#replicas.all().flatMap(({ spec, isAlone, leadership, replica }): Holding | [] => {
       const name = `${spec.kind} "${spec.name}"`;
-      if (isAlone) {
-        return { name, waitingFor: `to back up "${spec.name}", of which it has the only copy` };
-      }
       const copy = leadership?.copy;
+      if (isAlone) {
+        const waitingFor = `to back up "${spec.name}", of which it has the only copy`;
+        // Other nodes may need a restart to pass their rehearsal, as for a newer QEMU.
+        const isRefused = replica.rehearse && !copy && leadership?.status().problem;
+        return isRefused ? { name, waitingFor, redundancy: "lost" } : { name, waitingFor };
+      }
       if (copy) return { name, waitingFor: `to copy "${spec.name}" to "${copy.node}"` };
       return this.#withoutThirdNode(spec.name, name) ?? [];
     });

@@ -33,7 +33,7 @@ import {
 import { endingMs } from "../../shared/coordination/ending.ts";
 import type { OpenRegion } from "./region.ts";
 import type { Regions } from "./regions.ts";
-import { rolesChanged } from "./replica_manager.ts";
+import { rolesChanged } from "./records.ts";
 
 /** The pauses between terms. After a failure, another standby has time to ask for the region. */
 const pauses = { initial: 500, cap: 5000, least: 0.5 };
@@ -46,6 +46,7 @@ const rules: OptionRules<HostRegionOptions> = {
   version: option.string,
   backup: option.string,
   requireBackup: option.boolean,
+  saveOnStop: option.boolean,
   ifLost: oneOf(["fail", "empty"]),
 };
 
@@ -84,7 +85,8 @@ export class RegionHosts implements AsyncDisposable {
       );
     }
     validateStrictly("node.hostRegion", given, rules);
-    const options = { ...given, bytes: bytesOf(given.bytes), wait: Infinity };
+    const { saveOnStop = false } = given;
+    const options = { ...given, saveOnStop, bytes: bytesOf(given.bytes), wait: Infinity };
     const regions = this.#regions;
     const { spec } = regions.check(name, options);
     if (this.#standbys.has(name)) {

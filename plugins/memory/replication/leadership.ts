@@ -7,7 +7,8 @@
  * longer the primary.
  *
  * A node becomes the backup in four steps: it prepares a replica, is filled, acknowledges one later
- * checkpoint, and is written into the record. The previous backup stays until then.
+ * checkpoint, and is written into the record. The previous backup stays until then. A replica that
+ * needs more than its bytes to take over also rehearses that, before the last step.
  */
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
@@ -53,6 +54,8 @@ const noticeMs = 10_000;
  * they wait for it, so that the copy ends at any write rate.
  */
 const maxLeadBytes = 256 * 1024;
+/** How often a replica is told that its bytes are being read for a copy, in ms. */
+const accessMs = 10;
 
 export interface LeadershipSetup {
   /** The record that names this replica as the primary. */
@@ -85,6 +88,8 @@ interface Feed extends ReplicaName {
   leadBytes: number;
   /** When its node last asked for a replacement. */
   noticeAtMs?: number;
+  /** True if its replica can prove that it could take over. Those of release 6 cannot. */
+  rehearses?: boolean;
 }
 
 /** The id of the channel that feeds a replica in an epoch. */
@@ -120,6 +125,7 @@ export class Leadership implements Primary {
   #isRecruiting = false;
   #isLeaving = false;
   #isGrowing = false;
+  #rehearsals = 0;
 
   constructor(dependencies: ReplicationDependencies, setup: LeadershipSetup) {
     this.#dependencies = dependencies;
@@ -145,6 +151,10 @@ export class Leadership implements Primary {
   }
 
   get full(): boolean {
+    return this.#rehearsals > 0 || this.#isLagging;
+  }
+
+  get #isLagging(): boolean {
     return this.#feeds.values().some(({ channel }) => channel.full);
   }
 
@@ -224,7 +234,9 @@ export class Leadership implements Primary {
     if (this.#isLeaving) {
       throw new MycnetError("unavailable", `"${this.#name}" is being handed over`);
     }
-    if (this.full) throw new MycnetError("overloaded", `the backup of "${this.#name}" is lagging`);
+    if (this.#isLagging) {
+      throw new MycnetError("overloaded", `the backup of "${this.#name}" is lagging`);
+    }
     if ((attachment?.length ?? 0) > pageLimits.attachmentBytes) {
       throw new MycnetError("too_large", "attachment: exceeds the limit of 256 MiB");
     }
@@ -337,6 +349,15 @@ export class Leadership implements Primary {
       feed.channel[Symbol.dispose]();
       await feed.dropped;
     }
+  }
+
+  async setSaveOnStop(saveOnStop: boolean): Promise<void> {
+    await this.#write((it) => it.saveOnStop === saveOnStop ? undefined : { ...it, saveOnStop });
+    this.signal.throwIfAborted();
+  }
+
+  async checkBackup(): Promise<void> {
+    if (this.#backup?.rehearses) await this.#rehearse(this.#backup);
   }
 
   async handOver(): Promise<void> {
@@ -558,10 +579,13 @@ export class Leadership implements Primary {
     try {
       const reason = this.search.misplaced(await this.#holder(node));
       if (reason !== undefined) throw new MycnetError("invalid_argument", reason);
-      await ask(node, { do: "prepare", name: this.#name, id, epoch: this.epoch }, this.signal);
+      const request = { do: "prepare", name: this.#name, id, epoch: this.epoch } as const;
+      const rehearses = await ask(node, request, this.signal) === true;
       const feed = spare = await this.#feed({ node, id }, false);
       if (this.#isGrowing) throw new MycnetError("unavailable", "the memory is growing");
+      feed.rehearses = rehearses;
       await this.#fill(feed);
+      if (rehearses) await this.#rehearse(feed);
       feed.channel.signal.throwIfAborted();
       feed.mayBeNamed = true;
       await this.#write((record) => withBackup(record, this.#id, { node, id }));
@@ -580,6 +604,24 @@ export class Leadership implements Primary {
     }
   }
 
+  async #rehearse(feed: Feed): Promise<void> {
+    const ask = (step: "settle" | "rehearse") =>
+      this.#dependencies.ask(
+        feed.node,
+        { do: step, name: this.#name, id: feed.id },
+        feed.channel.signal,
+      );
+    let isSettled = false;
+    while (!isSettled) isSettled = await ask("settle") === true;
+    this.#rehearsals++;
+    try {
+      await feed.acknowledged;
+      await ask("rehearse");
+    } finally {
+      this.#rehearsals--;
+    }
+  }
+
   #noteFailedCopy({ node, channel }: Feed): void {
     const { count = 0, filled = 0 } = this.#failedCopies.get(node) ?? {};
     const furthest = Math.max(filled, channel.status().filled);
@@ -592,10 +634,12 @@ export class Leadership implements Primary {
   async #fill(feed: Feed): Promise<void> {
     const { replica } = this.#setup;
     const { channel } = feed;
+    using _reading = replica.accessed &&
+      this.#dependencies.host.every(accessMs, () => replica.accessed!());
     feed.isFilling = true;
     await channel.fill(replica.bytes);
     feed.isFilling = false;
-    while (this.full) await Promise.all([this.#released, feed.acknowledged]);
+    while (this.#isLagging) await Promise.all([this.#released, feed.acknowledged]);
     const before = this.#number;
     replica.checkpointWanted?.();
     await this.#state.until(() => this.#number > before, channel.signal);

@@ -39,6 +39,8 @@ export interface LocalReplicaSetup {
   readonly record: MemoryRecord;
   readonly id: string;
   readonly replica: Replica;
+  /** The number of the last checkpoint that it has. */
+  readonly checkpoint: number;
   /** Called when the replica has become the primary. */
   leads(): void;
   /** Called when the replica has been discarded and disposed of. */
@@ -57,7 +59,10 @@ export class LocalReplica {
   #record: MemoryRecord;
   #isStarted = false;
   #following: { readonly node: string; readonly channel: Disposable } | undefined;
-  #checkpoint = 0;
+  #checkpoint: number;
+  /** The call of `Replica.settle` for the next rehearsal. */
+  #settling: Promise<void> | undefined;
+  #hasSettled = false;
   #deciding: Promise<void> | undefined;
   #ending: Promise<void> | undefined;
   #moving: Promise<void> | undefined;
@@ -68,6 +73,7 @@ export class LocalReplica {
     this.#dependencies = dependencies;
     this.#setup = setup;
     this.#record = setup.record;
+    this.#checkpoint = setup.checkpoint;
     ({ id: this.id, replica: this.replica } = setup);
     this.#log = dependencies.host.log.with({ memory: this.spec.name });
   }
@@ -96,19 +102,22 @@ export class LocalReplica {
     return this.#leadership?.signal.aborted === false ? this.#leadership.record : this.#record;
   }
 
+  /** The number of the last checkpoint that it has. */
+  get checkpoint(): number {
+    return Math.max(this.#checkpoint, this.#leadership?.number ?? 0);
+  }
+
   /** The state to carry over a reload. Undefined once the replica is discarded. */
   get retained(): RetainedReplica | undefined {
     if (this.#over.signal.aborted) return undefined;
-    const { id, record, replica: { bytes } } = this;
-    const checkpoint = Math.max(this.#checkpoint, this.#leadership?.number ?? 0);
+    const { id, record, checkpoint, replica: { bytes } } = this;
     return { id, bytes, checkpoint, record };
   }
 
   /** Continues after a reload. */
-  resume({ record, checkpoint }: RetainedReplica): void {
-    const { node, id } = record.primary;
+  resume(): void {
+    const { node, id } = this.record.primary;
     const decide = () => void this.decide("this node has reloaded");
-    this.#checkpoint = checkpoint;
     this.#following = { node, channel: this.#dependencies.host.after(primaryGraceMs, decide) };
     if (id === this.id) decide();
   }
@@ -125,6 +134,7 @@ export class LocalReplica {
     const { replica } = this;
     const channel = this.#dependencies.exchange.accept(node, channelId(this.id, epoch), {
       get bytes() {
+        replica.accessed?.();
         return replica.bytes;
       },
       applied: (checkpoint, attachment) => {
@@ -212,6 +222,9 @@ export class LocalReplica {
       const { epoch, version } = this.record;
       if (found === undefined) await this.decide("it was removed");
       else if (found.epoch === epoch && found.version > version) this.#record = found;
+      // A primary of release 6 names its backup without a rehearsal.
+      const isUnsettled = this.replica.settle !== undefined && !this.#hasSettled;
+      if (isUnsettled && found?.backup?.id === this.id) this.settle().catch(() => {});
     }
     await this.#ending;
   }
@@ -252,9 +265,38 @@ export class LocalReplica {
     return await this.leadership?.replace(node, id) ?? {};
   }
 
-  /** Discards the replica. Never rejects. */
-  end(reason: MycnetError): Promise<void> {
-    return this.#ending ??= this.#end(reason);
+  /** Starts `Replica.settle`, or waits on for it. Returns true if it is done. */
+  async settle(): Promise<boolean> {
+    this.#hasSettled = true;
+    this.#settling ??= this.#asBackup(() => this.replica.settle?.(this.record.epoch));
+    const settled = this.#settling.then(() => true);
+    return await raceTimeout(this.#dependencies.host, answerMs, settled, () => false);
+  }
+
+  async rehearse(): Promise<void> {
+    this.#settling = undefined;
+    await this.#asBackup(() => this.replica.rehearse?.());
+  }
+
+  /** Runs a step of a backup. A failure discards it, unless it may have become the last copy. */
+  async #asBackup(step: () => Promise<void> | undefined): Promise<void> {
+    if (this.#following === undefined) {
+      throw new MycnetError("unavailable", `this node no longer backs up "${this.spec.name}"`);
+    }
+    try {
+      await step();
+    } catch (error) {
+      if (this.#following !== undefined) void this.#fail(error);
+      throw error;
+    }
+  }
+
+  /**
+   * Discards the replica. Never rejects.
+   * @param save runs once its role has ended, and before it is disposed of.
+   */
+  end(reason: MycnetError, save?: () => Promise<void>): Promise<void> {
+    return this.#ending ??= this.#end(reason, save);
   }
 
   async #takeOver(from: string, reason: string): Promise<void> {
@@ -287,11 +329,13 @@ export class LocalReplica {
     await this.end(new MycnetError("closed", textOf(error)));
   }
 
-  async #end(reason: MycnetError): Promise<void> {
+  async #end(reason: MycnetError, save?: () => Promise<void>): Promise<void> {
+    this.#record = this.record;
     this.#over.abort(reason);
     this.#following?.channel[Symbol.dispose]();
     this.#following = undefined;
     this.#leadership?.end(reason);
+    if (save !== undefined) await save();
     try {
       await this.replica[Symbol.asyncDispose]();
     } catch (error) {

@@ -6,8 +6,8 @@
  */
 import { errorFields, type MemoryStatus } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
-import type { MemoryRecord } from "./records.ts";
-import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
+import { type MemoryRecord, rolesChanged } from "./records.ts";
+import type { ReplicaManager } from "./replica_manager.ts";
 
 const checkMs = 5000;
 

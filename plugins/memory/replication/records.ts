@@ -26,6 +26,7 @@ import {
   RateLimitedLogger,
   removedMemoriesKey as removedKey,
   textOf,
+  topic,
 } from "../../../core/mod.ts";
 import type { RestoreVerifier } from "./restore_verifier.ts";
 import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
@@ -33,15 +34,20 @@ import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 const table = "memory";
 const retries = { initial: 50, cap: 1000, least: 0.5 };
 
+/** Emitted with a memory's name when its record changes, or this node becomes its primary. */
+export const rolesChanged = topic<string>("memory.roles");
+
 const size = `must be a positive multiple of ${pageBytes}`;
 const specSchema = z.object({
   name: z.string().min(1).max(200),
   kind: z.string().min(1).max(63),
   bytes: z.int(size).positive(size).multipleOf(pageBytes, size).max(2 ** 32 * pageBytes),
   details: z.instanceof(Uint8Array).refine((it) => it.length <= 65_536, "exceed 64 KiB").optional(),
+  saveOnStop: z.boolean().optional(),
 });
 const replica = z.object({ node: z.string(), id: z.string() });
-const recordSchema = specSchema.extend({
+/** See {@linkcode MemoryRecord}. */
+export const recordSchema = specSchema.extend({
   version: z.int(),
   epoch: z.int(),
   primary: replica,

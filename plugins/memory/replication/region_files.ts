@@ -22,15 +22,15 @@ import {
   textOf,
   validateStrictly,
 } from "../../../core/mod.ts";
-import { BackupWriter, damaged, readPayloads } from "../../shared/backup/file.ts";
+import { BackupWriter } from "../../shared/backup/file.ts";
 import { blockBytes, regionFile } from "../../shared/backup/region_file.ts";
 import { saveFile } from "../../shared/backup/save.ts";
-import { tryDecodeAs } from "../../shared/encoding/decoding.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
 import type { ControlRequest } from "./control_messages.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import { headerOf } from "./heap_layout.ts";
 import type { RegionImage } from "./image.ts";
+import { ImageReader } from "./image_file.ts";
 import { checkIsRegion, regionLost, type Regions } from "./regions.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 
@@ -41,7 +41,6 @@ const maxAttempts = 8;
 const saveRules = { onProgress: option.function, signal: option.signal };
 const loadRules = { ...saveRules, overwrite: option.boolean };
 const snapshotSchema = z.object({ bytes: z.int(), checkpoint: z.int() });
-const headerSchema = snapshotSchema.extend({ name: z.string(), savedAt: z.number() });
 
 /** A save that has begun. Disposal releases its snapshot. */
 export interface Save extends Disposable {
@@ -140,27 +139,13 @@ export class RegionFiles {
     const signal = anySignal(options.signal, this.#stopping);
     const place = typeof from === "string" ? from : "the file";
     const chunks = typeof from === "string" ? fileChunks(from) : from;
-    const payloads = readPayloads(chunks, place, this.#dependencies.host, regionFile);
-    const next = async (): Promise<Uint8Array | undefined> =>
-      (await orAborted(payloads.next(), signal)).value?.payload;
+    using reader = new ImageReader(this.#dependencies.host, chunks, place, signal);
     await using failing = new AsyncDisposableStack();
-    // Not awaited, since a stalled stream would hold up a cancellation.
-    failing.defer(() => void payloads.return(undefined).catch(() => {}));
-    const header = tryDecodeAs(headerSchema, await next() ?? new Uint8Array());
-    if (header === undefined) throw damaged(regionFile, place, "its header is malformed");
+    const header = await reader.readHeader();
     const { spec } = this.#regions.check(name, { bytes: header.bytes });
     await this.#checkReplaceable(name, overwrite, signal);
     const image = failing.use(this.#regions.blank(spec));
-    for (let offset = 0; offset < spec.bytes; offset += blockBytes) {
-      const size = Math.min(blockBytes, spec.bytes - offset);
-      const block = await next();
-      if (block === undefined || ![0, size].includes(block.length)) {
-        throw damaged(regionFile, place, `the block for offset ${offset} is malformed`);
-      }
-      image.bytes.set(block, offset);
-      onProgress?.(offset + size, spec.bytes);
-    }
-    if (await next() !== undefined) throw damaged(regionFile, place, "it has too many blocks");
+    await reader.readBlocks(header, image.bytes, onProgress);
     const details = headerOf(image.bytes)?.version;
     const primary = await this.#install({ ...spec, details }, image, overwrite, signal);
     failing.move();

@@ -20,14 +20,14 @@ import {
   untilAborted,
 } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
-import { type ReplicaManager, rolesChanged } from "./replica_manager.ts";
+import type { ReplicaManager } from "./replica_manager.ts";
 import type { ControlRequest, Prospect } from "./control_messages.ts";
 import { checkVersion, withHeap } from "./heap_layout.ts";
 import { RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
 import type { LocalReplica } from "./local_replica.ts";
 import { Snapshots } from "./snapshots.ts";
-import { checkSpec } from "./records.ts";
+import { checkSpec, rolesChanged } from "./records.ts";
 import { OpenRegion } from "./region.ts";
 
 const kind = "region";
@@ -56,9 +56,11 @@ export interface Claim {
   region?: OpenRegion;
 }
 
-/** A request for a region. Only `node.hostRegion` gives a version. */
+/** A request for a region. Only `node.hostRegion` gives these options. */
 interface OpenOptions extends RegionOptions {
   readonly version?: string | undefined;
+  /** By default, the region keeps its setting. */
+  readonly saveOnStop?: boolean | undefined;
 }
 
 /** A region of which this node is the primary. */
@@ -102,7 +104,8 @@ export class Regions {
 
   /** Validates a request for a region. @throws `invalid_argument`, `permission_denied`. */
   check(name: string, options: OpenOptions): { spec: MemorySpec; everyMs: number | undefined } {
-    const plain = checkSpec({ name, kind, bytes: options?.bytes });
+    const plain = checkSpec({ name, kind, bytes: options?.bytes, saveOnStop: options?.saveOnStop });
+    if (plain.saveOnStop) this.#replicas.suspension.checkCanSave();
     const spec = options.version === undefined ? plain : withHeap(plain, options.version);
     if (spec.bytes > maxBytes) {
       throw new MycnetError(
@@ -201,7 +204,7 @@ export class Regions {
       const local = this.#replicas.replicaOf(spec.name);
       const held = local && this.#held(local);
       if (held !== undefined) checkVersion(spec, held.primary.record);
-      if (held !== undefined && held.primary.record.bytes >= spec.bytes) return held;
+      if (held !== undefined && suits(held.primary.record, spec)) return held;
       const news = new AbortController();
       using round = new DisposableStack();
       round.use(host.on(rolesChanged, (name) => name === spec.name && news.abort()));
@@ -212,7 +215,7 @@ export class Regions {
         const waits = !isDeparting && host.now() < untilMs;
         const rests = this.#isWithheld(spec.name) || isDeparting && wait === Infinity;
         if (held !== undefined) {
-          await this.#grow(spec, held, anySignal(signal, this.#stopping));
+          await this.#adjust(spec, held, anySignal(signal, this.#stopping));
           continue;
         }
         if (!rests) await orAborted(this.#ask(spec, options, waits, over), over);
@@ -238,6 +241,12 @@ export class Regions {
     if (this.#isWithheld(spec.name)) return undefined;
     checkIsRegion(spec);
     return { primary, image: replica as RegionImage };
+  }
+
+  /** Takes one step towards a record that {@linkcode suits} the program. */
+  async #adjust(spec: MemorySpec, held: Held, signal: AbortSignal): Promise<void> {
+    if (held.primary.record.bytes < spec.bytes) await this.#grow(spec, held, signal);
+    else await orAborted(held.primary.setSaveOnStop(spec.saveOnStop === true), signal);
   }
 
   /** A backup without room is replaced first, so that the region never depends on one copy. */
@@ -365,6 +374,11 @@ export class Regions {
     const openBytes = this.#claims.values().reduce((sum, it) => sum + (it.region?.size ?? 0), 0);
     return this.#config.memoryLimitBytes() - reserveBytes - sizeOf([...this.#images]) - openBytes;
   }
+}
+
+function suits(record: MemorySpec, { bytes, saveOnStop }: MemorySpec): boolean {
+  if (record.bytes < bytes) return false;
+  return saveOnStop === undefined || saveOnStop === (record.saveOnStop ?? false);
 }
 
 function sizeOf(copies: readonly { readonly bytes: Uint8Array }[]): number {

@@ -1,38 +1,41 @@
 /** Creates this node's replicas, and answers other nodes' requests about them. */
 import type { Principal } from "@mycnet/protocols/identity";
 import {
+  anySignal,
   type MemorySpec,
   type MemoryStatus,
   MycnetError,
   type Primary,
   raceTimeout,
   type Replica,
-  topic,
 } from "../../../core/mod.ts";
 import { LocalReplica, type RetainedReplica } from "./local_replica.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import type { Leadership } from "./leadership.ts";
 import { type ControlRequest, statusSchema } from "./control_messages.ts";
-import { checkSpec, type MemoryRecord, type StoredRecord } from "./records.ts";
+import { checkSpec, type MemoryRecord, rolesChanged, type StoredRecord } from "./records.ts";
+import type { Revival, Suspension } from "./suspension.ts";
 
 /** Maximum replicas on one node. */
 const maxReplicas = 256;
 /** How long a stopping node waits for a backup of a memory that only it has. */
 const partingMs = 5000;
 
-/** Emitted with a memory's name when its record changes, or this node becomes its primary. */
-export const rolesChanged = topic<string>("memory.roles");
-
 /** The code that manages one kind of memory. */
 export interface MemoryKind {
-  /** Creates a zeroed replica. Throws to decline it. */
-  prepare(spec: MemorySpec): Replica | Promise<Replica>;
+  /** Creates a zeroed replica. Throws to decline it. See `Replication.keep`. */
+  prepare(spec: MemorySpec, state?: Uint8Array): Replica | Promise<Replica>;
   /** Throws if a further replica would not fit. */
   checkRoom?(spec: MemorySpec): void;
   /** True if this node's program needs the memory here, even while the node departs. */
   isRequested?(name: string): boolean;
   /** Answers the control messages that only this kind knows. */
   answer?(from: string, question: ControlRequest, local: LocalReplica): unknown;
+}
+
+interface RegisteredKind extends MemoryKind {
+  /** Aborts when its plugin stops. */
+  readonly withdrawn: AbortSignal;
 }
 
 /** Manages this node's replicas. Undocumented methods are described on `Replication`. */
@@ -42,7 +45,7 @@ export class ReplicaManager implements AsyncDisposable {
   readonly #dependencies: ReplicationDependencies;
   readonly #retained: RetainedReplica[];
   readonly #closing: AbortSignal;
-  readonly #kinds = new Map<string, MemoryKind>();
+  readonly #kinds = new Map<string, RegisteredKind>();
   readonly #replicas = new Map<string, LocalReplica>();
   /** The ids of replicas that are being created, by name. */
   readonly #preparing = new Map<string, string>();
@@ -55,6 +58,7 @@ export class ReplicaManager implements AsyncDisposable {
    */
   constructor(
     dependencies: ReplicationDependencies,
+    readonly suspension: Suspension,
     retained: RetainedReplica[],
     closing: AbortSignal,
   ) {
@@ -93,24 +97,50 @@ export class ReplicaManager implements AsyncDisposable {
     return [...new Set(links.map((it) => it.peer.id))];
   }
 
-  keep(kind: string, manager: MemoryKind): Disposable {
+  keep(kind: string, manager: MemoryKind): Disposable & AsyncDisposable {
     if (this.#kinds.has(kind)) {
       throw new MycnetError(
         "duplicate_handler",
         `a handler for memories of kind "${kind}" is already registered`,
       );
     }
-    this.#kinds.set(kind, manager);
-    return {
-      [Symbol.dispose]: () => {
-        this.#kinds.delete(kind);
-        const reason = new MycnetError(
-          "closed",
-          `this node no longer hosts memories of kind "${kind}"`,
-        );
-        for (const it of this.#replicas.values()) if (it.spec.kind === kind) void it.end(reason);
-      },
+    const withdrawn = new AbortController();
+    this.#kinds.set(kind, { ...manager, withdrawn: withdrawn.signal });
+    const withdraw = async (): Promise<void> => {
+      this.#kinds.delete(kind);
+      const reason = new MycnetError(
+        "closed",
+        `this node no longer hosts memories of kind "${kind}"`,
+      );
+      withdrawn.abort(reason);
+      const replicas = this.all().filter((it) => it.spec.kind === kind);
+      await Promise.all(replicas.map((it) => this.#close(it, reason)));
     };
+    return { [Symbol.dispose]: () => void withdraw(), [Symbol.asyncDispose]: withdraw };
+  }
+
+  /** Discards a replica, and saves it first if the node is stopping. */
+  #close(local: LocalReplica, reason: MycnetError): Promise<void> {
+    return local.end(reason, this.#closing.aborted ? () => this.suspension.save(local) : undefined);
+  }
+
+  /** Makes a saved replica the primary, unless the record has stopped naming it. */
+  async revive({ record, manifest, load, claim, used }: Revival): Promise<void> {
+    const manager = this.#managerOf(record.kind);
+    const signal = anySignal(this.#stop.signal, manager.withdrawn);
+    const id = this.#dependencies.host.id();
+    using _place = this.#reserve(record.name, id);
+    if (this.#replicas.has(record.name)) return;
+    await using failing = new AsyncDisposableStack();
+    const replica = failing.use(await manager.prepare(checkSpec(record), manifest.state));
+    await load(replica, signal);
+    await replica.rehearse?.();
+    const claimed = await claim(id, signal);
+    if (claimed === undefined) return;
+    signal.throwIfAborted();
+    failing.move();
+    used();
+    await this.#addReplica(claimed, id, replica, manifest.checkpoint).lead(claimed, {});
   }
 
   /**
@@ -120,7 +150,7 @@ export class ReplicaManager implements AsyncDisposable {
   resume(kind: string, around: (name: string, bytes: Uint8Array) => Replica): void {
     for (const it of this.#retained.splice(0)) {
       if (it.record.kind !== kind) continue;
-      this.#addReplica(it.record, it.id, around(it.record.name, it.bytes)).resume(it);
+      this.#addReplica(it.record, it.id, around(it.record.name, it.bytes), it.checkpoint).resume();
     }
   }
 
@@ -139,7 +169,8 @@ export class ReplicaManager implements AsyncDisposable {
     await this.#replicas.get(spec.name)?.verify();
     const found = await records.read(spec.name, signal);
     const epoch = found.latest + 1;
-    const record = { ...spec, epoch, version: epoch, primary: { node: self.id, id } };
+    const saveOnStop = spec.saveOnStop ?? found.record?.saveOnStop;
+    const record = { ...spec, saveOnStop, epoch, version: epoch, primary: { node: self.id, id } };
     const isFree = overwrites && found.record?.kind === spec.kind ||
       await this.#isVacant(spec.name, found);
     if (!isFree || !await records.create(record, found, signal)) {
@@ -222,12 +253,21 @@ export class ReplicaManager implements AsyncDisposable {
         return this.#checkOffer(question);
       case "prepare":
         return await this.#prepare(from, question);
+      case "settle":
+      case "rehearse":
+        if (local?.id !== question.id || local.record.primary.node !== from) {
+          throw new MycnetError("unavailable", `"${self.id}" does not back up "${question.name}"`);
+        }
+        return await local[question.do]();
       case "has":
-        return [local?.id, this.#preparing.get(question.name)].includes(question.id);
-      case "later":
-        return local !== undefined &&
-          (local.record.version > question.version ||
+        return [local?.id, this.#preparing.get(question.name)].includes(question.id) ||
+          this.suspension.has(question.id);
+      case "later": {
+        const known = local?.record ?? this.suspension.recordOf(question.name);
+        return known !== undefined &&
+          (known.version > question.version ||
             this.#dependencies.records.recovery < question.recovery);
+      }
       case "want":
         return await local?.wantedBy(from, question.waits) ?? "absent";
       case "replace":
@@ -258,7 +298,7 @@ export class ReplicaManager implements AsyncDisposable {
       if (this.#closing.aborted) {
         await raceTimeout(host, partingMs, Promise.race([local.secured(), last.promise]), () => {});
       } else if (local.retained !== undefined) this.#retained.push(local.retained);
-      await local.end(reason);
+      await this.#close(local, reason);
     }));
     await this.#watching;
   }
@@ -284,10 +324,11 @@ export class ReplicaManager implements AsyncDisposable {
     }
   }
 
+  /** Returns true if the new replica rehearses. */
   async #prepare(
     from: string,
     { name, id, epoch }: ControlRequest & { do: "prepare" },
-  ): Promise<void> {
+  ): Promise<boolean> {
     using _place = this.#reserve(name, id);
     const { record } = await this.find(name);
     if (record.primary.node !== from || record.epoch !== epoch) {
@@ -310,6 +351,7 @@ export class ReplicaManager implements AsyncDisposable {
     try {
       this.#admit(spec); // The node or the kind's plugin may have begun to stop meanwhile.
       local.follow(record);
+      return local.replica.rehearse !== undefined;
     } catch (error) {
       await local.end(new MycnetError("closed", "this replica cannot become the backup"));
       throw error;
@@ -317,13 +359,14 @@ export class ReplicaManager implements AsyncDisposable {
   }
 
   /** Returns the manager of a new replica. @throws if this node takes none. */
-  #admit({ kind, name }: MemorySpec): MemoryKind {
+  #admit({ kind, name, saveOnStop }: MemorySpec): MemoryKind {
+    if (saveOnStop) this.suspension.checkCanSave();
     const manager = this.#managerOf(kind);
     if (!manager.isRequested?.(name)) this.#checkStaying();
     return manager;
   }
 
-  #managerOf(kind: string): MemoryKind {
+  #managerOf(kind: string): RegisteredKind {
     this.#stop.signal.throwIfAborted();
     const manager = this.#kinds.get(kind);
     if (manager !== undefined) return manager;
@@ -344,10 +387,17 @@ export class ReplicaManager implements AsyncDisposable {
     return { [Symbol.dispose]: () => void this.#preparing.delete(name) };
   }
 
-  #addReplica(record: MemoryRecord, id: string, replica: Replica): LocalReplica {
+  #addReplica(record: MemoryRecord, id: string, replica: Replica, checkpoint = 0): LocalReplica {
     const leads = () => this.#dependencies.host.emit(rolesChanged, record.name);
     const gone = () => void this.#replicas.delete(record.name);
-    const local = new LocalReplica(this.#dependencies, { record, id, replica, leads, gone });
+    const local = new LocalReplica(this.#dependencies, {
+      record,
+      id,
+      replica,
+      checkpoint,
+      leads,
+      gone,
+    });
     this.#replicas.set(record.name, local);
     return local;
   }

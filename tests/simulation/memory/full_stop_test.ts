@@ -1,0 +1,106 @@
+// Regions with saveOnStop, through stops of all nodes.
+// Own process: it sets the state key.
+import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
+import { replication } from "../../../core/contracts/memory.ts";
+import { store } from "../../../core/contracts/store.ts";
+import type { Region } from "../../../mod.ts";
+import { scenario } from "../harness.ts";
+import { Site } from "./site.ts";
+
+const once = { seeds: 1, runs: 1, transport: { authentication: "fiat" } } as const;
+const options = { bytes: "512Ki", version: "1", saveOnStop: true };
+const secret = Buffer.from("a secret in the region");
+
+/** Hosts the region on x until it has a commit. Returns the number of earlier calls that it shows. */
+async function count({ nodes }: Site, more = {}): Promise<number> {
+  const opened = Promise.withResolvers<Region>();
+  await using _hosted = nodes.x.value.hostRegion("orders", { ...options, ...more }, opened.resolve);
+  const region = await opened.promise;
+  const before = region.bytes[0]++;
+  region.bytes.set(secret, 8);
+  await region.commit();
+  return before;
+}
+
+async function filesOn({ nodes }: Site, name: string): Promise<[string, Uint8Array][]> {
+  const files = nodes[name].value.get(store);
+  const names = (await files.list()).filter((it) => it.startsWith("memory-"));
+  return await Promise.all(names.map(async (it) => [it, await files.read(it)]));
+}
+
+const reasons = (site: Site) => site.nodes.x.value.health().reasons.join();
+
+scenario("a region outlives stops and starts in any order", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  await count(site, { saveOnStop: false });
+  let expected = await count(site);
+  for (
+    const [stops, starts] of [["axy", "axy"], ["x y a", "axy"], ["y x a", "yax"], ["a x y", "ayx"]]
+  ) {
+    for (const group of stops.split(" ")) await Promise.all([...group].map(site.stop));
+    for (const name of starts) {
+      await sim.restart(name);
+      await sim.run(3000);
+    }
+    expected++;
+    assert.equal(await count(site, { ifLost: "empty", requireBackup: true }), expected, stops);
+  }
+  await sim.run(3000);
+  for (const name of "xy") assert.deepEqual(await filesOn(site, name), []);
+});
+
+scenario("a stop while the record changes keeps the file current", once, async (sim) => {
+  const site = await Site.start(sim, "x");
+  await count(site);
+  sim.link("a", "x", { delay: { kind: "constant", ms: 100 } });
+  await site.stop("x");
+  const [{ epoch }] = await site.nodes.a.value.get(replication).list();
+  for (let ms = 400; ms < 3000; ms += 150) {
+    await sim.restart("x");
+    await sim.run(ms);
+    await site.stop("x");
+  }
+  assert.ok((await site.nodes.a.value.get(replication).list())[0].epoch > epoch);
+  await sim.restart("x");
+  assert.equal(await count(site, { ifLost: "empty" }), 1);
+});
+
+scenario("an encrypted file is resumed once, and then only by a load", once, async (sim) => {
+  Deno.env.set("MYCNET_STATE_KEY", new Uint8Array(32).toBase64());
+  using _key = { [Symbol.dispose]: () => Deno.env.delete("MYCNET_STATE_KEY") };
+  const site = await Site.start(sim, "x");
+  const plain = { version: undefined };
+  await count(site, plain);
+  await site.stop("x");
+  await sim.restart("x");
+  assert.equal(await count(site, plain), 1);
+  sim.crash("x");
+  await sim.restart("x");
+  await sim.until(() => /"orders" is outdated.*memory load/.test(reasons(site)), 20_000);
+  await assert.rejects(site.save("x"), { code: "memory_lost" });
+  const [[, image]] = await filesOn(site, "x");
+  assert.ok(!Buffer.from(image).includes(secret));
+  await site.load("x", image);
+  assert.equal(await count(site, plain), 1);
+  await sim.until(() => !/outdated/.test(reasons(site)), 20_000);
+});
+
+scenario("the backup's file stands in for a damaged one", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  await count(site);
+  await site.stop("a");
+  await Promise.all([..."xy"].map(site.stop));
+  await sim.restart("x");
+  const [[name, image]] = await filesOn(site, "x");
+  await site.nodes.x.value.get(store).write(name, image.with(200, 9));
+  await sim.restart("a");
+  await sim.until(() => /cannot resume.*checksum/.test(reasons(site)), 30_000);
+  await sim.restart("y");
+  assert.equal(await count(site, { ifLost: "empty", saveOnStop: false }), 1);
+  await sim.until(() => !/cannot resume/.test(reasons(site)), 20_000);
+
+  for (const name of "axy") await site.stop(name);
+  await sim.restart("x");
+  assert.deepEqual(await filesOn(site, "x"), [], "without the option, nothing is written");
+});
