@@ -20,7 +20,6 @@
  * ```
  * @module
  */
-// @ts-types="./core/node/opaque.d.ts"
 import type { ConnectOptions, NodeOptions } from "./core/node/config/options.ts";
 // @ts-types="./core/node/opaque.d.ts"
 import { connectWith } from "./core/node/connect.ts";
