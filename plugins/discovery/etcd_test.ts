@@ -158,7 +158,7 @@ etcdTest("is followed again, whatever stood in its place for a while", async (ve
         });
       },
     );
-    await using found = await start({ endpoints: [`http://127.0.0.1:${between.addr.port}`] });
+    await using found = await start({ endpoints: [`http://127.0.0.1:${between.addr.port}/`] });
     await untilListed(found.value, "127.0.0.2:7000");
   }
 });

@@ -89,7 +89,7 @@ export async function connectEtcd(
   if (username !== undefined) await password();
   const http = own(await HttpClient.open(host, config, baseDir));
   const user = username === undefined ? undefined : { name: username, password };
-  return new EtcdClient({ host, http, endpoints, user });
+  return new EtcdClient({ host, http, endpoints: endpoints.map((it) => new URL(it).origin), user });
 }
 
 /** How long one answer may take, in ms. */
