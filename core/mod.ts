@@ -295,6 +295,7 @@ export { mebibyte, minMemoryLimitBytes, parseByteSize } from "./kit/byte_size.ts
 export {
   BackgroundCall,
   type CallBox,
+  callCancellation,
   currentCall,
   makingCalls,
   type NestedCall,

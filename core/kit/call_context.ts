@@ -62,6 +62,18 @@ export function currentCall(): ParentCall | undefined {
 }
 
 /**
+ * Returns a signal that aborts when the current call is cancelled. A watch ends with it, because a
+ * generator that waits for a quiet source cannot be closed from outside.
+ */
+export function callCancellation(): Disposable & { readonly signal: AbortSignal } {
+  const call = currentCall();
+  const cancelled = new AbortController();
+  const nested: NestedCall = { cancel: () => cancelled.abort() };
+  call?.adopt(nested);
+  return { signal: cancelled.signal, [Symbol.dispose]: () => call?.release(nested) };
+}
+
+/**
  * Runs `serve(call)` with `call` as the parent of the calls that it makes.
  * @param lasting false if the handler is expected to finish synchronously.
  */

@@ -10,6 +10,7 @@ import { withRanges } from "../../shared/coordination/ranges.ts";
 import {
   anySignal,
   backOff,
+  callCancellation,
   codeOf,
   type CoordinationOptions,
   type Host,
@@ -210,7 +211,8 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     signal: AbortSignal | undefined,
   ): AsyncGenerator<TableChange & { readonly kind: "view" | "change" }, void, undefined> {
     const over = new AbortController();
-    const ends = anySignal(signal, over.signal);
+    using call = callCancellation();
+    const ends = anySignal(signal, call.signal, over.signal);
     try {
       do yield* this.#engine().watch(this.#table, ends, range); while (
         await this.#replaced?.(ends)

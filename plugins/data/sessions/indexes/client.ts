@@ -3,6 +3,7 @@ import {
   abortedError,
   anySignal,
   backOff,
+  callCancellation,
   CancellableIterator,
   codeOf,
   didYouMean,
@@ -191,6 +192,9 @@ export class IndexClient {
       return pages.return(undefined).then(() => {}, () => {});
     };
     const listen = (): void => {
+      const call = listeners.use(callCancellation()).signal;
+      if (call.aborted) return void end(abortedError(call));
+      listeners.use(onAbort(call, () => end(abortedError(call))));
       listeners.use(onAbort(stopped, () => end(stopping())));
       if (signal !== undefined) listeners.use(onAbort(signal, () => end(abortedError(signal))));
     };

@@ -1,6 +1,7 @@
 /** A presence topic, whose values have a schema. */
 import {
   anySignal,
+  callCancellation,
   codeOf,
   Condition,
   type Host,
@@ -75,7 +76,8 @@ export class PresenceTopic<S extends Schema<unknown, unknown>> implements Presen
   ): AsyncGenerator<PresenceChanges<SchemaOutput<S>>, void, undefined> {
     validateStrictly("presence.watch", options, { signal: readRules.signal });
     const { roster, closed, followOthers } = this.#node;
-    const ended = anySignal(options.signal, closed);
+    using call = callCancellation();
+    const ended = anySignal(options.signal, call.signal, closed);
     await followOthers();
     const shown = new Map<string, RosterEntry>();
     const unread = new Set(roster.entries(this.#topic).keys());
