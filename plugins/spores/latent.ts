@@ -53,9 +53,12 @@ import { BootGate } from "../shared/node/readiness.ts";
 import { ownNames } from "../shared/node/removed_nodes.ts";
 import { presenceStore } from "../shared/stores/latent_tables.ts";
 import { Announcements } from "./announcements.ts";
+import { Continuity } from "./continuity.ts";
 import { exchangeEnded } from "./first_exchange.ts";
 import type { NodeEntry } from "./kinds.ts";
 import { LatentHolder } from "./latent_holder.ts";
+import { MissedDeletions } from "./missed_deletions.ts";
+import type { NodeSpores } from "./spores.ts";
 
 /**
  * A frame type of the class `service`, which clients may send too. Write permission is checked per
@@ -63,6 +66,8 @@ import { LatentHolder } from "./latent_holder.ts";
  */
 const frameType = messageTypes["service.directory"];
 const lastInLine: MessageFields = Object.freeze({ priority: "low" });
+/** The messages of missed_deletions.ts. Release 6 reads them as gossip without any known field. */
+const continuityFields: MessageFields = Object.freeze({ route: "continuity" });
 /** The timeout of an anti-entropy session. */
 const sessionMs = 30_000;
 
@@ -100,10 +105,10 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     );
     scope.contribute(sporeExchange, exchange);
     const { signal } = scope;
-    const { synchronize } = exchange;
+    const { deletions } = exchange;
     scope.contribute(
       holders,
-      own(new LatentHolder({ host, self, spores, peers, signal, synchronize })),
+      new LatentHolder({ host, self, type, spores, peers, signal, deletions }),
     );
     const tell = () => publishNodeEntry(spores, identity, peers.addresses);
     own(host.on(addressesChanged, tell));
@@ -116,8 +121,8 @@ const plugin: Plugin<LatentExchange> = definePlugin({
 export default plugin;
 
 /**
- * Publishes this node's entry if it has changed. Clients and enrolled workers have none: they come
- * and go under new ids, and the higher tiers keep an entry until its node is removed.
+ * Publishes this node's entry if it has changed. Clients and enrolled workers have none. Other
+ * workers may come and go under new ids too, so their entries are bound.
  */
 function publishNodeEntry(spores: Spores, identity: Identity, addresses: readonly string[]): void {
   const { id, type, generation, version, datacenter, rack, capacity } = identity.self;
@@ -137,12 +142,23 @@ function publishNodeEntry(spores: Spores, identity: Identity, addresses: readonl
   };
   const body = encode(defined(entry));
   const before = spores.table.tier("latent").get(`node/${id}`)?.spore.body;
-  if (before?.toHex() !== body.toHex()) spores.publish({ kind: "node", subject: id, body });
+  if (before?.toHex() === body.toHex()) return;
+  // Without its entry, a node that reuses a removed id would count as removed while out of reach.
+  const bound = type !== "sclerotia" && removals === 0;
+  spores.publish({ kind: "node", subject: id, body, bound });
 }
 
 /** True for a node's entry, and for its directory record while that lists no service. */
 function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
   return kind === "node" || kind === "services" && (value as ServiceRecord).services.length === 0;
+}
+
+function trySend(link: PeerLink, fields: MessageFields, bytes: Uint8Array): void {
+  try {
+    link.send(frameType, fields, bytes);
+  } catch {
+    // The link is closing, which also ends the peer's wait.
+  }
 }
 
 interface LinkExchangeDependencies {
@@ -168,6 +184,7 @@ export class LinkExchange implements LatentExchange, Disposable {
 
   readonly id: string;
   readonly tier = "latent";
+  readonly deletions: MissedDeletions;
   readonly #dependencies: LinkExchangeDependencies;
   readonly #gossip: SporeGossip<PeerLink>;
   readonly #sending = new Set<PeerLink>();
@@ -182,6 +199,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     const { id, self, type, host, spores, peers, isAlive, config } = this.#dependencies =
       dependencies;
     this.id = id;
+    this.deletions = this.#stop.use(this.#watchForMissedDeletions());
     const boot = this.#stop.use(
       new BootGate(host, dependencies.booting, () => {
         for (const kind of ["node", "services"]) gossip.spread(`${kind}/${self}`);
@@ -205,21 +223,18 @@ export class LinkExchange implements LatentExchange, Disposable {
         else link.withNextPong(config().interval / 2, () => wake(link));
       },
       isHub: (link) => announcements.isHub(link),
-      withholds: (held) => !boot.isOpen && held.spore.origin === self && offersNothing(held),
-      answer: (link, bytes) => {
-        try {
-          link.send(frameType, lastInLine, bytes);
-        } catch {
-          // The link is closing, which also ends the peer's wait.
-        }
-      },
+      withholds: (held, link) =>
+        this.deletions.withholds(held.spore, link!) ||
+        !boot.isOpen && held.spore.origin === self && offersNothing(held),
+      answer: (link, bytes) => trySend(link, lastInLine, bytes),
       refused: (link, refusal) => host.emit(sporeRefused, { ...refusal, from: link.peer.id }),
       exchanged: (link, outcome) => this.#exchanged(link, outcome),
       heard: (link, mark) => this.#heard(link, mark),
     });
     this.#stop.use(peers.handle(frameType, {
-      message: (link, _fields, body) => {
-        gossip.handleMessage(link, body, spores.now);
+      message: (link, { route }, body) => {
+        if (route === continuityFields.route) this.deletions.handleMessage(link, body);
+        else gossip.handleMessage(link, body, spores.now);
       },
     }));
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {
@@ -245,11 +260,18 @@ export class LinkExchange implements LatentExchange, Disposable {
     return await this.#exchangeWith(link, signal);
   }
 
-  /** Resolves once a peer has received every spore that it lacked. */
-  async synchronize(link: PeerLink, signal: AbortSignal): Promise<void> {
-    // A session that is under way may have passed the latest changes.
-    await this.#exchangeWith(link, signal);
-    await this.#exchangeWith(link, signal);
+  #watchForMissedDeletions(): MissedDeletions {
+    const { host, spores } = this.#dependencies;
+    return new MissedDeletions({
+      ...this.#dependencies,
+      continuity: (spores as Partial<NodeSpores>).continuity ?? new Continuity(host),
+      send: (link, body) => trySend(link, continuityFields, body),
+      synchronize: async (link, signal = this.#ended.signal) => {
+        // A session that is under way may have passed the latest changes.
+        await this.#exchangeWith(link, signal);
+        await this.#exchangeWith(link, signal);
+      },
+    });
   }
 
   async #exchangeWith(link: PeerLink, signal: AbortSignal): Promise<SporeExchangeResult> {

@@ -1,5 +1,5 @@
 /** Makes sure that another node has this node's latent values before it goes. */
-import type { HeldSpore } from "@mycnet/protocols/spore";
+import type { NodeType } from "@mycnet/protocols/identity";
 import {
   type Absence,
   anySignal,
@@ -9,16 +9,17 @@ import {
   type Host,
   type PeerLink,
   type Peers,
-  sporeChanged,
   type Spores,
   textOf,
   withTimeout,
 } from "../../core/mod.ts";
+import { outlivesWriter } from "./continuity.ts";
+import type { MissedDeletions } from "./missed_deletions.ts";
 
-/** How long a stop or a drain waits for a peer to take the values, in ms. */
+/** How long a stop or a drain waits for a peer, unless this node's own writes are at stake, in ms. */
 const stopMs = 1000;
-/** The pause between two attempts of a leave, in ms. */
-const retryMs = 1000;
+/** The pause between two attempts, in ms. */
+const retryMs = 200;
 const name = "values of latent stores";
 const unlinked = "no other node is connected to take its latent values; start one";
 
@@ -27,28 +28,23 @@ export interface LatentHolderDependencies {
   readonly host: Host;
   /** This node's id. */
   readonly self: string;
+  readonly type: NodeType;
   readonly spores: Spores;
   readonly peers: Peers;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
-  /** Resolves once a peer has compared its spores with this node's, and received the difference. */
-  synchronize(link: PeerLink, signal: AbortSignal): Promise<void>;
+  readonly deletions: Pick<MissedDeletions, "share" | "unshared">;
 }
 
 /** The latent tier as a holder. Gossip spreads a value at once, but nothing confirms that. */
-export class LatentHolder implements Holder, Disposable {
+export class LatentHolder implements Holder {
   readonly stage = "output";
   readonly #dependencies: LatentHolderDependencies;
-  readonly #subscription: Disposable;
-  #hasWritten = false;
-  /** Set while a leave waits for a peer. */
+  /** Set while a handover waits for a peer. */
   #pending: Holding | undefined;
 
   constructor(dependencies: LatentHolderDependencies) {
     this.#dependencies = dependencies;
-    this.#subscription = dependencies.host.on(sporeChanged, ({ held }) => {
-      this.#hasWritten ||= held.spore.origin === dependencies.self && outlivesWriter(held);
-    });
   }
 
   holdings(absence: Absence): Holding[] {
@@ -62,21 +58,31 @@ export class LatentHolder implements Holder, Disposable {
   }
 
   async handOver({ operation, timeoutMs, signal }: Handover): Promise<void> {
-    const { host } = this.#dependencies;
+    const { host, self, deletions } = this.#dependencies;
     if (operation === "leave") {
-      return await this.#leave(anySignal(signal, this.#dependencies.signal));
+      if (this.#hasValues()) await this.#deliver(anySignal(signal, this.#dependencies.signal));
+      return;
     }
-    if (!this.#hasWritten) return;
-    const limit = { host, ms: Math.min(stopMs, timeoutMs), what: "a peer", signal };
-    await withTimeout(limit, (late) => this.#attempt(late)).catch(() => {}); // Peers may be stopping too.
+    const unshared = deletions.unshared();
+    if (unshared.length === 0) return;
+    const limit = { host, ms: timeoutMs, what: "a peer for this node's latent values", signal };
+    if (unshared.some((it) => it.origin === self) && await this.#expectsPeer()) {
+      return await withTimeout(limit, (late) => this.#deliver(late));
+    }
+    await withTimeout({ ...limit, ms: Math.min(stopMs, timeoutMs) }, (late) => this.#attempt(late))
+      .catch(() => {}); // Peers may be stopping too.
   }
 
-  [Symbol.dispose](): void {
-    this.#subscription[Symbol.dispose]();
+  /** A full node may be its cluster's last one, so it waits only for the links of its start. */
+  async #expectsPeer(): Promise<boolean> {
+    const { type, spores, peers } = this.#dependencies;
+    if (type !== "sclerotia") return true;
+    if (peers.addresses.length > 0) await spores.catchingUp?.();
+    return false;
   }
 
-  async #leave(signal: AbortSignal): Promise<void> {
-    if (!this.#hasValues()) return;
+  /** Tries until a peer has the values. */
+  async #deliver(signal: AbortSignal): Promise<void> {
     this.#pending = { name };
     try {
       while (true) {
@@ -92,12 +98,12 @@ export class LatentHolder implements Holder, Disposable {
 
   /** Synchronizes with a random peer. @returns the reason if that fails. */
   async #attempt(signal: AbortSignal): Promise<string | undefined> {
-    const { host, synchronize } = this.#dependencies;
+    const { host, deletions } = this.#dependencies;
     const links = this.#links();
     if (links.length === 0) return unlinked;
     const link = links[Math.floor(host.random() * links.length)];
     try {
-      await synchronize(link, signal);
+      await deletions.share(link, signal);
       return undefined;
     } catch (error) {
       return `"${link.peer.id}" has not taken its latent values: ${textOf(error)}`;
@@ -111,11 +117,7 @@ export class LatentHolder implements Holder, Disposable {
 
   #hasValues(): boolean {
     return Iterator.from(this.#dependencies.spores.table.tier("latent").values()).some(
-      outlivesWriter,
+      (it) => outlivesWriter(it.spore),
     );
   }
-}
-
-function outlivesWriter({ spore }: HeldSpore): boolean {
-  return spore.kind === "store" && !spore.bound;
 }

@@ -10,6 +10,7 @@ import { type Host, sporeChanged, type Store, textOf, type Timer } from "../../c
 import type { Upgrade } from "../shared/node/cluster_format.ts";
 import { isFormatTooNew } from "../shared/storage/formats.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
+import { continuityChanged, continuityFile } from "./continuity.ts";
 import { type Change, type Entry, snapshotFile, SporeFiles } from "./spore_files.ts";
 import { type NodeSpores, sporesPerTurn } from "./spores.ts";
 
@@ -27,13 +28,15 @@ export class SporePersistence implements AsyncDisposable {
   problem: string | undefined;
   readonly #host: Host;
   readonly #spores: NodeSpores;
+  readonly #store: Store;
   readonly #files: SporeFiles;
   readonly #upgrades: Iterable<Upgrade>;
   /** The keys of the spores that belong on disk, until the stop. */
   readonly #kept = new Set<string>();
   /** The keys that have changed since the last write. */
   readonly #changed = new Set<string>();
-  readonly #listening: Disposable;
+  readonly #listening = new DisposableStack();
+  #haveTimesChanged = false;
   #work: Promise<void>;
   #timer: Timer | undefined;
   /**
@@ -54,8 +57,14 @@ export class SporePersistence implements AsyncDisposable {
     this.#spores = spores;
     this.#files = new SporeFiles(store, RecordCipher.of(host));
     for (const { spore } of spores.table.tier("latent").values()) this.#note(spore, false);
-    this.#listening = host.on(sporeChanged, ({ held, gone }) => this.#note(held.spore, gone));
+    this.#store = store;
+    this.#listening.use(host.on(sporeChanged, ({ held, gone }) => this.#note(held.spore, gone)));
+    this.#listening.use(host.on(continuityChanged, () => {
+      this.#haveTimesChanged = true;
+      this.#plan(delayMs);
+    }));
     this.#work = this.loaded = this.#read().catch((error) => {
+      spores.continuity.change({ continuousSince: host.wallTime() }); // It may lack any value.
       const fields = { path: store.locate(snapshotFile), error: textOf(error) };
       if (isFormatTooNew(error) || isKeyMissing(error)) {
         this.#isReadOnly = true;
@@ -105,6 +114,7 @@ export class SporePersistence implements AsyncDisposable {
 
   async #read(): Promise<void> {
     const { entries, isCurrent } = await this.#files.read();
+    if (this.#files.hasSnapshot) await this.#spores.continuity.load(this.#store);
     if (isCurrent) return await this.#restore(entries);
     const readable: Entry[] = [];
     try {
@@ -143,12 +153,21 @@ export class SporePersistence implements AsyncDisposable {
       const changes = Array.from(this.#changed, (key): Change => this.#entryOf(key) ?? key);
       this.#changed.clear();
       if (this.#isReadOnly) return;
+      // Taken first and written last, so that the times never claim more than the files hold.
+      const times = this.#haveTimesChanged ? this.#spores.continuity.encode() : undefined;
+      const hasFailed = this.problem !== undefined;
+      this.#haveTimesChanged = false;
       await this.#write(async () => {
-        const isAppended = this.#mayAppend && !this.#isStopped && await this.#files.append(changes);
-        if (!isAppended) await this.#files.replace(this.#allEntries());
+        if (changes.length > 0 || hasFailed || this.#isStopped) await this.#writeChanges(changes);
+        if (times !== undefined) await this.#store.write(continuityFile, times);
       });
       if (this.#files.hasLogRoom && !this.#isStopped) this.#checkFormat();
     });
+  }
+
+  async #writeChanges(changes: readonly Change[]): Promise<void> {
+    const isAppended = this.#mayAppend && !this.#isStopped && await this.#files.append(changes);
+    if (!isAppended) await this.#files.replace(this.#allEntries());
   }
 
   #entryOf(key: string): Entry | undefined {

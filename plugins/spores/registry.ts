@@ -89,8 +89,10 @@ export function latestNodes(table: SporeTable): Map<string, NodeEntry> {
   return nodes;
 }
 
-/** Drafts a spore for every known node. */
+/** Drafts a spore for every known full node, and for the workers that are still there. */
 export function nodeDrafts(table: SporeTable): SporeDraft[] {
-  return [...latestNodes(table)].sort(([a], [b]) => a < b ? -1 : 1)
+  return [...latestNodes(table)]
+    .filter(([id, { type }]) => type === "sclerotia" || table.tier("latent").has(`node/${id}`))
+    .sort(([a], [b]) => a < b ? -1 : 1)
     .map(([subject, entry]) => ({ kind: "node", subject, body: encode(defined(entry)) }));
 }

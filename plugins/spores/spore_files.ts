@@ -32,6 +32,8 @@ export type Change = Entry | string;
 export class SporeFiles {
   /** True if the snapshot alone may be out of date. */
   hasLog = false;
+  /** True if `read` has found a snapshot. */
+  hasSnapshot = false;
   readonly #store: Store;
   readonly #cipher: RecordCipher;
   #snapshotHash = "";
@@ -53,6 +55,7 @@ export class SporeFiles {
     const stored = await this.#store.read(snapshotFile);
     const log = await this.#store.read(logFile);
     this.hasLog = log !== undefined;
+    this.hasSnapshot = stored !== undefined;
     if (stored === undefined) return { entries: [], isCurrent: true };
     const path = this.#store.locate(snapshotFile);
     const snapshot = this.#cipher.decode(snapshotFile, stored, path);

@@ -48,6 +48,7 @@ import {
   type Verdict,
 } from "../../core/mod.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
+import { Continuity, outlivesWriter } from "./continuity.ts";
 import { FirstExchange } from "./first_exchange.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
 import { checkSize, deletionMs, isPresencePage } from "../shared/stores/latent_tables.ts";
@@ -78,6 +79,7 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   readonly table: SporeTable;
+  readonly continuity: Continuity;
   readonly closed: AbortSignal;
   loaded: Promise<void> = Promise.resolve();
   trust: number;
@@ -99,6 +101,7 @@ export class NodeSpores implements Spores, Disposable {
     const { self } = identity;
     this.closed = this.#stop.adopt(new AbortController(), (it) => it.abort()).signal;
     this.trust = this.#certifiedTrust();
+    this.continuity = new Continuity(host);
     this.#firstExchange = this.#stop.use(new FirstExchange(host));
     this.table = new SporeTable({
       self: self.id,
@@ -165,8 +168,15 @@ export class NodeSpores implements Spores, Disposable {
 
   publishAll(drafts: readonly SporeDraft[]): HeldSpore[] {
     const promised = new Map();
-    return drafts.map((it) => this.#admitted(this.sign("latent", it), promised))
-      .map((it) => this.table.put(it));
+    const admitted = drafts.map((it) => this.#admitted(this.sign("latent", it), promised));
+    for (const { spore } of admitted) {
+      // The clock was set back, and a new value must not pass for one that a peer has had.
+      const isBackdated = spore.clock / 1000 < this.continuity.times.sharedBefore;
+      if (isBackdated && outlivesWriter(spore)) {
+        this.continuity.change({ sharedBefore: spore.clock / 1000 });
+      }
+    }
+    return admitted.map((it) => this.table.put(it));
   }
 
   /** Validates a spore. @throws if other nodes would reject it. */

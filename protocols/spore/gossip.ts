@@ -56,7 +56,7 @@ export interface SporeGossipSetup<L> {
   /** True for a peer that is linked to most nodes. It gets other nodes' spores only if it asks. */
   isHub?(link: L): boolean;
   /** True for a spore that must not be sent yet. Call `spread` once it may be. */
-  withholds?(held: HeldSpore): boolean;
+  withholds?(held: HeldSpore, link?: L): boolean;
   /** Sends the reply to a mark after everything queued on the link, even if the queue is full. */
   answer(link: L, bytes: Uint8Array): void;
   /** A spore from a link was rejected. */
@@ -244,7 +244,7 @@ export class SporeGossip<L extends SporeLink> {
       const queue = queues[sort];
       if (queue === undefined) continue;
       const bytes = sort === "owned" || sort === "spores"
-        ? this.#page(state, queue as Set<string>, now)
+        ? this.#page(link, queue as Set<string>, now)
         : encode(this.#message(sort, queue, now));
       if (queue.size === 0) queues[sort] = undefined;
       return bytes;
@@ -284,12 +284,13 @@ export class SporeGossip<L extends SporeLink> {
     return Array.from({ length: 16 }, (_, at) => sumOf(range * 16 + at));
   }
 
-  #page({ session }: LinkState, keys: Set<string>, now: SporeTime): Uint8Array {
+  #page(link: L, keys: Set<string>, now: SporeTime): Uint8Array {
+    const { session } = this.#state(link);
     const page: { spore: Spore; ageS: number }[] = [];
     let size = 0;
     for (const key of keys) {
       const held = this.#held.get(key);
-      if (held !== undefined && !this.#setup.withholds?.(held)) {
+      if (held !== undefined && !this.#setup.withholds?.(held, link)) {
         const { spore } = held;
         size += sporeBytes(spore);
         if (page.length > 0 && size > pageBytes || page.length === pageItems) break;

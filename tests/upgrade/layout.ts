@@ -69,8 +69,8 @@ function fileLayout(path: string): unknown {
 export async function folderLayout(folder: string): Promise<Record<string, unknown>> {
   const layouts: Record<string, unknown> = {};
   for (const name of await stateFiles(folder)) {
-    // Earlier releases ignore these two.
-    if (basename(name) === joinedMark || name.endsWith(".last")) continue;
+    // Earlier releases ignore these.
+    if (basename(name) === joinedMark || /\.(last|times)$/.test(name)) continue;
     layouts[name.replace(/\d{8}/, "N")] ??= fileLayout(join(folder, name));
   }
   return layouts;

@@ -78,11 +78,20 @@ export class SeedFile {
     this.#isForeign = head !== undefined && head.cluster !== cluster;
     this.flaw = file && this.#flawOf(file);
     if (file !== undefined && this.flaw === undefined) {
+      this.#dropUnlistedWorkers(file);
       return await spores.merge("seed", file, storage.location);
     }
     const outcome = await this.#readCopies(signal);
     if (this.flaw !== undefined) outcome.refused.unshift(this.flaw);
     return outcome;
+  }
+
+  #dropUnlistedWorkers(file: readonly unknown[]): void {
+    const { table } = this.#dependencies.spores;
+    const listed = new Set(file.map((it) => readSpore(it, hasher)?.key));
+    for (const [id, { type }] of latestNodes(table)) {
+      if (type !== "sclerotia" && !listed.has(`node/${id}`)) table.drop("seed", `node/${id}`);
+    }
   }
 
   /**

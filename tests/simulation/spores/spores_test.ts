@@ -88,7 +88,7 @@ scenario(
   },
 );
 
-scenario("a bound value ends 300 s after its node, whose last address stays", once, async (sim) => {
+scenario("a bound value ends 300 s after its node, as does a worker's entry", once, async (sim) => {
   const [a, b] = await pair(sim);
   await flags(b, true).set("bound", "1");
   await flags(b).set("free", "1");
@@ -99,7 +99,7 @@ scenario("a bound value ends 300 s after its node, whose last address stays", on
   await sim.run(30_000);
   assert.deepEqual(await all(a), { free: "1" });
   const { table } = a.value.get(spores);
-  assert.deepEqual(["services/b", "node/b"].map((it) => table.about(it).length), [0, 1]);
+  assert.deepEqual(["services/b", "node/b"].map((it) => table.about(it).length), [0, 0]);
 });
 
 scenario("a bound value does not outlast a restart of its node", once, async (sim) => {

@@ -1,0 +1,94 @@
+/**
+ * The times from which a node can tell whether it has missed deletions, and their file.
+ *
+ * All are wall-clock times in ms. A full node is active while it runs, and another node while it is
+ * linked to a full node.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import type { Spore } from "@mycnet/protocols/spore";
+import { z } from "zod";
+import { type Host, type Store, type Topic, topic } from "../../core/mod.ts";
+import { tryDecodeAs } from "../shared/encoding/decoding.ts";
+import { deletionMs } from "../shared/stores/latent_tables.ts";
+
+/** The file's name. Without it, a node keeps all its values. */
+export const continuityFile = "spores.times";
+/** A node that was inactive for longer may have missed a tombstone. A day allows for clock skew. */
+const longAbsenceMs = deletionMs.lasting - 86_400_000;
+/** The precision of `activeAt`, which limits the writes of an idle node. */
+const activeStepMs = 3_600_000;
+
+const timesSchema = z.lazy(() =>
+  z.object({
+    /** Since then, this table or one that it was filled from has had no long absence. */
+    continuousSince: z.number(),
+    activeAt: z.number(),
+    /** A peer has had every value here that was written before then. */
+    sharedBefore: z.number(),
+    /** The start of a long absence, until the values from before it have been checked. */
+    leftAt: z.number().nullable(),
+  })
+);
+type Times = Readonly<z.infer<typeof timesSchema>>;
+
+/** Emitted when the times should be saved. */
+export const continuityChanged: Topic<void> = topic("spores.continuity_changed");
+
+/** True for a value or a tombstone that outlives its writer. */
+export function outlivesWriter({ kind, bound }: Spore): boolean {
+  return kind === "store" && !bound;
+}
+
+/** One node's times. */
+export class Continuity {
+  readonly #host: Host;
+  #times: Times;
+
+  constructor(host: Host) {
+    const now = host.wallTime();
+    this.#host = host;
+    this.#times = { continuousSince: now, activeAt: now, sharedBefore: 0, leftAt: null };
+  }
+
+  get times(): Times {
+    return this.#times;
+  }
+
+  change(times: Partial<Times>): void {
+    this.#times = { ...this.#times, ...times };
+    this.#host.emit(continuityChanged, undefined);
+  }
+
+  /** Notices a long absence, be it a stop, a sleep or a lost network. */
+  check(isActive: boolean): void {
+    const now = this.#host.wallTime();
+    const { activeAt } = this.#times;
+    if (now - activeAt > longAbsenceMs) {
+      this.#times = { ...this.#times, continuousSince: now, leftAt: activeAt };
+    }
+    if (isActive && Math.abs(now - activeAt) >= activeStepMs) this.change({ activeAt: now });
+  }
+
+  /** True for a value that may have been deleted during a long absence. */
+  mayBeDeleted(spore: Spore): boolean {
+    const { leftAt, sharedBefore } = this.#times;
+    if (leftAt === null || !outlivesWriter(spore) || spore.body.length === 0) return false;
+    return spore.clock / 1000 < Math.min(sharedBefore, leftAt + activeStepMs);
+  }
+
+  /** True if a table that is continuous since that time has seen all of this node's long absence. */
+  isWitness(continuousSince: number): boolean {
+    const { leftAt } = this.#times;
+    return leftAt !== null && continuousSince <= leftAt + activeStepMs;
+  }
+
+  async load(store: Store): Promise<void> {
+    const bytes = await store.read(continuityFile);
+    this.#times = (bytes && tryDecodeAs(timesSchema, bytes)) ?? this.#times;
+    this.check(false);
+  }
+
+  encode(): Uint8Array {
+    return encode(this.#times);
+  }
+}

@@ -1,0 +1,82 @@
+// Latent values and records when nodes run briefly, leave, or stay away for long.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { spores } from "../../../core/mod.ts";
+import { simulatedNode } from "../../../simulation.ts";
+import { scenario } from "../harness.ts";
+
+const once = { seeds: 1, runs: 1, maxVirtualMs: 7_200_000 } as const;
+const flagsOf = ({ value }) => value.store("flags", z.int(), { tier: "latent" });
+const keysOf = async (node) => (await flagsOf(node).list()).map((it) => it.key).sort();
+const dayMs = 86_400_000;
+
+function start(sim, id, type = "rhizomorph", more = {}) {
+  // With that skew, a step of a day does not count as a faulty clock.
+  const plugins = { file: {}, static: { seeds: ["hub:7000"] }, spores: { maxSkew: "2d" }, ...more };
+  return sim.node(id, simulatedNode({ node: { type }, plugins }));
+}
+
+async function passNineDays(sim, nodes) {
+  for (let day = 0; day < 9; day++) {
+    for (const it of nodes) it.clock.step(dayMs);
+    await sim.run(25_000);
+  }
+}
+
+for (const type of ["sclerotia", "rhizomorph"]) {
+  scenario(`a ${type} that stops right after its start delivers its write`, once, async (sim) => {
+    const hub = await start(sim, "hub", "sclerotia");
+    sim.network.setDefault({ delay: { kind: "constant", ms: 100 } });
+    const job = await start(sim, "job", type);
+    await flagsOf(job).set("done", 1);
+    await job.stop();
+    assert.deepEqual(await keysOf(hub), ["done"]);
+  });
+}
+
+for (const [type, isOff] of [["sclerotia", true], ["rhizomorph", true], ["rhizomorph", false]]) {
+  const name = `a ${type} that was ${isOff ? "off" : "cut off"} for nine days revives no value`;
+  scenario(name, once, async (sim) => {
+    const hub = await start(sim, "hub", "sclerotia");
+    const away = await start(sim, "away", type);
+    const deleted = Array.from({ length: 450 }, (_, at) => `deleted-${at}`);
+    for (const key of ["kept", ...deleted]) await flagsOf(hub).set(key, 1);
+    await flagsOf(away).set("own", 1);
+    await sim.run(30_000);
+    sim.partition(["hub"], ["away"]);
+    await flagsOf(away).set("undelivered", 1);
+    await sim.run(3000);
+    if (isOff) sim.crash("away");
+    for (const key of ["own", ...deleted]) await flagsOf(hub).delete(key);
+    await passNineDays(sim, [hub, away]);
+    await hub.stop(); // A restart does not make it any less of a witness.
+    await hub.start();
+    sim.heal();
+    if (isOff) await away.start();
+    await sim.run(90_000);
+    for (const it of [hub, away]) assert.deepEqual(await keysOf(it), ["kept", "undelivered"]);
+  });
+}
+
+scenario("after all nodes were off, one old disk brings every value back", once, async (sim) => {
+  const hub = await start(sim, "hub", "sclerotia", { file: false });
+  const worker = await start(sim, "worker");
+  await flagsOf(hub).set("kept", 1);
+  await sim.run(30_000);
+  for (const it of [hub, worker]) await it.stop();
+  await passNineDays(sim, [hub, worker]);
+  for (const it of [hub, worker]) await it.start();
+  await sim.run(30_000);
+  assert.deepEqual(await keysOf(hub), ["kept"]);
+});
+
+scenario("a worker that is gone leaves no record in any tier", once, async (sim) => {
+  const more = { raft: true, primary: {}, spores: { ttl: "30s" } };
+  const hub = await start(sim, "hub", "sclerotia", more);
+  const worker = await start(sim, "worker");
+  const records = () => hub.value.get(spores).table.about("node/worker").length;
+  await sim.run(60_000);
+  assert.equal(records(), 2);
+  await worker.stop();
+  await sim.until(() => records() === 0, 90_000);
+});
