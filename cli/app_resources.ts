@@ -2,13 +2,14 @@
  * Closes an application's HTTP servers before its node stops, and its other resources afterwards.
  *
  * A server may be inside a stack or a closure, beside a database that draining calls still need. So
- * `Deno.serve` is wrapped to find the servers.
+ * `Deno.serve` is wrapped to find the servers, and those of `node:http` are noticed as they listen.
  *
  * A graceful shutdown waits for every response, and an event stream never ends. Deno cannot close a
  * server's connections once its shutdown has begun, so the wait is given up instead, and the exit
  * closes them.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import type { Server } from "node:http";
 import type { Host } from "../core/mod.ts";
 import { QuietClose } from "../plugins/shared/http/quiet_close.ts";
@@ -19,6 +20,8 @@ import type { App, RunningNode } from "./runtime.ts";
 const graceMs = 1000;
 /** How often a closing `node:http` server drops the connections that have become idle, in ms. */
 const idleCheckMs = 100;
+/** Announces each call of `listen` on a server of `node:net` or `node:http`. */
+const listenChannel = "tracing:net.server.listen:asyncStart";
 
 /** The resources of one application. Create it before the module is loaded. */
 export class AppResources implements Disposable {
@@ -31,6 +34,7 @@ export class AppResources implements Disposable {
   readonly #inApp = new AsyncLocalStorage<true>();
   /** Each closes one of the application's servers, and waits for its requests. */
   readonly #closers = new Set<() => Promise<void>>();
+  readonly #nodeServers = new Set<Server>();
   #isLoading = false;
   #closingServers = 0;
 
@@ -39,6 +43,7 @@ export class AppResources implements Disposable {
     this.#note = note;
     const value = new Proxy(Deno.serve, { apply: (serve, _, args) => this.#serve(serve, args) });
     Object.defineProperty(Deno, "serve", { value, writable: true });
+    subscribe(listenChannel, this.#handleListen);
   }
 
   /** Loads the module, which may start servers. Call it before the node starts. */
@@ -49,11 +54,11 @@ export class AppResources implements Disposable {
 
   /** Runs the application's function, and takes over its servers and its result. */
   async start(app: App, node: RunningNode): Promise<void> {
-    node.beforeStop(() => Promise.all(Array.from(this.#closers, (close) => close())));
+    node.beforeStop(() => this.#closeServers());
     const resource = resourceOf(await this.#inApp.run(true, app, node));
     const isNodeServer = resource !== undefined && "getConnections" in resource;
-    if (isNodeServer) this.#adoptNodeServer(resource as Server);
-    else this.#resources.use(resource);
+    if (isNodeServer) this.#addNodeServer(resource as Server);
+    this.#resources.use(resource);
   }
 
   /** Disposes of the application's result. Call it once the node has stopped. */
@@ -72,15 +77,29 @@ export class AppResources implements Disposable {
   /** Restores `Deno.serve`. */
   [Symbol.dispose](): void {
     Object.defineProperty(Deno, "serve", this.#original);
+    unsubscribe(listenChannel, this.#handleListen);
   }
 
+  get #isAppRunning(): boolean {
+    return this.#isLoading || this.#inApp.getStore() === true;
+  }
+
+  readonly #handleListen = (message: unknown): void => {
+    const { server } = message as { server: Server };
+    const isHttp = "closeIdleConnections" in server;
+    if (isHttp && this.#isAppRunning) this.#addNodeServer(server);
+  };
+
   #serve(serve: typeof Deno.serve, args: unknown[]): Deno.HttpServer {
-    const isOfApp = this.#isLoading || this.#inApp.getStore();
-    if (!isOfApp) return this.#withDeadline(Reflect.apply(serve, Deno, args));
+    if (!this.#isAppRunning) return this.#withDeadline(Reflect.apply(serve, Deno, args));
     const quietClose = new QuietClose(this.#host);
-    const followed = args.map((it) => followRequests(it, quietClose));
+    const shutdown = new AbortController();
+    const followed = args.map((it) =>
+      ignoreLateAbort(followRequests(it, quietClose), shutdown.signal)
+    );
     const server = this.#withDeadline(Reflect.apply(serve, Deno, followed));
     const close = async (): Promise<void> => {
+      shutdown.abort();
       await quietClose.close(() => void server.shutdown().catch(() => {}));
       await server.shutdown();
     };
@@ -97,13 +116,27 @@ export class AppResources implements Disposable {
     });
   }
 
-  #adoptNodeServer(server: Server): void {
-    const shutdown = this.#limited(() => server[Symbol.asyncDispose]());
-    this.#closers.add(async () => {
-      using _checks = this.#host.every(idleCheckMs, () => server.closeIdleConnections?.());
-      await shutdown();
-    });
-    this.#resources.defer(shutdown);
+  #addNodeServer(server: Server): void {
+    this.#nodeServers.add(server);
+    server.once("close", () => this.#nodeServers.delete(server));
+  }
+
+  async #closeServers(): Promise<void> {
+    await Promise.all([
+      ...Array.from(this.#closers, (close) => close()),
+      ...Array.from(this.#nodeServers, (it) => this.#closeNodeServer(it)),
+    ]);
+  }
+
+  async #closeNodeServer(server: Server): Promise<void> {
+    const closed = this.#untilDeadline(new Promise((resolve) => server.close(() => resolve())));
+    // The application's own cleanup closes it again, which would fail or wait for a stream.
+    server.close = (callback): Server => {
+      void closed.then(() => callback?.());
+      return server;
+    };
+    using _checks = this.#host.every(idleCheckMs, () => server.closeIdleConnections?.());
+    await closed;
   }
 
   /** Returns a function that shuts a server down once, and waits at most until the deadline. */
@@ -126,4 +159,13 @@ function followRequests(argument: unknown, quietClose: QuietClose): unknown {
   const options = argument as { handler?: unknown } | undefined;
   if (options?.handler === undefined) return argument;
   return { ...options, handler: followRequests(options.handler, quietClose) };
+}
+
+/** Detaches the `signal` option at the shutdown. After that, its abort would crash Deno. */
+function ignoreLateAbort(argument: unknown, shutdown: AbortSignal): unknown {
+  const options = argument as { signal?: AbortSignal } | undefined;
+  if (!options?.signal || options.signal.aborted) return argument;
+  const forwarded = new AbortController();
+  options.signal.addEventListener("abort", () => forwarded.abort(), { signal: shutdown });
+  return { ...options, signal: forwarded.signal };
 }

@@ -1,5 +1,6 @@
 /** A module with three servers. Each request calls its node once the request's port has closed. */
 import { createServer } from "node:http";
+import { promisify } from "node:util";
 import { z } from "zod";
 import { defineService, type Node } from "../../../mod.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -23,8 +24,11 @@ Deno.serve({ hostname, port: ports[0], onListen() {} }, handlerOf(ports[0]));
 export default async function app(started: Node): Promise<unknown> {
   node = started;
   await node.serve(table, { ping: () => "pong" }).whenReady();
-  Deno.serve({ hostname, port: ports[1], onListen() {}, handler: handlerOf(ports[1]) });
+  const stack = new AsyncDisposableStack();
+  const { signal } = stack.adopt(new AbortController(), (it) => it.abort());
+  Deno.serve({ hostname, port: ports[1], signal, onListen() {}, handler: handlerOf(ports[1]) });
   const server = createServer(async (_, response) => response.end(await answer(ports[2])));
+  stack.defer(() => promisify(server.close).call(server));
   await new Promise<void>((resolve) => server.listen(ports[2], hostname, resolve));
-  return server;
+  return stack;
 }
