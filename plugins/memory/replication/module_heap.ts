@@ -128,3 +128,12 @@ export function isTrap(error: unknown): boolean {
   const isStackOverflow = error instanceof RangeError && error.message.includes("call stack");
   return isStackOverflow || error instanceof WebAssembly.RuntimeError;
 }
+
+/**
+ * True if an exception has passed through a module's functions, as from an import that throws. They
+ * have not restored the stack pointer, so each such error takes a part of the stack for good.
+ */
+export function hasUnwoundModule(error: unknown): boolean {
+  if (Object.prototype.toString.call(error) === "[object WebAssembly.Exception]") return true;
+  return error instanceof Error && /^ +at .*(wasm:\/\/|\.wasm:)/m.test(error.stack ?? "");
+}

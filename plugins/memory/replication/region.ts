@@ -28,7 +28,7 @@ import {
 import type { ScanMode } from "../written_pages.ts";
 import { copyInTurns, type RegionImage } from "./image.ts";
 import type { Leadership } from "./leadership.ts";
-import { isTrap, ModuleHeap, wasmPageBytes } from "./module_heap.ts";
+import { hasUnwoundModule, isTrap, ModuleHeap, wasmPageBytes } from "./module_heap.ts";
 import { TrackedBytes, type TrackingSetting } from "./tracked_bytes.ts";
 import { type Change, UpdateQueue } from "./update_queue.ts";
 
@@ -270,13 +270,13 @@ export class OpenRegion implements PrimaryRegion {
     this.#own.undo(this.#own.takeWritten());
     if (this.#heap === undefined) return;
     this.#heap.undoWrites();
-    if (!hasGrown && !isTrap(error)) return;
+    if (!hasGrown && !isTrap(error) && !hasUnwoundModule(error)) return;
     this.#setup.host.log.warn("An update failed; the region's callback starts again.", {
       memory: this.name,
       ...errorFields(error),
     });
     const reason = new MycnetError("closed", `the module of region "${this.name}" is restarting`);
-    // A memory that is only larger still serves the calls in flight.
+    // A larger memory, or a stack with less room, still serves the calls in flight.
     if (isTrap(error)) this.#close(reason);
     else this.#abort(reason);
   }

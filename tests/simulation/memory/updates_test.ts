@@ -148,3 +148,20 @@ scenario("a standby with another version is degraded, and takes nothing", once, 
   assert.match(reasons(), /has version "1"/);
   await assert.rejects(site.nodes.y.value.memory("orders", { bytes }), /this code has no version/);
 });
+
+scenario("an error that unwinds the module's stack starts a new instance", once, async (sim) => {
+  // (module (import "m" "f" (func)) (func (export "run") call 0))
+  const code = "0061736d01000000010401600000020701016d01660000030201000707010372756e0001" +
+    "0a0601040010000b";
+  const module = new WebAssembly.Module(Uint8Array.fromHex(code));
+  const { run } = new WebAssembly.Instance(module, { m: { f: () => fail() } }).exports;
+  const exception = new WebAssembly.Exception(new WebAssembly.Tag({ parameters: [] }), []);
+  const site = await Site.start(sim, "xy");
+  const terms = await host(site, "x", { version: "1" });
+  for (const change of [() => run(), () => fail(exception)]) {
+    const [term] = terms;
+    const outcomes = await Promise.allSettled([change, () => 1].map(term.region.update));
+    assert.deepEqual(outcomes.map((it) => it.status), ["rejected", "fulfilled"]);
+    await sim.until(() => terms[0] !== term, 2000);
+  }
+});
