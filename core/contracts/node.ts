@@ -170,6 +170,10 @@ export interface NodeReport {
   readonly allowsDeploy?: true | undefined;
   /** True if one of its problems stops a rolling restart even if it was no healthier before. */
   readonly blocksDeploy?: true | undefined;
+  /** True if nothing stops a deploy except that the node's methods break running callers. */
+  readonly onlyBreaksCallers?: true | undefined;
+  /** See `Services.called`. */
+  readonly calls?: readonly string[] | undefined;
   /** The names of the services that the node serves. */
   readonly services: readonly string[];
   /** What a restart of the node waits for, if anything. See `Holding.waitingFor`. */

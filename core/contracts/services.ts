@@ -596,6 +596,8 @@ export interface Services {
    * @param needed keeps the services answering until it settles, even beyond the limit.
    */
   drain(limitMs?: number, busy?: Promise<unknown>, needed?: Promise<unknown>): Promise<void>;
+  /** The application's services and session types for which this node has made a typed client. */
+  readonly called?: readonly string[];
   /** The default limit of `drain`, in ms. */
   readonly drainTimeoutMs?: number;
   /**

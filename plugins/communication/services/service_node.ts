@@ -342,7 +342,13 @@ export class ServiceNode implements Services, AsyncDisposable {
     definition: ServiceDefinition<M, E>,
     options?: ClientOptions,
   ): Client<ServiceDefinition<M, E>> {
-    return makeClient(this.#caller, definition, options);
+    const client = makeClient(this.#caller, definition, options);
+    this.#deployCheck.addClient(definition.name);
+    return client;
+  }
+
+  get called(): readonly string[] {
+    return [...this.#deployCheck.clients];
   }
 
   use(middleware: Middleware): Disposable {

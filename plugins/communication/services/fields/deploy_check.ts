@@ -18,6 +18,8 @@ import { type CalledMethod, hostedMethod } from "./host_fields.ts";
 
 /** The size limit of the list of called methods. */
 const maxCalled = 4096;
+/** The most called services that a node's maintenance report can list. */
+const maxClients = 1024;
 
 /** A node whose calls this node breaks. */
 interface BrokenCaller extends BrokenCall {
@@ -28,6 +30,8 @@ interface BrokenCaller extends BrokenCall {
 export class MethodDeployCheck {
   /** The calls of this node that some server's newer version breaks. */
   brokenCalls: readonly BrokenCall[] = [];
+  /** The services for which this node has a typed client. A deploy restarts their servers first. */
+  readonly clients: Set<string> = new Set();
   readonly #directory: Directory;
   /** The typed methods that this node has called, by route. */
   readonly #called = new Map<string, CalledMethod>();
@@ -37,6 +41,11 @@ export class MethodDeployCheck {
 
   constructor(directory: Directory) {
     this.#directory = directory;
+  }
+
+  /** Notes that this node has made a typed client. */
+  addClient(service: string): void {
+    if (!isRuntimeService(service) && this.clients.size < maxClients) this.clients.add(service);
   }
 
   /** Notes that this node calls a method. */

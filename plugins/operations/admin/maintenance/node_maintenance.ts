@@ -74,7 +74,9 @@ const reportSchema = z.lazy(() =>
     reasons: texts,
     allowsDeploy: z.literal(true).optional(),
     blocksDeploy: z.literal(true).optional(),
+    onlyBreaksCallers: z.literal(true).optional(),
     services: texts,
+    calls: texts.optional(),
     owes: z.string().max(maxText).optional(),
     awaitsRedundancy: z.literal(true).optional(),
     withoutRedundancy: z.string().max(maxText).optional(),
@@ -280,6 +282,8 @@ export class NodeMaintenance implements Maintenance {
     const { status, reasons, reports, waitingFor } = control.health();
     const problems = Object.values(reports).filter((it) => it.status !== "healthy");
     const allowsDeploy = problems.length > 0 && problems.every((it) => it.allowsDeploy);
+    const onlyBreaksCallers = reports.services?.blocksDeploy &&
+      problems.every((it) => it === reports.services || it.allowsDeploy);
     const state = isReady(control)
       ? "ready"
       : this.#deps.isDrained()
@@ -300,7 +304,9 @@ export class NodeMaintenance implements Maintenance {
       reasons,
       allowsDeploy: allowsDeploy || undefined,
       blocksDeploy: problems.some((it) => it.blocksDeploy) || undefined,
+      onlyBreaksCallers: onlyBreaksCallers || undefined,
       services: names,
+      calls: services.called,
       ...this.#deps.departures.latest?.report,
     };
     return defined({

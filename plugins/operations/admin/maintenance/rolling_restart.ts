@@ -22,6 +22,7 @@ import {
   type RollingRestartResult,
   type ServiceListing,
 } from "../../../../core/mod.ts";
+import { inRestartOrder, runtimePrefix } from "./restart_order.ts";
 
 /** The full node through which the restart works. */
 export interface RestartChannel extends Pick<Maintenance, "report" | "restart" | "hold"> {
@@ -44,8 +45,6 @@ const severity = ["healthy", "degraded", "unhealthy"];
 
 /** The start of `waitingFor` while a restarted node lacks services. */
 const waitingForServices = "to serve ";
-/** The start of the names of the runtime's own services, which no deploy retires. */
-const runtimePrefix = "mycnet.";
 
 /** True if `waitingFor` names services of the application, which the deploy may have retired. */
 export function mayBeRetired(waitingFor: string | undefined): boolean {
@@ -112,30 +111,6 @@ function chosen(
 }
 
 /**
- * Sorts the nodes. Those that a failed deploy has taken out come first, because no other node can be
- * spared until they are back. A drained node precedes those that wait for it for the same reason.
- * Nodes that hold nothing precede the holders, so that broken code meets no data.
- * @param endsWithSelf true if the restart runs in `self`, and so cannot go on after it.
- */
-function inRestartOrder(
-  nodes: readonly NodeReport[],
-  self: string,
-  endsWithSelf: boolean,
-): readonly NodeReport[] {
-  // The weightiest comes first.
-  const reasonsToWait = (it: NodeReport): boolean[] => [
-    !it.blocksDeploy,
-    it.id === self && endsWithSelf,
-    it.awaitsRedundancy === true,
-    it.id === self,
-    it.holdings !== undefined,
-  ];
-  const rank = (node: NodeReport) =>
-    reasonsToWait(node).reduce((sum, it) => 2 * sum + Number(it), 0);
-  return nodes.toSorted((a, b) => rank(a) - rank(b));
-}
-
-/**
  * Expects the last of the nodes that a failed deploy has taken out to come back healthy, unless it
  * has a second problem. The others stay degraded until it is back.
  */
@@ -168,8 +143,8 @@ export class RollingRestart {
   #plan: readonly NodeReport[] = [];
   /** What the current node has yet to do. */
   #waitingFor: string | undefined;
-  /** True if the current node has restarted with a problem that blocks the deploy. */
-  #isBlocked = false;
+  /** The current node's report, if it has restarted with a problem that blocks the deploy. */
+  #blocked: NodeReport | undefined;
   /** The services that the current node has yet to offer again. */
   #lacking: readonly string[] = [];
   /** How many nodes offered each service at the start. */
@@ -234,7 +209,7 @@ export class RollingRestart {
         if (restartsSelf && before.id === this.#self) continue;
         if (await this.#restart(before)) continue;
         // Code that blocks a deploy must also be replaced on the nodes that it has reached.
-        throw this.#timeoutError(before.id, this.#isBlocked ? ids : ids.slice(at));
+        throw this.#timeoutError(before.id, this.#blocked ? ids : ids.slice(at));
       }
     } finally {
       await hold(0);
@@ -310,15 +285,20 @@ export class RollingRestart {
         ? undefined
         : await this.#restartAndWait(before, untilMs);
     }
-    return this.#options.force === true && await this.#excuseCatchUp(before);
+    return this.#options.force === true && await this.#excuse(before);
   }
 
-  /** Accepts a node that is back but behind. It may catch up only once the others are repaired. */
-  async #excuseCatchUp(before: NodeReport): Promise<boolean> {
+  /** Accepts a node that is back, but is behind or breaks callers until the others have its code. */
+  async #excuse(before: NodeReport): Promise<boolean> {
     const now = await this.#ask(() => this.#channel.report(before.id));
-    if (now?.owes === undefined) return false;
-    if (await this.#missing(before, { ...now, owes: undefined }) !== undefined) return false;
-    this.#warn(`Going on by force, although "${now.id}" has yet ${now.owes}.`);
+    if (now === undefined) return false;
+    const lack = now.onlyBreaksCallers ? missing(before, now, []) : now.owes;
+    if (lack === undefined) return false;
+    const health = now.onlyBreaksCallers &&
+      { blocksDeploy: undefined, allowsDeploy: true } as const;
+    const excused: NodeReport = { ...now, ...health, owes: undefined };
+    if (await this.#missing(before, excused) !== undefined) return false;
+    this.#warn(`Going on by force, although "${now.id}" has yet ${lack}.`);
     return true;
   }
 
@@ -346,7 +326,7 @@ export class RollingRestart {
       }
       told = waitingFor;
       if (told === undefined) return now;
-      if (!this.#isBlocked) unblockedMs = host.now();
+      if (this.#blocked === undefined) unblockedMs = host.now();
       if (host.now() > Math.min(untilMs, unblockedMs + blockedMs)) return undefined;
       await host.sleep(pollIntervalMs, signal);
     }
@@ -355,7 +335,7 @@ export class RollingRestart {
   /** Like {@linkcode missing}, and notes which services the node lacks. */
   async #missing(before: NodeReport, now: NodeReport | undefined): Promise<string | undefined> {
     this.#lacking = now?.state === "ready" ? await this.#lackingServices(before, now) : [];
-    this.#isBlocked = now?.blocksDeploy === true && now.generation > before.generation;
+    this.#blocked = now?.blocksDeploy && now.generation > before.generation ? now : undefined;
     return missing(before, now, this.#lacking);
   }
 
@@ -389,8 +369,11 @@ export class RollingRestart {
       ? `If this deploy retires ${this.#lacking.join(", ")}, continue with ` +
         `\`${this.#command(left, this.#lacking)}\`. Otherwise check`
       : "Check";
-    const advice = this.#isBlocked
-      ? "Correct the code, or go back to the previous version."
+    const ifRollback = this.#blocked?.onlyBreaksCallers
+      ? " If this is a rollback, add --force."
+      : "";
+    const advice = this.#blocked
+      ? `Correct the code, or go back to the previous version.${ifRollback}`
       : `${ifRetired} the node's log and its supervisor.`;
     const remedy = `${advice} Then continue with: ${this.#command(left)}`;
     return timedOut(id, this.#waitingFor ?? "to stay up", remedy);
