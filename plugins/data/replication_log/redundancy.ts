@@ -26,14 +26,21 @@ export function canRegainSpare(
   return canCommit(view, record, others);
 }
 
-/** True if a log would have no host or no datacenter to spare without this host. */
-export function isLastSpare(node: string, hosts: readonly ShardHost[], config: LogConfig): boolean {
+/** True if one of the `others` can be spared only with the help of `host`. */
+export function isLastSpare(
+  host: ShardHost,
+  others: readonly ShardHost[],
+  config: LogConfig,
+): boolean {
   const { copies, minCopies, minDatacenters } = config;
   if (copies <= minCopies) return false;
-  if (hosts.length === minCopies + 1) return true;
-  const datacenters = (of: readonly ShardHost[]) =>
-    new Set(of.flatMap((it) => it.datacenter ?? [])).size;
-  const others = hosts.filter((it) => it.node !== node);
-  return minDatacenters > 1 && datacenters(hosts) > minDatacenters &&
-    datacenters(others) === minDatacenters;
+  const suffice = (hosts: readonly ShardHost[]): boolean => {
+    if (hosts.length < minCopies) return false;
+    if (minDatacenters <= 1) return true;
+    return new Set(hosts.flatMap((it) => it.datacenter ?? [])).size >= minDatacenters;
+  };
+  return others.some((stopped) => {
+    const rest = others.filter((it) => it !== stopped);
+    return !suffice(rest) && suffice([...rest, host]);
+  });
 }

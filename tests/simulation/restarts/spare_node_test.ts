@@ -1,6 +1,7 @@
 // A rolling restart stops a node only if the cluster can do without it.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { nodeRemoval } from "../../../core/mod.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -14,7 +15,7 @@ const counter = defineSession("counter", {
 });
 
 /** Starts supervised nodes. "a" to "e" are full nodes, and the others are workers. */
-async function start(sim: Simulation, names: string, hosts: string, config = {}) {
+async function start(sim: Simulation, names: string, hosts: string, config = {}, datacenters = {}) {
   const nodes: Record<string, SimNode<Node>> = {};
   const warnings: string[] = [];
   const stopped: string[] = [];
@@ -27,11 +28,20 @@ async function start(sim: Simulation, names: string, hosts: string, config = {})
     });
   const cluster = { nodes, hosts, warnings, stopped, restart };
   const seeds = [...names].map((it) => `${it}:7000`);
-  const plugins = { "static": { seeds }, "raft": true, "file": {}, "replication-log": config };
+  const plugins = {
+    "static": { seeds },
+    "raft": true,
+    "file": {},
+    "replication-log": config,
+    "replication": { tracking: "comparison" },
+  };
   for (const name of names) {
     const type = name <= "e" ? "sclerotia" : "rhizomorph";
     nodes[name] = await sim.node(name, async (host, context) => {
-      const node = await simulatedNode({ node: { type, supervised: true }, plugins })(
+      const node = await simulatedNode({
+        node: { type, supervised: true, datacenter: datacenters[name] },
+        plugins,
+      })(
         host,
         context,
       );
@@ -118,4 +128,44 @@ scenario("nodes that hold nothing restart first", once, async (sim) => {
   await nodes.c.value.drain();
   await sim.run(2000);
   assert.deepEqual((await restart({ only: [..."bcx"] })).restarted, [..."xcb"]);
+});
+
+scenario("it does not wait for a voter and host that was removed", once, async (sim) => {
+  const { nodes, restart } = await start(sim, "abc", "abc");
+  nodes.a.value.hostRegion("orders", { bytes: 4096 }, () => {});
+  await sim.run(2000);
+  nodes.c.crash();
+  await sim.run(40_000);
+  await nodes.a.value.get(nodeRemoval).remove("c", { unknown: true });
+  assert.deepEqual((await restart({ only: ["b"] })).restarted, ["b"]);
+});
+
+scenario("it waits for a datacenter that minDatacenters needs", once, async (sim) => {
+  const datacenters = { v: "west", w: "west", x: "north", y: "east", z: "east" };
+  const { nodes, restart } = await start(
+    sim,
+    "avwxyz",
+    "vwxyz",
+    { minDatacenters: 2 },
+    datacenters,
+  );
+  for (const name of "yz") nodes[name].crash();
+  await sim.run(60_000);
+  await assert.rejects(restart({ only: ["x"] }), /to get a spare copy/);
+});
+
+scenario("it waits for two hosts that have died together", once, async (sim) => {
+  const { nodes, restart } = await start(sim, "awxyz", "wxyz");
+  for (const name of "yz") nodes[name].crash();
+  await sim.run(60_000);
+  await assert.rejects(restart({ only: ["x"] }), /to get a spare copy/);
+});
+
+scenario("it waits for the other host of a second datacenter", once, async (sim) => {
+  const datacenters = { w: "west", x: "west", y: "east", z: "east" };
+  const config = { copies: 4, minDatacenters: 2 };
+  const { nodes, restart } = await start(sim, "awxyz", "wxyz", config, datacenters);
+  nodes.z.crash();
+  await sim.run(60_000);
+  await assert.rejects(restart({ only: ["y"] }), /to get a spare copy/);
 });

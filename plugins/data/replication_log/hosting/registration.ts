@@ -1,6 +1,6 @@
 /** Keeps the list of a log's hosts in its records up to date. */
 import { coordinationLimits } from "@mycnet/protocols/coordination";
-import type { HostState, ShardHost } from "@mycnet/protocols/replication";
+import { type HostState, isRunning, type ShardHost } from "@mycnet/protocols/replication";
 import { raceTimeout } from "../../../../core/mod.ts";
 import { isLastSpare } from "../redundancy.ts";
 import type { LogContext } from "./context.ts";
@@ -75,7 +75,7 @@ export class Registration {
       .map(({ shard }) => this.#hosts.rankings()[shard.number][0].node)
       // An outdated host that runs would only register again.
       .filter((it) => !(this.#hosts.isOutdated(it) && dependencies.channel.isLinked(it)))
-      .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it) && !this.#isMissed(it));
+      .find((it) => stateOf(it) === "gone" && !this.#holdsCopy(it) && !this.#isMissed(it, stateOf));
     if (gone !== undefined) this.#pauseDuring(records.setHost(gone, undefined, signal));
   }
 
@@ -111,9 +111,15 @@ export class Registration {
   }
 
   /** Such a host stays listed. That tells a log that has lost a host from one that has shrunk. */
-  #isMissed(node: string): boolean {
+  #isMissed(node: string, stateOf: (node: string) => HostState): boolean {
     const { records, dependencies: { config } } = this.#log;
-    return isLastSpare(node, records.hosts, config) && !this.#log.isRetired(node);
+    const host = records.hosts.find((it) => it.node === node);
+    if (host === undefined || this.#log.isRetired(node)) return false;
+    // Several primaries remove hosts at once, so all keep the same dead one: the first by name.
+    const others = records.hosts.filter((it) =>
+      isRunning(stateOf(it.node)) || (it.node < node && !this.#log.isRetired(it.node))
+    );
+    return isLastSpare(host, others, config);
   }
 
   #holdsCopy(node: string): boolean {
