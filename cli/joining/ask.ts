@@ -27,6 +27,8 @@ export interface RequestedIdentity {
   readonly id: string;
   /** Whether to refuse any other id. */
   readonly exact: boolean;
+  /** The expired certificate to renew, if any. */
+  readonly expired?: string | undefined;
   /** PKCS#8 PEM. It must already be on disk, because the request binds the token to it. */
   readonly privateKey: string;
   /** The number of requests with an unknown outcome, which may have bound the token to the key. */
@@ -103,6 +105,7 @@ async function askAt(
         type: token.type,
         id: wish.id,
         exact: wish.exact,
+        expired: wish.expired,
       },
       inFlight: (change) => wish.unanswered += change,
     });

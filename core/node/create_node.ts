@@ -30,6 +30,7 @@ import {
   validateStrictly,
 } from "../mod.ts";
 import type { PluginCatalog } from "./catalog.ts";
+import { bootWhenClockIsSet } from "./clock_wait.ts";
 import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
 import { DisabledPlugins } from "./config/disabled_plugins.ts";
 import { type ConfigFile, findConfig, watchConfig } from "./config/file.ts";
@@ -228,7 +229,7 @@ export async function createNodeWith(
   });
   void recorder.listen(running.events());
 
-  await besideWarmUp(catalog, () => apply(() => read(file))).catch(async (error) => {
+  await boot(catalog, host, options.signal, () => apply(() => read(file))).catch(async (error) => {
     await running.stop("boot failed").catch((failure) => {
       host.log.error("Cleanup after a failed boot also failed", errorFields(failure));
     });
@@ -279,8 +280,13 @@ export async function createNodeWith(
   return running;
 }
 
-/** Runs `boot` during the catalog's warm-up, which must not outlive even a failed start. */
-function besideWarmUp<T>(catalog: PluginCatalog, boot: () => Promise<T>): Promise<T> {
+/** Runs `start` during the catalog's warm-up, which must not outlive even a failed start. */
+function boot<T>(
+  catalog: PluginCatalog,
+  host: Host,
+  signal: AbortSignal | undefined,
+  start: () => Promise<T>,
+): Promise<T> {
   const warmingUp = catalog.warmUp?.();
-  return boot().finally(() => warmingUp);
+  return bootWhenClockIsSet(host, signal, start).finally(() => warmingUp);
 }

@@ -22,11 +22,13 @@ import {
   spores,
   store,
 } from "../../core/mod.ts";
+import { renewalChecks } from "../shared/certificates/renewed.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { Divergence } from "./divergence.ts";
 import type { SporePersistence } from "./persistence.ts";
+import { hasRenewed } from "./renewed_peers.ts";
 import { NodeSpores } from "./spores.ts";
 import { LatentTables } from "../shared/stores/latent_tables.ts";
 import { type RawQueryInput, typedGroup, typedRoute } from "../shared/http/router.ts";
@@ -110,6 +112,7 @@ const plugin: Plugin<Spores> = definePlugin({
       return persistence;
     }));
     const { table } = node;
+    contribute(renewalChecks, (name) => hasRenewed(table, identity, name));
     contribute(
       healthSources,
       () =>

@@ -254,10 +254,12 @@ class SeedExchange implements SporeExchange {
    * node, preferring full ones.
    */
   #missed(): string[] {
-    const { host, spores, peers, identity: { self } } = this.#dependencies;
+    const { host, spores, peers, file, identity: { self } } = this.#dependencies;
     const isLost = !peers.links().some(({ peer }) => peer.type === "sclerotia");
     if (!isLost && self.type !== "sclerotia") return [];
-    return [...latestNodes(spores.table)]
+    const nodes = new Map<string, { readonly type: string }>(latestNodes(spores.table));
+    for (const id of file.unverifiedNodes) nodes.set(id, { type: "sclerotia" });
+    return [...nodes]
       .filter(([id, { type }]) => peers.link(id) === undefined && (isLost || type === "sclerotia"))
       .map(([id, { type }]) => ({ id, order: host.random() + (type === "sclerotia" ? 0 : 0.8) }))
       .sort((a, b) => a.order - b.order).slice(0, maxSought).map(({ id }) => id);

@@ -70,6 +70,8 @@ export interface JoinRequest {
   readonly id: string;
   /** If true, only this id is acceptable. If false, a similar id is assigned when it is taken. */
   readonly exact: boolean;
+  /** The chain of its expired certificate, in PEM, if it asks to have that renewed. */
+  readonly expired?: string | undefined;
   /** Its Ed25519 public key (SPKI, DER). */
   readonly publicKey: Uint8Array;
   /** Its signature of {@linkcode joinProof}. */
@@ -172,6 +174,7 @@ export function readRequest(payload: Uint8Array): JoinRequest {
     type: field(said, "type", isNodeType),
     id: field(said, "id", isNodeId),
     exact: said.exact === true,
+    ...(said.expired === undefined ? {} : { expired: field(said, "expired", isPem) }),
     publicKey: field(said, "publicKey", bytes(joinLimits.publicKeyBytes)),
     proof: field(said, "proof", bytes(joinLimits.proofBytes)),
   };

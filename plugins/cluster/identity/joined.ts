@@ -40,7 +40,7 @@ import {
   readClusterId,
 } from "./authority.ts";
 import type { IssuingHost } from "./certificates.ts";
-import { dateProblem, namesIn } from "../../shared/certificates/chain.ts";
+import { namesIn, validUntil } from "../../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../../shared/certificates/credentials.ts";
 import { checkFolderFormats } from "./folder_formats.ts";
 import { generatePrivateKey } from "./keys.ts";
@@ -48,10 +48,18 @@ import { readRemoved } from "../../shared/node/removed_nodes.ts";
 
 type JoiningHost = IssuingHost & Pick<Host, "log">;
 
+/** A node whose certificate has expired, and that certificate in PEM. */
+interface ExpiredNode {
+  readonly id: string;
+  readonly certificate: string;
+}
+
 /** A state folder that is locked for a join until disposed of. */
 export interface JoiningFolder extends Disposable {
   /** The node that this machine already became with the token, if any. */
   readonly joined: Principal | undefined;
+  /** The node that is there, if the join is to renew its expired certificate. */
+  readonly expired: ExpiredNode | undefined;
   /** How many other nodes the folder already has. */
   readonly others: number;
   /** The key to request a certificate for, in PKCS#8 PEM. */
@@ -90,12 +98,8 @@ export async function openJoiningFolder(
     await checkCluster(stateDir, token);
     const name = token.id.toHex();
     const nodes = await nodesIn(paths.nodes);
-    let joined = nodes.find((it) => it.token === name);
-    // Multi-use tokens get rotated, so a machine that has joined may boot with a newer one.
-    for (const it of joined === undefined && id === undefined ? nodes : []) {
-      const isAlike = it.token !== undefined && it.type === token.type;
-      if (isAlike && await hasJoined(nodePaths(stateDir, it.id), host)) joined = it;
-    }
+    const { joined, expired } = await findOwnNode(stateDir, nodes, token, id, host);
+    id ??= expired?.id;
     const kept = await readSecret(paths.joiningKey);
     const own = id === undefined ? undefined : await readSecret(nodePaths(stateDir, id).privateKey);
     // A key from an earlier attempt takes precedence, because a token may be bound to it.
@@ -105,6 +109,7 @@ export async function openJoiningFolder(
     }
     return {
       joined: kept === undefined ? joined : undefined,
+      expired,
       others: nodes.filter((it) => it !== joined && it.id !== id).length,
       privateKey,
       async settle(grant) {
@@ -181,17 +186,49 @@ export async function storeGrant(
   await write(paths.cluster, clusterJson(grant.cluster));
 }
 
-/**
- * Whether a node need not join again: its certificate is valid, and its files do not list it as
- * removed.
- */
-async function hasJoined(paths: NodePaths, host: JoiningHost): Promise<boolean> {
-  const text = await readTextIfExists(paths.certificate);
-  if (text === undefined) return false;
-  const chain = parsePem(text, paths.certificate);
+/** Finds the node that the token is for: one that need not join again, or one to renew. */
+async function findOwnNode(
+  stateDir: string,
+  nodes: readonly (Principal & { readonly token?: unknown })[],
+  token: JoinToken,
+  id: string | undefined,
+  host: JoiningHost,
+): Promise<{ joined?: Principal | undefined; expired?: ExpiredNode }> {
+  const sameToken = nodes.find((it) => it.token === token.id.toHex());
+  // Multi-use tokens get rotated, so a machine that has joined may boot with a newer one.
+  const alike = nodes.filter((it) =>
+    id === undefined ? it.token !== undefined && it.type === token.type : it.id === id
+  );
+  let joined = sameToken;
+  for (const node of sameToken === undefined ? alike : [sameToken]) {
+    const paths = nodePaths(stateDir, node.id);
+    const certificate = await readTextIfExists(paths.certificate);
+    if (certificate === undefined || (id ?? node.id) !== node.id) continue;
+    const standing = await standingOf(certificate, paths, host);
+    if (standing === "expired") return { expired: { id: node.id, certificate } };
+    if (standing === "valid" && id === undefined) joined = node;
+  }
+  return { joined };
+}
+
+/** A node counts as valid if it only waits for its clock, or if its own CA can renew it. */
+async function standingOf(
+  certificate: string,
+  paths: NodePaths,
+  host: JoiningHost,
+): Promise<"valid" | "expired" | "removed" | "damaged"> {
   const { removed } = await readRemoved(paths.removed, host);
-  return dateProblem(chain[0]!, host.wallTime()) === undefined &&
-    new Removals(removed).refusal(namesIn(chain)) === undefined;
+  const intermediate = await readTextIfExists(paths.intermediate);
+  const lasts = (pem: string) => validUntil(parsePem(pem, paths.dir)[0]) >= host.wallTime();
+  try {
+    const names = namesIn(parsePem(certificate, paths.certificate));
+    if (new Removals(removed).refusal(names) !== undefined) return "removed";
+    return lasts(certificate) || intermediate !== undefined && lasts(intermediate)
+      ? "valid"
+      : "expired";
+  } catch {
+    return "damaged"; // Joining by name replaces the file.
+  }
 }
 
 /** @throws if the folder belongs to a different cluster than the token. */

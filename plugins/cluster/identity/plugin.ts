@@ -46,7 +46,7 @@ import {
   sealSecrets,
   secretPaths,
 } from "../../shared/storage/state_files.ts";
-import { dateProblem } from "../../shared/certificates/chain.ts";
+import { dateProblem, validFrom } from "../../shared/certificates/chain.ts";
 import {
   credentialPaths,
   type LoadedCredentials,
@@ -149,7 +149,7 @@ export const identityPlugin: Plugin<Identity> = definePlugin({
         if (paths.certPath === files.certificate && await revive(settings, host)) {
           return await watch();
         }
-        if (codeOf(error) !== "identity_missing") throw error;
+        if (codeOf(error) !== "identity_missing") throw await withValidFrom(error, paths, host);
         const remedy = await remedyForMissing(settings);
         throw new MycnetError("identity_missing", textOf(error), { cause: error, remedy });
       }),
@@ -250,6 +250,20 @@ async function revive(settings: Settings, host: Host): Promise<boolean> {
     host.log.debug("Cannot issue this node's certificate locally", { error: textOf(error) });
     return false;
   }
+}
+
+/** Adds when the certificate becomes valid, if that is ahead. A starting node waits until then. */
+async function withValidFrom(
+  error: unknown,
+  { certPath }: { readonly certPath: string },
+  host: Host,
+): Promise<unknown> {
+  const chain = await readText(certPath, { lossy: true }).then((it) => parsePem(it, certPath))
+    .catch(() => []);
+  const details = { validFrom: Math.max(...chain.map((it) => validFrom(it))) };
+  if (details.validFrom <= host.wallTime()) return error;
+  const remedy = "Set this machine's clock.";
+  return new MycnetError("identity_invalid", textOf(error), { cause: error, details, remedy });
 }
 
 /** Why a certificate does not match this node's settings, or undefined if it does. */

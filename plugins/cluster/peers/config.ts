@@ -1,4 +1,5 @@
 /** The configuration and the dependencies of the peers plugin. */
+import type { CertifiedName } from "@mycnet/protocols/removals";
 import { defaultHealthLimits, type HealthLimits } from "@mycnet/protocols/health";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkLimits } from "@mycnet/protocols/link";
@@ -282,6 +283,8 @@ export interface NodePeersSetup {
   readonly connectionTimeoutMs: number;
   /** Custom authenticators that decide which nodes may link. Default: none. */
   authenticators?(): Iterable<Authenticator>;
+  /** See `renewalChecks`. */
+  readonly renewalChecks?: Iterable<(name: CertifiedName) => boolean>;
   /** Returns why a connection is too insecure for a link. Default: all are accepted. */
   insecurity?(connection: Connection): string | undefined;
   /** Injected network faults. Default: none. */

@@ -568,7 +568,7 @@ const roundMs = 30_000;
 
 /**
  * Closes links whose peer would no longer be admitted, because its certificate has expired or its
- * CA is no longer trusted.
+ * CA is no longer trusted. A link stays if its peer has since renewed the certificate.
  *
  * Each link is checked once per round, and a round is spread over `roundMs`. Withdrawn trust
  * therefore reaches every link within two rounds, or one minute. If all of a cluster's certificates
@@ -580,13 +580,19 @@ const roundMs = 30_000;
 export class TrustWatch implements Disposable {
   readonly #host: Pick<Host, "log">;
   readonly #links: () => Iterable<Link>;
+  readonly #renewalChecks: Iterable<(name: CertifiedName) => boolean>;
   readonly #beat: Disposable;
   /** The links still to be checked in this round. */
   #left: Link[] = [];
   #share = 0;
 
   /** @param links Returns all current links. */
-  constructor(host: Pick<Host, "log" | "every">, links: () => Iterable<Link>) {
+  constructor(
+    host: Pick<Host, "log" | "every">,
+    links: () => Iterable<Link>,
+    renewalChecks: Iterable<(name: CertifiedName) => boolean> = [],
+  ) {
+    this.#renewalChecks = renewalChecks;
     this.#host = host;
     this.#links = links;
     this.#beat = host.every(checkIntervalMs, () => this.#checkLinks());
@@ -596,6 +602,11 @@ export class TrustWatch implements Disposable {
     this.#beat[Symbol.dispose]();
   }
 
+  #hasRenewed({ connection: { authentication } }: Link): boolean {
+    const name = authentication.kind === "verified" ? authentication.path?.[0] : undefined;
+    return name !== undefined && [...this.#renewalChecks].some((check) => check(name));
+  }
+
   #checkLinks(): void {
     if (this.#left.length === 0) {
       this.#left = [...this.#links()];
@@ -603,7 +614,7 @@ export class TrustWatch implements Disposable {
     }
     for (const link of this.#left.splice(0, this.#share)) {
       const reason = link.state === "up" ? link.connection.distrust?.() : undefined;
-      if (reason === undefined) continue;
+      if (reason === undefined || this.#hasRenewed(link)) continue;
       this.#host.log.warn("Closing a link: the peer's certificate is no longer trusted.", {
         node: link.peer.id,
         reason,

@@ -281,7 +281,7 @@ export class NodePeers implements Peers, AsyncDisposable {
           : this.#waiting.forUnlinked(id, signal),
     });
     this.#own = selfLink(setup, this.#handlers, (link, payload) => this.#acks?.(link, payload));
-    this.#trust = new TrustWatch(host, () => this.#connections.links);
+    this.#trust = new TrustWatch(host, () => this.#connections.links, setup.renewalChecks);
     const sweepMs = () => {
       const { idleTimeout, pool } = config;
       return Math.max(10, Math.min(idleTimeout, pool.idleTimeout, pool.maxAge || Infinity) / 4);

@@ -8,6 +8,7 @@ import {
   announcedGossip,
   authenticator,
   coordination,
+  type Databases,
   databases,
   definePlugin,
   type DiscoveredNode,
@@ -39,6 +40,7 @@ import {
   settings,
   settingsChanged,
   textOf,
+  type Transport,
   transport,
 } from "../../../core/mod.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
@@ -48,6 +50,7 @@ import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
 import { peersConfig } from "./config.ts";
+import { renewalChecks } from "../../shared/certificates/renewed.ts";
 import { activeAuthenticators } from "./connections.ts";
 import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
@@ -74,6 +77,7 @@ const plugin: Plugin<Peers> = definePlugin({
     states: live(memberStates),
     gossips: live(announcedGossip),
     authenticators: live(authenticator),
+    renewalChecks: live(renewalChecks),
     faults: live(networkFault),
     insecure: live(insecureTransports),
   },
@@ -127,14 +131,7 @@ const plugin: Plugin<Peers> = definePlugin({
       self,
       config,
       get capabilities(): LinkCapabilities {
-        return {
-          ...defaultCapabilities,
-          compressions: config.compression.enabled ? availableCompressions : ["none"],
-          reliabilities: databases !== undefined && databases.unavailable === undefined
-            ? [...defaultCapabilities.reliabilities, "guaranteed"]
-            : defaultCapabilities.reliabilities,
-          transports: [...new Set([...transports].map(({ scheme }) => scheme))],
-        };
+        return linkCapabilities(config.compression.enabled, databases, transports);
       },
       get profiles() {
         return settings.profiles;
@@ -157,6 +154,7 @@ const plugin: Plugin<Peers> = definePlugin({
       },
       gossip: () => [...gossips][0]?.address,
       authenticators: () => activeAuthenticators(scope.needs.authenticators, left, host.now()),
+      renewalChecks: scope.needs.renewalChecks,
       insecurity: (connection) =>
         config.insecure || identity.credentials === undefined
           ? undefined
@@ -431,4 +429,20 @@ function forgetDeparted(
   own(host.on(peerDown, ({ peer }) => {
     if (isTemporary(peer)) node.forget(peer.id);
   }));
+}
+
+/** Returns what this node's links can do now. */
+function linkCapabilities(
+  compresses: boolean,
+  databases: Databases | undefined,
+  transports: Iterable<Transport>,
+): LinkCapabilities {
+  return {
+    ...defaultCapabilities,
+    compressions: compresses ? availableCompressions : ["none"],
+    reliabilities: databases !== undefined && databases.unavailable === undefined
+      ? [...defaultCapabilities.reliabilities, "guaranteed"]
+      : defaultCapabilities.reliabilities,
+    transports: [...new Set([...transports].map(({ scheme }) => scheme))],
+  };
 }

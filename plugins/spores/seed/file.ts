@@ -7,6 +7,7 @@
  * cluster, or of another history whose epoch is at least its own.
  */
 import { encode } from "@mycnet/protocols/codec";
+import { isNodeId } from "@mycnet/protocols/identity";
 import {
   outranks,
   readSpore,
@@ -16,7 +17,8 @@ import {
   type SporeRefusal,
 } from "@mycnet/protocols/spore";
 import { codeOf, type Host, type Spores } from "../../../core/mod.ts";
-import { hasher, type NetworkEntry } from "../kinds.ts";
+import { tryDecode } from "../../shared/encoding/decoding.ts";
+import { hasher, type NetworkEntry, type NodeEntry } from "../kinds.ts";
 import { type History, latestNodes, nodeDrafts, ofKind } from "../registry.ts";
 import { sporesPerTurn } from "../spores.ts";
 import { isFormatTooNew } from "../../shared/storage/formats.ts";
@@ -48,6 +50,11 @@ function contentsOf(spores: readonly SignedSpore[]): string {
 export class SeedFile {
   /** Why the file was rejected at the last read, if it was. */
   flaw: SporeRefusal | undefined;
+  /**
+   * The ids in a file that cannot be verified, as after all nodes were off for months. They only say
+   * which address files to read, and those are verified.
+   */
+  unverifiedNodes: readonly string[] = [];
   readonly #dependencies: SeedFileDependencies;
   #isForeign = false;
   #isReencoded = false;
@@ -77,6 +84,7 @@ export class SeedFile {
     this.#head = head;
     this.#isForeign = head !== undefined && head.cluster !== cluster;
     this.flaw = file && this.#flawOf(file);
+    this.unverifiedNodes = this.flaw === undefined || this.#isForeign ? [] : fullNodesIn(file!);
     if (file !== undefined && this.flaw === undefined) {
       this.#dropUnlistedWorkers(file);
       return await spores.merge("seed", file, storage.location);
@@ -191,4 +199,13 @@ export class SeedFile {
       ? no("temporal", "it is older than a version that was read earlier")
       : undefined;
   }
+}
+
+function fullNodesIn(file: readonly unknown[]): string[] {
+  return file.flatMap((signed) => {
+    const spore = readSpore(signed, hasher);
+    if (spore?.kind !== "node" || !isNodeId(spore.subject)) return [];
+    const entry = tryDecode(spore.body) as Partial<NodeEntry> | undefined;
+    return entry?.type === "sclerotia" ? spore.subject : [];
+  });
 }

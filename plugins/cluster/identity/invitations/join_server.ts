@@ -11,7 +11,6 @@ import {
   type EnrolRequest,
   FailedAttemptLimiter,
   idBeside,
-  type Invitation as Terms,
   type JoinGrant,
   joinLimits,
   joinProof,
@@ -25,6 +24,7 @@ import { Buffer } from "node:buffer";
 import { createHash, createPublicKey, verify } from "node:crypto";
 import { connect } from "node:net";
 import {
+  type CertificateRequest,
   codeOf,
   type Connection,
   formatHostPort,
@@ -51,6 +51,7 @@ import {
 import { namesIn } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
+import { renewalAfterExpiry } from "./expired_certificate.ts";
 import type { InvitationStore } from "./store.ts";
 
 /** Maximum concurrent joins, apart from brief bursts. */
@@ -238,15 +239,24 @@ export class JoinServer implements Disposable {
       const { certificate } = tokenUse;
       return { id, certificate, authorities: identity.credentials!.authorities };
     }
-    const isItself = tokenUse?.certificate !== undefined || terms.node !== undefined;
+    // A token for a specific id may replace the previous node with that id, and sets its rights.
+    const replace = terms.node !== undefined;
+    if (request.expired !== undefined && !replace) {
+      return await this.#issue(token, key, renewalAfterExpiry(request, request.expired, identity));
+    }
+    const { type, publicKey } = request;
+    const wanted = { id, type, publicKey, tags: store.tags(token), replace };
+    const isItself = tokenUse?.certificate !== undefined || replace;
     try {
       if (!isItself && await isTaken(id)) {
         throw new MycnetError("already_exists", `node "${id}" already exists`);
       }
-      return await this.#issue(token, terms, request, key, id);
+      return await this.#issue(token, key, wanted);
     } catch (error) {
       if (codeOf(error) !== "already_exists") throw error;
-      if (!request.exact) return await this.#issue(token, terms, request, key, idBeside(id, key));
+      if (!request.exact) {
+        return await this.#issue(token, key, { ...wanted, id: idBeside(id, key) });
+      }
       throw new MycnetError("already_exists", textOf(error), {
         remedy:
           "Choose another id with --id. To replace that node with this machine, invite it by " +
@@ -257,22 +267,14 @@ export class JoinServer implements Disposable {
 
   async #issue(
     token: string,
-    { node }: Terms,
-    { publicKey, type }: JoinRequest,
     key: string,
-    id: string,
+    request: CertificateRequest,
   ): Promise<IssuedCertificate & { readonly id: string }> {
     const { host, store, issuer } = this.#dependencies;
+    const { id, type } = request;
     store.bind(token, key, id, Math.floor(host.wallTime()));
     try {
-      // A token for a specific id may replace the previous node with that id.
-      const issued = await issuer.issue({
-        id,
-        type,
-        publicKey,
-        tags: store.tags(token),
-        replace: node !== undefined,
-      });
+      const issued = await issuer.issue(request);
       store.keep(token, key, issued.certificate, issued.validUntil);
       host.log.info("Machine joined the cluster", { node: id, type, token });
       return { ...issued, id };

@@ -17,6 +17,7 @@ import {
   live,
   liveConfig,
   messenger,
+  metricFamilies,
   peers,
   type Plugin,
   SerialQueue,
@@ -28,6 +29,7 @@ import { checkDatabaseFormat } from "../../../shared/storage/formats.ts";
 import { clusterPaths, nodePaths } from "../../../shared/storage/state_files.ts";
 import { enrolmentRecords } from "../enrolment/slots.ts";
 import { usualNodeLife } from "../intermediate.ts";
+import { expiryMetric } from "./expiry_metric.ts";
 import { NodeIssuer } from "./issuer.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
 import { answerRenewal, type Renewal, Renewer } from "./renewal.ts";
@@ -61,7 +63,8 @@ const config = z.strictObject({
         "on less trusted machines.",
     ),
   renew: z.boolean().default(true).describe(
-    "Automatically renew the certificate in the node's folder halfway through its lifetime.",
+    "Automatically renew the certificate in the node's folder halfway through its lifetime, " +
+      "or after a twentieth of it on a client.",
   ),
 });
 
@@ -108,6 +111,7 @@ const plugin: Plugin<Issuer> = definePlugin({
     for (const renewal of renewals) {
       contribute(healthSources, () => renewalReport(renewal, host.wallTime()));
     }
+    contribute(metricFamilies, expiryMetric(host, identity, nodePaths(stateDir, id).intermediate));
     if (identity.self.type === "sclerotia") {
       const { SoleIssuer } = await soleIssuerModule();
       const sole = own(new SoleIssuer({ host, issuer, messenger, peers, signal: scope.signal }));

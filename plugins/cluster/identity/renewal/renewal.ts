@@ -1,12 +1,14 @@
 /**
  * Renews a node's certificate and intermediate CA while the node runs.
  *
- * A certificate is renewed for the same key, at half its lifetime plus jitter. The node uses its
- * own intermediate CA if it has one, and otherwise asks a full node. The request is only a
- * signature under the current certificate, from which the issuer reads the id, type and host names,
- * so a node cannot gain privileges. The result is validated and then replaces the file atomically,
- * so a crash leaves the old or the new certificate. The identity plugin reloads the file, and no
- * link is closed.
+ * A certificate is renewed for the same key, at half its lifetime plus jitter. A client's is
+ * short, so it is renewed early, and nearly all of it is left whenever the machine is switched off.
+ *
+ * The node uses its own intermediate CA if it has one, and otherwise asks a full node. The request
+ * is only a signature under the current certificate, from which the issuer reads the id, type and
+ * host names, so a node cannot gain privileges. The result is validated and then replaces the file
+ * atomically, so a crash leaves the old or the new certificate. The identity plugin reloads the
+ * file, and no link is closed.
  *
  * A full node renews its intermediate CA in the same way, from a node that has the root CA's key.
  * If there is none, an operator has to renew it (`mycnet certs`).
@@ -20,6 +22,7 @@ import { X509Certificate } from "node:crypto";
 import { z } from "zod";
 import {
   backoffMs,
+  type CertificateRequest,
   codeOf,
   type Host,
   type Identity,
@@ -64,6 +67,8 @@ const purpose = "mycnet certificate 1";
 /** The fraction of a lifetime after which renewal starts, and the jitter added to it. */
 const renewalShare = 0.5;
 const renewalSpread = 0.1;
+/** How much sooner a client renews. */
+const clientSpeedup = 10;
 /** Maximum time between checks. */
 const maxWaitMs = 60_000;
 /** Maximum full nodes asked in one attempt. */
@@ -85,6 +90,8 @@ export interface Span {
   readonly until: number;
   /** True if the certificate must be renewed at once, regardless of `until`. */
   readonly isEnding?: boolean;
+  /** True for the short certificate that a full node issues to a client. */
+  readonly isShort?: boolean;
 }
 
 /** A certificate that is renewed periodically. */
@@ -141,7 +148,8 @@ export class Renewal {
         return maxWaitMs;
       }
       const now = host.wallTime();
-      const dueAt = span.from + (span.until - span.from) * this.#share;
+      const share = span.isShort ? this.#share / clientSpeedup : this.#share;
+      const dueAt = span.from + (span.until - span.from) * share;
       // A certificate that is not valid yet was issued under a wrong clock, and is renewed at once.
       if (!span.isEnding && now >= span.from - clockToleranceMs && now < dueAt) {
         this.problem = undefined;
@@ -232,7 +240,8 @@ export class Renewer implements AsyncDisposable {
       if (peer.type !== "sclerotia") return;
       await this.#checking;
       const failed = [this.authority, this.certificate].filter((it) => it.hurry());
-      if (failed.length > 0) this.#schedule(1000 * host.random());
+      const mayRunBriefly = dependencies.identity.self.type === "hyphae";
+      if (failed.length > 0 || mayRunBriefly) this.#schedule(1000 * host.random());
     }));
     // This node's issuer may be among the removed nodes.
     this.#stop.use(host.on(nodesRemoved, async () => {
@@ -282,6 +291,7 @@ export class Renewer implements AsyncDisposable {
       from: validFrom(chain[0]!) + clockToleranceMs,
       until: Math.min(...chain.map((it) => validUntil(it))),
       isEnding: identity.removals.refusal(issuers) !== undefined,
+      isShort: self.type === "hyphae" && issuers.length > 0,
     };
   }
 
@@ -414,8 +424,8 @@ export async function answerRenewal(
   if (principal === undefined || !samePrincipal(principal, from)) {
     throw new MycnetError("permission_denied", "a node may renew only its own certificate");
   }
-  const leaf = new X509Certificate(chain[0]!);
-  const { removals } = namesIn(chain.map((der) => new X509Certificate(der)))[0]!;
+  const renewal = renewalOf(chain.map((der) => new X509Certificate(der)));
+  const { removals } = renewal;
   if (authority !== undefined) {
     if (principal.type !== "sclerotia") {
       throw new MycnetError(
@@ -425,17 +435,23 @@ export async function answerRenewal(
     }
     return encode({ certificate: await issuer.issueAuthority(principal, authority, removals) });
   }
-  const { certificate } = await issuer.issue({
-    id: principal.id,
-    type: principal.type,
+  const { certificate } = await issuer.issue({ ...renewal, replace: true });
+  return encode({ certificate });
+}
+
+/** Returns the request for a verified chain's certificate with new dates, and nothing else changed. */
+export function renewalOf(chain: readonly X509Certificate[]): CertificateRequest {
+  const [leaf] = chain;
+  const [{ id, type, removals }] = namesIn(chain);
+  return {
+    id,
+    type,
     publicKey: leaf.publicKey.export({ type: "spki", format: "der" }),
     names: readHosts(leaf.raw),
     removals,
     tags: tagsOf(leaf),
     claim: claimIn(leaf),
-    replace: true,
-  });
-  return encode({ certificate });
+  };
 }
 
 function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array): T {
