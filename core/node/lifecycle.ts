@@ -1,5 +1,13 @@
 /** The states of a node from boot to stop, and the order of the steps that stop it. */
-import { type Holder, holders, type Host, type Ingress, ingresses, type Kernel } from "../mod.ts";
+import {
+  type Holder,
+  holders,
+  type Host,
+  type Ingress,
+  ingresses,
+  type Kernel,
+  RegistrationScope,
+} from "../mod.ts";
 import { drainNode, runVoteStage, usualDrainMs } from "./drain.ts";
 import {
   describeHoldings,
@@ -73,8 +81,15 @@ export class NodeLifecycle {
     const { host, program } = this.#parts;
     const limitMs = () => program.running?.services.drainTimeoutMs ?? usualDrainMs;
     const ingress = programIngress(host, close, limitMs);
+    const scope = RegistrationScope.current();
+    const remove = (): void => {
+      this.#programIngresses.delete(ingress);
+      scope?.registrations.delete(registration);
+    };
+    const registration: AsyncDisposable = { [Symbol.asyncDispose]: () => Promise.try(remove) };
     this.#programIngresses.add(ingress);
-    return { [Symbol.dispose]: () => void this.#programIngresses.delete(ingress) };
+    scope?.registrations.add(registration);
+    return { [Symbol.dispose]: remove };
   }
 
   /** Drains the node. Repeated calls return the same promise. See {@linkcode drainNode}. */

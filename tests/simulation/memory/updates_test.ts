@@ -165,3 +165,14 @@ scenario("an error that unwinds the module's stack starts a new instance", once,
     await sim.until(() => terms[0] !== term, 2000);
   }
 });
+
+scenario("a callback's beforeStop ends with its term", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const node = site.nodes.x.value;
+  let runs = 0;
+  const hosted = node.hostRegion("orders", { bytes }, () => void node.beforeStop(() => runs++));
+  await sim.until(() => hosted.isPrimary);
+  await hosted[Symbol.asyncDispose]();
+  await site.stop("x");
+  assert.equal(runs, 0);
+});
