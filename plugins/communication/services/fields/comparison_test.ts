@@ -85,3 +85,8 @@ Deno.test("a malformed schema is not compared", () => {
     assert.ok(new FieldComparison([caller], hosted).isLossless);
   }
 });
+
+Deno.test("a result that is a record may have any field that the caller requires", () => {
+  assert.ok(compare("output", line, z.record(z.string(), z.int())).isLossless);
+  assert.ok(!compare("output", line, z.looseObject({ key: z.int() })).isLossless);
+});

@@ -21,9 +21,11 @@ const maxDepth = 100;
 export const undeclared: Rule = (sender, receiver) =>
   receiver.rest ? [] : [...sender.fields.keys()].filter((it) => !receiver.fields.has(it));
 
-/** Fields that the receiver requires, and the sender may omit. */
-export const notAlwaysSent: Rule = (sender, receiver) =>
-  receiver.required.filter((it) => !sender.required.includes(it));
+/** Fields that the receiver requires, and the sender may omit. A record's keys are not known. */
+export const notAlwaysSent: Rule = (sender, receiver) => {
+  const isRecord = sender.rest !== undefined && sender.fields.size === 0;
+  return isRecord ? [] : receiver.required.filter((it) => !sender.required.includes(it));
+};
 
 /** Fields that the receiver requires, and the sender does not declare. */
 export const neverSent: Rule = (sender, receiver) =>
@@ -89,13 +91,16 @@ export function findDropped(
   const sent = variantsOf(senders);
   const received = preferComplete(variantsOf(receivers), fields);
   if (sent.length === 0 || received.length === 0) return undefined;
-  for (const item of items ?? []) {
+  if (items !== undefined) {
     const [from, to] = [sent, received].map((all) => all.flatMap((it) => it.rest ?? []));
-    const dropped = findDropped(item, from, to, isRetired, path);
-    if (dropped !== undefined) return dropped;
+    for (const item of items) {
+      const dropped = findDropped(item, from, to, isRetired, path);
+      if (dropped !== undefined) return dropped;
+    }
   }
   for (const [name, field] of fields) {
     if (field === undefined) continue;
+    if (typeof field !== "object" && received.some((it) => it.fields.has(name))) continue;
     const isDeclared = sent.some((it) => it.fields.has(name));
     const inner = isDeclared ? [...path, name] : path;
     const to = shapesOfField(received, name);
