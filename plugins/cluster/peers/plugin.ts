@@ -215,18 +215,7 @@ const plugin: Plugin<Peers> = definePlugin({
     }));
     scope.contribute(reloadGuards, { uses: [transport] });
     scope.contribute(healthSources, () => node.health());
-    scope.contribute(metricsSources, {
-      category: "communication",
-      gauges: ["active_connections"],
-      read: () => node.metrics(),
-    });
-    scope.contribute(metricsSources, { category: "communication", read: () => node.compression });
-    scope.contribute(metricsSources, {
-      category: "health",
-      gauges: healthGauges,
-      read: () => node.healthMetrics(),
-    });
-    for (const family of networkFamilies(node.measures)) scope.contribute(metricFamilies, family);
+    contributeMetrics(scope, node);
     scope.contribute(metricFamilies, releaseFamily(self.id, () => node.list()));
     scope.contribute(metricFamilies, slowdownFamily(host));
     if (self.type === "hyphae") scope.own(new Uplinks(host, node, () => config.uplinks.count));
@@ -445,4 +434,22 @@ function linkCapabilities(
       : defaultCapabilities.reliabilities,
     transports: [...new Set([...transports].map(({ scheme }) => scheme))],
   };
+}
+
+function contributeMetrics(
+  scope: Pick<Scope<unknown, never>, "contribute">,
+  node: NodePeers,
+): void {
+  scope.contribute(metricsSources, {
+    category: "communication",
+    gauges: ["active_connections"],
+    read: () => node.metrics(),
+  });
+  scope.contribute(metricsSources, { category: "communication", read: () => node.compression });
+  scope.contribute(metricsSources, {
+    category: "health",
+    gauges: healthGauges,
+    read: () => node.healthMetrics(),
+  });
+  for (const family of networkFamilies(node.measures)) scope.contribute(metricFamilies, family);
 }
