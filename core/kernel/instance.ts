@@ -93,7 +93,12 @@ export class Instance {
       return new Instance(entry, providers, scope, context, value, startMs);
     } catch (error) {
       for (
-        const failure of await withStopTimeout(id, "roll back its setup", scope.undo(), context)
+        const failure of await withStopTimeout(
+          id,
+          "roll back its setup",
+          () => scope.undo(),
+          context,
+        )
       ) {
         host.log.error("Failed to roll back a plugin's setup", {
           plugin: id,
@@ -177,13 +182,13 @@ export class Instance {
       ...await withStopTimeout(
         this.id,
         "wait for its consumers to release it",
-        this.#scope.withdraw(),
+        () => this.#scope.withdraw(),
         this.#context,
       ),
       ...await withStopTimeout(
         this.id,
         "dispose of its resources",
-        this.#scope.undo(),
+        () => this.#scope.undo(),
         this.#context,
       ),
     ];
@@ -256,9 +261,12 @@ function setupError(id: string, cause: unknown, what = "failed to start"): Mycne
 async function withStopTimeout(
   id: string,
   what: string,
-  work: Promise<unknown[]>,
+  begin: () => Promise<unknown[]>,
   { host, stopTimeoutMs }: InstanceContext,
 ): Promise<unknown[]> {
+  let extraMs = 0;
+  using _listener = host.on(stopExtended, (ms) => extraMs = Math.max(extraMs, ms));
+  const work = begin();
   let late = false;
   work.then((errors) => {
     for (const error of late ? errors : []) {
@@ -268,8 +276,6 @@ async function withStopTimeout(
       });
     }
   });
-  let extraMs = 0;
-  using _listener = host.on(stopExtended, (ms) => extraMs = Math.max(extraMs, ms));
   const waitFor = (ms: number) =>
     raceTimeout<unknown[] | undefined>(host, ms, work, () => undefined);
   let errors = await waitFor(stopTimeoutMs);

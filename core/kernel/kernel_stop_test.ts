@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { Kernel } from "./kernel.ts";
 import { codeOf } from "./errors.ts";
+import { stopExtended } from "./host.ts";
 import { fakeHost, thing, tracing } from "../../tests/doubles/kernel.ts";
 
 const [a, b, c] = [thing("a"), thing("b"), thing("c")];
@@ -65,6 +66,21 @@ Deno.test("a stop that hangs is given up at its time limit and the others stop",
   await host.barrier();
   assert.equal(host.lines.at(-1)?.message, "A plugin stop failed after its timeout");
   assert.equal(host.pendingTimers, 0);
+});
+
+Deno.test("a plugin can extend its stop, but not for ever", async () => {
+  const host = fakeHost();
+  const kernel = new Kernel(host, { stopTimeoutMs: 100 });
+  const save = (): Promise<void> => {
+    host.emit(stopExtended, 500);
+    return new Promise(() => {});
+  };
+  const plugin = tracing([])(a, { setup: ({ own }) => void own({ [Symbol.asyncDispose]: save }) });
+  await kernel.apply([{ id: "a", plugin }]);
+  const stopped = kernel.stop().catch((error) => error);
+  await host.advance(100);
+  await host.advance(500);
+  assert.match((await stopped).message, /took more than 600 ms/);
 });
 
 Deno.test("stopping interrupts a setup under way, refuses what waits, and is final", async () => {
