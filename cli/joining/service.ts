@@ -17,13 +17,27 @@ export interface ServiceOptions {
   readonly keyFile: string | undefined;
   /** Deno's module cache; undefined for a compiled executable. */
   readonly cache: string | undefined;
+  /** The value of `mycnet.plugins`. */
+  readonly plugins: Readonly<Record<string, unknown>>;
 }
+
+const noDevices = ["PrivateDevices=yes", "CapabilityBoundingSet="];
+/** What guests need for KVM and for tap devices. */
+const guestDevices = [
+  "DevicePolicy=closed",
+  "DeviceAllow=/dev/kvm rw",
+  "DeviceAllow=/dev/net/tun rw",
+  "SupplementaryGroups=kvm",
+  "CapabilityBoundingSet=CAP_NET_ADMIN",
+  "AmbientCapabilities=CAP_NET_ADMIN",
+];
 
 /**
  * Returns the text of a unit. A system unit is confined to opening sockets and writing its folders.
  */
 export function serviceUnit(options: ServiceOptions): string {
-  const { id, command, folder, stateDir, user, keyFile, cache } = options;
+  const { id, folder, stateDir, user, keyFile, cache, plugins } = options;
+  const command = plugins.vm ? withGuestPermissions(options.command) : options.command;
   const confined = [
     `User=${user}`,
     "ProtectSystem=strict",
@@ -31,8 +45,7 @@ export function serviceUnit(options: ServiceOptions): string {
     // The "-" lets the unit start if the cache folder does not exist yet.
     `ReadWritePaths=${quoted(stateDir)}${cache === undefined ? "" : ` ${quoted(`-${cache}`)}`}`,
     "PrivateTmp=yes",
-    "PrivateDevices=yes",
-    "CapabilityBoundingSet=",
+    ...plugins.vm ? guestDevices : noDevices,
     "ProtectKernelTunables=yes",
     "ProtectControlGroups=yes",
     "RestrictSUIDSGID=yes",
@@ -48,7 +61,7 @@ ExecStart=${command.map((it) => quoted(it).replaceAll("$", "$$$$")).join(" ")}
 WorkingDirectory=${escaped(folder)}
 Environment=DENO_NO_UPDATE_CHECK=1${cache === undefined ? "" : ` ${quoted(`DENO_DIR=${cache}`)}`}
 # It leaves its cluster upon SIGTERM: links drain, then it exits with 0.
-TimeoutStopSec=30
+${stopSettings(plugins).join("\n")}
 Restart=on-failure
 RestartSec=2
 LimitNOFILE=65536
@@ -58,6 +71,17 @@ ${user === undefined ? "" : `${confined.join("\n")}\n`}
 [Install]
 WantedBy=${user === undefined ? "default.target" : "multi-user.target"}
 `;
+}
+
+function stopSettings({ vm, replication }: ServiceOptions["plugins"]): string[] {
+  if (!vm && !replication) return ["TimeoutStopSec=30"];
+  const timeout = ["# It may first write replicated memory to disk.", "TimeoutStopSec=12min"];
+  return vm ? [...timeout, "# SIGTERM must not reach QEMU.", "KillMode=mixed"] : timeout;
+}
+
+/** Adds what the vm plugin needs to a `deno run` that lists its permissions. */
+function withGuestPermissions(command: readonly string[]): string[] {
+  return command.flatMap((it) => it === "--allow-net" ? [it, "--allow-run", "--allow-ffi"] : it);
 }
 
 /** Quotes a word for a unit file. */

@@ -11,6 +11,7 @@ import { dirname, join as joinPath, relative, resolve } from "node:path";
 import {
   backoffMs,
   formatHostPort,
+  isRecord,
   MycnetError,
   parseDuration,
   parseHostPort,
@@ -257,6 +258,7 @@ async function writeService(
     folder: dirname(file.path),
     stateDir,
     keyFile,
+    plugins: isRecord(file.value) && isRecord(file.value.plugins) ? file.value.plugins : {},
     user: isRoot ? (await Deno.stat(stateDir)).uid ?? 0 : undefined,
     cache: Deno.build.standalone ? undefined : io.env("DENO_DIR") ?? joinPath(home, "deno"),
   });
