@@ -21,7 +21,7 @@ export async function cpuOf<T>(
 }
 
 /** Returns the CPU time of these programs' threads whose names start with `prefix`, in µs. */
-export function threadCpuUs(programs: readonly Program[], prefix = ""): number {
+export function threadCpuUs(programs: readonly Pick<Program, "pid">[], prefix = ""): number {
   let ns = 0;
   for (const { pid } of programs) {
     for (const { name } of Deno.readDirSync(`/proc/${pid}/task`)) {

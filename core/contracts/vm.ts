@@ -18,7 +18,7 @@ export interface VmOptions {
   readonly memory?: string | undefined;
   /** The number of virtual CPUs. Default 1. */
   readonly cpus?: number | undefined;
-  /** The time between checkpoints, as a duration or in ms. Default `"25ms"`. */
+  /** A fixed time between checkpoints, as a duration or in ms. Default: whenever output waits. */
   readonly interval?: number | string | undefined;
   /** The bridge that the VM's tap device joins on each node. Default: QEMU's user network. */
   readonly bridge?: string | undefined;
@@ -87,11 +87,19 @@ export interface VirtualMachines {
   /** Forces the backup to resume from the last checkpoint. @throws `unavailable`. */
   failOver(name: string): Promise<void>;
   /**
-   * Presses the VM's power button, and removes it once it is off. Its disk stays on the primary.
+   * Presses the VM's power button, and removes it once it is off. Its disk and settings stay.
    * @param force removes the VM immediately.
    * @throws `timeout` if it still runs after a minute.
    */
   stop(name: string, force?: boolean): Promise<void>;
+  /**
+   * Boots a stopped, crashed or lost VM from its newest disk, with its settings and MAC address.
+   * @param force boots even if a node that does not answer may have its memory or a newer disk.
+   * @throws `already_exists` if it runs; `unavailable`.
+   */
+  start?(name: string, force?: boolean): Promise<void>;
+  /** Deletes a stopped VM's disks and settings on all nodes. @throws `conflict`, `unavailable`. */
+  remove?(name: string): Promise<void>;
 }
 
 /** The capability token of {@linkcode VirtualMachines}. */

@@ -66,6 +66,7 @@ export const extendedTests: readonly string[] = [
   // vm_test.ts
   "tests/integration/memory/vm_errors_test.ts",
   "tests/integration/memory/vm_bridge_test.ts",
+  "tests/integration/memory/vm_lifecycle_test.ts",
   // serf_test.ts
   "tests/interop/serf_survival_test.ts",
   // tests/simulation/poison/, and the kill tests of queues and sessions

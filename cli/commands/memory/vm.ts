@@ -35,13 +35,17 @@ const options = {
     ...text("PORTS", "run: forward [address:]port:guestPort, when there is no bridge."),
     multiple: true,
   },
-  interval: text("TIME", "run: the time between checkpoints. Default: 25ms."),
+  interval: text("TIME", "run: a fixed time between checkpoints. Default: whenever output waits."),
   kernel: text("FILE", "run: a Linux kernel to boot. Every node needs it at this path."),
   initrd: text("FILE", "run: the initial RAM disk. Every node needs it at this path."),
   append: text("TEXT", "run: the kernel command line."),
   to: text("ID", "migrate: the target node. Default: the backup."),
   follow: { type: "boolean", short: "f", description: "console: keep printing new output." },
-  force: { type: "boolean", description: "stop: power off without a guest shutdown." },
+  force: {
+    type: "boolean",
+    description: "stop: power off without a guest shutdown. start: use the newest reachable disk.",
+  },
+  yes: { type: "boolean", short: "y", description: "remove: confirm the deletion." },
   ...adminOptions,
 } as const;
 
@@ -58,6 +62,8 @@ const operations: Readonly<Record<string, (context: Context) => Promise<number>>
   migrate: (context) => move(context, "migrate"),
   failover: (context) => move(context, "failover"),
   stop,
+  start,
+  remove,
 };
 
 export const vm: Command = defineCommand({
@@ -65,12 +71,14 @@ export const vm: Command = defineCommand({
   usage: [
     "vm run <name> --image disk.qcow2 --memory 1G --backup node-b",
     "vm list",
-    "vm status | console | migrate | failover | stop <name>",
+    "vm status | console | migrate | failover | stop | start <name>",
+    "vm remove <name> --yes",
   ],
   details:
     "`run` starts the VM on the connected node, and waits until it has a backup or none is available.\n" +
     "`migrate` moves it live, without losing state. `failover` resumes it on the backup from the last\n" +
-    "checkpoint, without contacting the primary. `stop` shuts it down and removes it, keeping its disk.\n\n" +
+    "checkpoint, without contacting the primary. `stop` shuts it down and removes it, keeping its disk.\n" +
+    "`start` boots a stopped, crashed or lost VM from its newest disk. `remove` deletes its disks.\n\n" +
     "The nodes need the `vm` plugin and QEMU. Exits with 1 if the VM that is shown is not running.",
   maxPositionals: 2,
   options,
@@ -126,17 +134,36 @@ async function run(context: Context): Promise<number> {
     body: wanted satisfies VmOptions,
     limitMs: copyTimeoutMs,
   });
-  const status = await watch(
-    context,
-    started,
-    (it) => (it.backup ?? it.replication?.problem) !== undefined,
-  );
+  const status = await watch(context, started, hasSoughtBackup);
   if (backup !== undefined && status.backup !== backup) {
     out.note(
       `${backup} could not become the backup. \`mycnet vm migrate --to ${backup}\` shows why.`,
     );
   }
   return show(out, status);
+}
+
+async function start(context: Context): Promise<number> {
+  const { client, out, name, options: { force } } = context;
+  const input = { params: { name }, body: { force }, limitMs: copyTimeoutMs };
+  const started = client.call("POST /api/v1/vms/:name/start", input);
+  return show(out, await watch(context, started, hasSoughtBackup));
+}
+
+function hasSoughtBackup({ backup, replication }: VmStatus): boolean {
+  return (backup ?? replication?.problem) !== undefined;
+}
+
+async function remove({ client, out, name, options: { yes } }: Context): Promise<number> {
+  if (!yes) {
+    throw new MycnetError("usage", "confirmation required; nothing was changed", {
+      remedy: `The disks of "${name}" would be deleted permanently. To proceed, add --yes.`,
+    });
+  }
+  await client.call("POST /api/v1/vms/:name/remove", { params: { name }, limitMs: copyTimeoutMs });
+  if (out.json) out.value({ name });
+  else out.line(printable(`Deleted the disks of ${name}.`));
+  return exitCodes.ok;
 }
 
 async function move(context: Context, how: "migrate" | "failover"): Promise<number> {
@@ -185,7 +212,7 @@ async function stop(context: Context): Promise<number> {
   const disk = guest?.disk;
   const left = disk ? ` Its disk is ${disk} on ${primary}.` : "";
   if (out.json) out.value({ name, node: primary, disk });
-  else out.line(printable(`Removed ${name}.${left}`));
+  else out.line(printable(`Stopped ${name}.${left} \`mycnet vm start ${name}\` boots it again.`));
   return exitCodes.ok;
 }
 

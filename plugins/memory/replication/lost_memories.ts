@@ -10,6 +10,10 @@ import { type MemoryRecord, rolesChanged } from "./records.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 
 const checkMs = 5000;
+const remedies = new Map([
+  ["region", "load it with `mycnet memory load`"],
+  ["vm", "boot it with `mycnet vm start`"],
+]);
 
 interface Finding {
   /** False while a silent holder may still have a copy. */
@@ -95,7 +99,7 @@ export class LostMemories implements Disposable {
       return { isLost: false, problem };
     }
     if (!await this.#replicas.isLost(found)) return undefined;
-    const remedy = kind === "region" ? "load it with `mycnet memory load`" : "start it again";
+    const remedy = remedies.get(kind) ?? "start it again";
     return {
       isLost: true,
       problem: `${kind} "${name}" is lost: ${remedy}, or run \`mycnet memory remove\``,

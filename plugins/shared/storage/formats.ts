@@ -41,6 +41,7 @@ export const formatVersions = {
   "guarded names": 1,
   "cluster backup": 1,
   "saved region": 1,
+  "disk label": 1,
   "workflow runs": 2,
 } as const;
 

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import type { VmStatus } from "../../../core/contracts/vm.ts";
 import { ask } from "../../harness/cluster.ts";
 import { waitFor } from "../../harness/wait.ts";
-import { assertUnbroken, chain, guestFolder, Lab, Shell, step } from "./vm_fixture.ts";
+import { assertUnbroken, chain, guestFolder, Lab, run, Shell, step } from "./vm_fixture.ts";
 
 /** Writes the time to the disk and reads it back later, past the cache: disk and memory must agree. */
 const diskLoop = `while :; do
@@ -54,6 +54,12 @@ const blows: Readonly<Record<string, (lab: Lab, before: VmStatus) => Promise<unk
     assert.equal((await lab.backed()).epoch, epoch);
     await lab.start(backup!);
   },
+  "all nodes are stopped": async (lab, { epoch }) => {
+    const ids = [...lab.nodes.keys()];
+    await Promise.all(ids.map((id) => lab.take(id).child.stop()));
+    await Promise.all(ids.map((id) => lab.start(id)));
+    await lab.backed(epoch);
+  },
   "the primary is stopped": async (lab, { primary, epoch }) => {
     assert.ok((await lab.take(primary).child.stop()).success);
     await lab.backed(epoch);
@@ -76,6 +82,12 @@ Deno.test("connections, console and disk show no gap and no repetition", async (
   );
   await lab.does("run", "web", "--image", image, "--memory", "128M", "--bridge", "br0");
   await lab.booted();
+  const ports = JSON.parse(await run("ip", "-json", "link", "show", "master", "br0"));
+  assert.deepEqual(
+    ports.map((it) => it.mtu),
+    [9000, 9000],
+    "the uplink, and only the primary's tap",
+  );
   await using network = await Shell.run(chain(0.01));
   await using disk = await Shell.run(diskLoop);
   await using _serial = await Shell.run(`${chain(0.05)} >/dev/ttyS0`);

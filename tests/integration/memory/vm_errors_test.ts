@@ -82,7 +82,9 @@ guestTest("what cannot be done with a virtual machine is said", async (t) => {
     await fails(/failed/, "status", "web");
     await lab.does("stop", "web");
     const left = await Array.fromAsync(Deno.readDir(`${lab.folder}/.mycnet/nodes/a/vms`));
-    assert.deepEqual(left.map((it) => it.name), [guest!.disk!.split("/").at(-1)]);
+    assert.deepEqual(left.map((it) => it.name).filter((it) => !it.endsWith(".json")), [
+      guest!.disk!.split("/").at(-1),
+    ]);
   });
   await step(t, "the node lacks the plugin", async () => {
     for (const id of ["a", "b"]) lab.take(id);
@@ -93,7 +95,7 @@ guestTest("what cannot be done with a virtual machine is said", async (t) => {
 guestTest("a node that is killed while QEMU starts clears up when it is back", async () => {
   await using folder = await tempFolder();
   const qemu = `${folder.path}/qemu`;
-  const script = '[ "$1" = -version ] && exit; echo "$@" >"$0.new"; mv "$0.new" "$0.options"';
+  const script = '[ "$1" != -name ] && exit; echo "$@" >"$0.new"; mv "$0.new" "$0.options"';
   await Deno.writeTextFile(qemu, `#!/bin/sh\n${script}; exec sleep 600`, { mode: 0o700 });
   await using lab = await Lab.start({ plugins: { a: { vm: { qemu } } } });
   const starting = lab.vm("run", "web", "--memory=16M", "--image", qemu);

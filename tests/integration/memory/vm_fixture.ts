@@ -83,7 +83,7 @@ export async function besideBridge(...args: string[]): Promise<string> {
     "ip link add br0 address 02:00:00:00:00:01 up type bridge",
     "ip address add 10.0.2.2/24 dev br0",
     // As a real bridge has: without it, it would lose its carrier with each tap.
-    "ip link add uplink master br0 up type veth peer name switch",
+    "ip link add uplink master br0 mtu 9000 up type veth peer name switch",
     "ip link set switch up",
     'exec "$@"',
   ].join(" && ");
@@ -97,18 +97,22 @@ export class Lab implements AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
   #cluster!: TestCluster;
   #mayMakeTaps = true;
+  #root = rootPath;
 
   static async start(
-    { plugins = {}, mayMakeTaps = true, silenceTimeout = "2m" }: {
+    { plugins = {}, mayMakeTaps = true, silenceTimeout = "2m", root = rootPath }: {
       readonly plugins?: Readonly<Record<string, Declared["plugins"]>>;
       readonly mayMakeTaps?: boolean;
       /** By default so long that a busy machine causes no failover. */
       readonly silenceTimeout?: string;
+      /** The folder of the code that the nodes run. */
+      readonly root?: string;
     } = {},
   ): Promise<Lab> {
     await using undo = new AsyncDisposableStack();
     const lab = undo.use(new Lab());
     lab.#mayMakeTaps = mayMakeTaps;
+    lab.#root = root;
     lab.#cluster = lab.#stack.use(
       await TestCluster.create(ids.map((id) => ({ id, type: "sclerotia" }))),
     );
@@ -133,7 +137,7 @@ export class Lab implements AsyncDisposable {
         ? []
         : ["--bounding-set=-net_admin,-sys_admin,-sys_ptrace"],
       ...[Deno.execPath(), "run", "--quiet", "--no-prompt", ...taskPermissions("node")],
-      ...["--allow-run", "--allow-ffi", `${rootPath}mod.ts`, ...nodeArguments],
+      ...["--allow-run", "--allow-ffi", `${this.#root}mod.ts`, ...nodeArguments],
       ...["--config", this.#cluster.configPath(id)],
     ]);
     this.nodes.set(id, this.#stack.use(await running(child, this.#cluster.stateDir)));

@@ -1,5 +1,6 @@
 /** `mycnet vm` with Debian's QEMU and a real guest. */
 import assert from "node:assert/strict";
+import { ask } from "../../harness/cluster.ts";
 import { freePort } from "../../harness/ports.ts";
 import { waitFor } from "../../harness/wait.ts";
 import {
@@ -120,5 +121,13 @@ guestTest("a guest lives its life on nodes without privileges", async (t) => {
     assert.equal(code, 1);
     assert.match(out, /crashed[^]*kernel panicked/);
     assert.match(await lab.does("console", "web"), /Kernel panic/);
+  });
+  await step(t, "a crashed guest degrades health until it is started", async () => {
+    const { primary } = await lab.backed();
+    const health = async () =>
+      (await ask(lab.nodes.get(primary)!, "/api/v1/network/health")).text();
+    await waitFor("bad health", health, (it) => it.includes("has crashed"));
+    assert.match(await lab.does("start", "web"), /web +running +128M/);
+    await waitFor("good health", health, (it) => !it.includes("has crashed"));
   });
 });

@@ -20,6 +20,8 @@ export interface Disk {
   readonly bytes: Uint8Array;
   /** Called for each page of `bytes` that is written. */
   wrote(page: number): void;
+  /** Called for each request. */
+  accessed(): void;
   /** Makes completed writes durable. */
   flush(): Promise<void>;
 }
@@ -54,6 +56,7 @@ export async function serveDisk(pipe: Pipe, disk: Disk): Promise<never> {
         disk.wrote(page);
       }
     } else if (command === FLUSH) await disk.flush().catch(() => reply.writeUInt32BE(EIO, 4));
+    disk.accessed();
     await pipe.write(reply, disk.bytes.subarray(start, command === READ ? end : start));
   }
 }

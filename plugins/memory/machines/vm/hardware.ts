@@ -1,13 +1,14 @@
 /**
- * A machine's virtual hardware. It is chosen once, from the options and the first node's
+ * A machine's virtual hardware. It is chosen at its start, from the options and that node's
  * capabilities. Every backup must build exactly the same, because saved device state fits no other
- * hardware.
+ * hardware. A newer QEMU does that, given the versioned machine type.
  */
 import { createHash } from "node:crypto";
 import { resolve } from "node:path";
 import { pageBytes } from "@mycnet/protocols/pages";
 import { z } from "zod";
 import { duration, formatIssues, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
+import type { Upgrade } from "../../../shared/node/cluster_format.ts";
 import type { Linux } from "./linux.ts";
 import { mayMakeTaps } from "./tap.ts";
 
@@ -21,6 +22,7 @@ export interface VmEnvironment {
   readonly folder: string;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
+  readonly upgrades: Iterable<Upgrade>;
   readonly config: {
     readonly qemu: string;
     readonly accelerator?: "kvm" | "tcg" | undefined;
@@ -28,6 +30,9 @@ export interface VmEnvironment {
   };
 }
 
+/** Release 6 would back up a guest that has moved to a newer QEMU, and then fail to load it. */
+const newerQemuFormat = 7;
+const guestId = z.string().regex(/^[0-9a-f]{10}$/);
 const mebibyte = 2 ** 20;
 const memoryBytes = z.int().min(16 * mebibyte, "must be at least 16M").multipleOf(mebibyte);
 const isPort = (text: string) => Number(text) >= 1 && Number(text) <= 65_535;
@@ -75,14 +80,21 @@ const bootFile = z.object({ path, sha256: z.string() });
 export const hardwareSchema = z.object({
   ...shared,
   /** Distinguishes the machine from earlier ones with its name. Also the end of its MAC address. */
-  id: z.string().regex(/^[0-9a-f]{10}$/),
+  id: guestId,
+  /** The end of its MAC address instead, if it has that of an earlier machine. */
+  mac: guestId.optional(),
+  /** False if `interval` is fixed. See pacer.ts. */
+  onDemand: z.boolean().default(false),
   memory: memoryBytes,
   diskBytes: z.int().min(0).multipleOf(pageBytes),
   kernel: bootFile.optional(),
   initrd: bootFile.optional(),
   network: z.enum(["tap", "user"]),
   accelerator: z.enum(["kvm", "tcg"]),
+  /** Where it was started: `QEMU <version>`, and under KVM ` on <CPU model>`. */
   platform: z.string(),
+  /** QEMU's versioned machine type. Release 6 recorded none. */
+  machine: z.string().regex(/^[\w.-]{1,63}$/).optional(),
 });
 /** A virtual machine's hardware, fixed at creation and identical on every backup. */
 export type Hardware = z.output<typeof hardwareSchema>;
@@ -100,29 +112,79 @@ export async function chooseHardware(
   options: z.output<typeof optionsSchema>,
   imageBytes: number,
 ): Promise<Hardware> {
-  const { host, linux, config } = environment;
-  const { kernel, initrd, bridge } = options;
-  // Without these CPU flags, /dev/kvm may exist but cannot boot an ordinary kernel.
-  const hasKvm = /\b(vmx|svm)\b/.test(linux.proc("cpuinfo")) && linux.mayOpen("/dev/kvm");
-  const accelerator = config.accelerator ?? (hasKvm ? "kvm" : "tcg");
-  return checked(hardwareSchema, {
+  const { kernel, initrd } = options;
+  return await fitToNode(environment, {
     ...options,
-    id: host.id().slice(0, 10),
+    id: environment.host.id().slice(0, 10),
     diskBytes: Math.ceil(imageBytes / pageBytes) * pageBytes,
-    kernel: kernel && { path: kernel, sha256: await digest(environment, "kernel", kernel) },
-    initrd: initrd && { path: initrd, sha256: await digest(environment, "initrd", initrd) },
-    network: bridge !== undefined && mayMakeTaps(linux) ? "tap" : "user",
-    accelerator,
-    platform: await platformOf(environment, accelerator),
+    kernel: kernel === undefined ? undefined : { path: kernel },
+    initrd: initrd === undefined ? undefined : { path: initrd },
   });
 }
 
-/** @throws if this node cannot take over a machine with this hardware. */
-export async function checkFits(environment: VmEnvironment, hardware: Hardware): Promise<void> {
-  const unfit = (why: string) => new MycnetError("unavailable", `"${hardware.name}" ${why}`);
-  const platform = await platformOf(environment, hardware.accelerator);
-  if (platform !== hardware.platform) {
-    throw unfit(`requires ${hardware.platform}, but this node has ${platform}`);
+/** The part of the hardware that does not depend on the node. */
+interface Settings extends Pick<Hardware, keyof typeof shared | "id" | "memory" | "diskBytes"> {
+  readonly kernel?: { readonly path: string } | undefined;
+  readonly initrd?: { readonly path: string } | undefined;
+}
+
+/** Completes the settings of a machine that is about to boot on this node. */
+export async function fitToNode(environment: VmEnvironment, settings: Settings): Promise<Hardware> {
+  const { linux, config } = environment;
+  const { kernel, initrd, bridge } = settings;
+  // Without these CPU flags, /dev/kvm may exist but cannot boot an ordinary kernel.
+  const hasKvm = /\b(vmx|svm)\b/.test(linux.proc("cpuinfo")) && linux.mayOpen("/dev/kvm");
+  const accelerator = config.accelerator ?? (hasKvm ? "kvm" : "tcg");
+  const machineTypes = await tool(environment, config.qemu, "-machine", "help");
+  return checked(hardwareSchema, {
+    ...settings,
+    kernel: kernel && { ...kernel, sha256: await digest(environment, "kernel", kernel.path) },
+    initrd: initrd && { ...initrd, sha256: await digest(environment, "initrd", initrd.path) },
+    network: bridge !== undefined && mayMakeTaps(linux) ? "tap" : "user",
+    accelerator,
+    platform: platformOf(environment, accelerator, await qemuVersion(environment)),
+    machine: /^pc .*\(alias of (\S+)\)/m.exec(machineTypes)?.[1],
+  });
+}
+
+/** Returns the major and minor version of the QEMU that is installed now. */
+export async function qemuVersion(environment: VmEnvironment): Promise<string> {
+  return versionIn(await tool(environment, environment.config.qemu, "-version"));
+}
+
+/** Returns the machine type with which a version of QEMU builds this hardware. */
+export function machineTypeOf({ machine, platform }: Hardware, version: string): string {
+  const first = versionIn(platform);
+  return machine ?? (version === first ? "pc" : `pc-i440fx-${first}`);
+}
+
+/**
+ * Returns the error for a QEMU that is older than the one that runs a guest. Even if it loads one
+ * checkpoint, it may lack the device state or the CPU features of the next.
+ */
+export function olderQemuError(name: string, needed: string, found: string): Error | undefined {
+  if (found.localeCompare(needed, "en", { numeric: true }) >= 0) return undefined;
+  const message = `"${name}" needs QEMU ${needed} or newer, but this node has ${found}: upgrade it`;
+  return new MycnetError("unavailable", message);
+}
+
+/** @throws if this node, with this version of QEMU, cannot take over a machine. */
+export async function checkFits(
+  environment: VmEnvironment,
+  hardware: Hardware,
+  version: string,
+): Promise<void> {
+  const { name, accelerator, platform } = hardware;
+  const unfit = (why: string) => new MycnetError("unavailable", `"${name}" ${why}`);
+  const first = versionIn(platform);
+  const tooOld = olderQemuError(name, first, version);
+  if (tooOld !== undefined) throw tooOld;
+  if (platformOf(environment, accelerator, first) !== platform) {
+    throw unfit(`requires ${platform}, but this node's CPU is ${cpuModel(environment)}`);
+  }
+  if (version !== first) {
+    const [upgrade] = environment.upgrades;
+    await upgrade?.require(newerQemuFormat, `moving "${name}" to QEMU ${version}`);
   }
   if (hardware.network === "tap" && !mayMakeTaps(environment.linux)) {
     throw unfit("needs a tap device, which requires CAP_NET_ADMIN and /dev/net/tun");
@@ -167,16 +229,20 @@ export async function tool(
   throw new MycnetError("invalid_argument", new TextDecoder().decode(output.stderr).trim());
 }
 
-/** Describes the QEMU version and CPU model, which must match between primary and backup. */
-async function platformOf(
+function platformOf(
   environment: VmEnvironment,
   accelerator: Hardware["accelerator"],
-): Promise<string> {
-  const qemu = `QEMU ${
-    /\d+\.\d+/.exec(await tool(environment, environment.config.qemu, "-version"))?.[0]
-  }`;
-  if (accelerator === "tcg") return qemu;
-  return `${qemu} on ${/^model name\s*: (.*)/m.exec(environment.linux.proc("cpuinfo"))?.[1]}`;
+  version: string,
+): string {
+  return accelerator === "tcg" ? `QEMU ${version}` : `QEMU ${version} on ${cpuModel(environment)}`;
+}
+
+function cpuModel({ linux }: VmEnvironment): string | undefined {
+  return /^model name\s*: (.*)/m.exec(linux.proc("cpuinfo"))?.[1];
+}
+
+function versionIn(text: string): string {
+  return /\d+\.\d+/.exec(text)?.[0] ?? "0.0";
 }
 
 async function digest({ baseDir }: VmEnvironment, field: string, named: string): Promise<string> {

@@ -43,6 +43,8 @@ export interface Descriptor extends Disposable {
 export interface Mapping extends Disposable {
   /** Empty once it is disposed of. */
   readonly bytes: Uint8Array;
+  /** Leaves the last file's pages to the page cache, so that they do not count as this process's. */
+  releaseLast(): void;
 }
 
 /** Makes system calls through FFI. */
@@ -140,15 +142,18 @@ export class Linux implements Disposable {
     const start = this.call("mmap", 0, total, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1);
     using stack = new DisposableStack();
     stack.defer(() => void this.call("munmap", start, total));
-    let at = start;
-    for (const [{ fd }, bytes] of files) {
-      at = bytes + this.call("mmap", at, bytes, PROT_READ_WRITE, MAP_SHARED | MAP_FIXED, fd);
-    }
+    const place = (at: number, [{ fd }, bytes]: readonly [Descriptor, number]) =>
+      bytes + this.call("mmap", at, bytes, PROT_READ_WRITE, MAP_SHARED | MAP_FIXED, fd);
+    let lastAt = start;
+    for (const file of files.slice(0, -1)) lastAt = place(lastAt, file);
+    // Unlike MADV_DONTNEED, mapping a file again also frees its page tables.
+    const mapLast = (): void => void place(lastAt, files.at(-1)!);
+    mapLast();
     const pointer = Deno.UnsafePointer.create(BigInt(start))!;
     const buffer = Deno.UnsafePointerView.getArrayBuffer(pointer, total);
     // Detach the buffer, so that a stale view throws instead of causing a segmentation fault.
     stack.defer(() => void buffer.transfer(0));
-    return Object.assign(stack.move(), { bytes: new Uint8Array(buffer) });
+    return Object.assign(stack.move(), { bytes: new Uint8Array(buffer), releaseLast: mapLast });
   }
 
   [Symbol.dispose](): void {

@@ -1,7 +1,7 @@
 /**
  * One node's replica of a virtual machine (Cully et al., "Remus", NSDI 2008).
  *
- * The primary pauses the guest every few milliseconds, checkpoints the dirty pages, the device
+ * The primary pauses the guest when pacer.ts says so, checkpoints the dirty pages, the device
  * state and the outgoing frames, and resumes it. Output is released only when its checkpoint is
  * acknowledged, so the outside world never sees a state that the backup lacks.
  *
@@ -12,9 +12,11 @@
  * guest would do the same on the backup. That state is checkpointed too, and the machine stays for
  * inspection.
  */
+import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import {
+  Condition,
   type ConsoleOutput,
   errorFields,
   type GuestStatus,
@@ -24,16 +26,19 @@ import {
   type Replica,
   withTimeout,
 } from "../../../../core/mod.ts";
-import { type Hardware, type VmEnvironment, warningsOf } from "./hardware.ts";
-import type { Image } from "./image.ts";
+import { consoleBytes } from "./console.ts";
+import { DiskFile, type DiskSource } from "./disk_file.ts";
+import { type Hardware, olderQemuError, type VmEnvironment, warningsOf } from "./hardware.ts";
 import { GuestMemory } from "./memory.ts";
+import { Pacer } from "./pacer.ts";
 import { Qemu } from "./qemu.ts";
+import { Rehearsal } from "./rehearsal.ts";
 
-/**
- * The interval before the first checkpoint. It is short because clients have already waited through
- * a takeover.
- */
-const firstIntervalMs = 4;
+/** How often a waiting checkpoint checks whether it may be taken, in ms. */
+const roomCheckMs = 4;
+/** How often QEMU is polled while its guest is in use, and otherwise, in ms. */
+const busyPollMs = 10;
+const idlePollMs = 250;
 /** The interval between handover attempts, and between checkpoints of a halted guest. */
 const intervalMs = 250;
 /** How long a guest may catch up after a takeover before the next backup is filled. */
@@ -49,6 +54,8 @@ const attachment = z.object({
   frames: bytes,
   /** Total bytes written to the console. */
   console: z.int().min(0),
+  /** The version of the QEMU that saved `devices`. Release 6 sends none. */
+  qemu: z.string().max(20).optional(),
 });
 type Attachment = z.output<typeof attachment>;
 const nothing = { devices: new Uint8Array(), frames: new Uint8Array() };
@@ -56,16 +63,29 @@ const nothing = { devices: new Uint8Array(), frames: new Uint8Array() };
 /** One node's replica of a virtual machine (Cully et al., "Remus", NSDI 2008). */
 export class Machine implements Replica {
   readonly hardware: Hardware;
+  /** Why this node's QEMU cannot load the guest, once that has shown. */
+  loadError: Error | undefined;
   readonly #environment: VmEnvironment;
   readonly #closing = new AbortController();
   readonly #halted = Promise.withResolvers<void>();
+  readonly #demand = new Condition();
+  /** True while something waits for the next checkpoint. */
+  #isWanted = false;
+  #diskFile!: DiskFile;
   #memory!: GuestMemory;
+  #rehearsal!: Rehearsal;
   #qemu!: Qemu;
   #primary: Primary | undefined;
   /**
    * The attachment of the latest checkpoint. Empty `devices` means that the guest has not booted.
    */
   #last: Attachment = { ...nothing, state: "running", console: 0 };
+  /** The number of the last checkpoint that it has received. */
+  #received = 0;
+  /** The frames of the checkpoint in flight. */
+  #unreleased: Uint8Array = nothing.frames;
+  /** Why the guest is not on its bridge. */
+  #unplugged: string | undefined;
   /** Set while a migration is pending: the next checkpoint is the last one on this node. */
   #leaving: PromiseWithResolvers<void> | undefined;
   #unpublished: readonly string[] = [];
@@ -76,19 +96,27 @@ export class Machine implements Replica {
   /**
    * Creates a replica that can become primary, either by booting or from the checkpoints that it
    * receives.
+   * @param suspended the state that {@linkcode suspend} has returned.
    */
   static async prepare(
     environment: VmEnvironment,
     hardware: Hardware,
     role: "boot" | "standby",
-    image?: Image,
+    source: DiskSource,
+    suspended?: Uint8Array,
   ): Promise<Machine> {
     const machine = new Machine(environment, hardware);
     await using undo = new AsyncDisposableStack();
-    machine.#memory = undo.use(
-      await GuestMemory.create(environment, hardware, () => machine.isBacked, image),
-    );
+    GuestMemory.checkRoom(environment, hardware);
+    const owner = {
+      isBacked: () => machine.isBacked,
+      diskWritten: () => machine.checkpointWanted(),
+    };
+    machine.#diskFile = undo.use(await DiskFile.open(environment, hardware, source));
+    machine.#memory = undo.use(new GuestMemory(environment, hardware, machine.#diskFile, owner));
+    machine.#rehearsal = new Rehearsal(environment, hardware, machine.#memory);
     machine.#qemu = undo.use(await Qemu.launch(environment, hardware, machine.#memory, role));
+    if (suspended !== undefined) machine.applied(0, suspended);
     environment.signal.throwIfAborted();
     undo.move();
     return machine;
@@ -116,12 +144,82 @@ export class Machine implements Replica {
     return this.isPrimary && this.#primary!.backup !== undefined;
   }
 
-  applied(_checkpoint: number, attached: Uint8Array): void {
+  get #isUnbooted(): boolean {
+    return this.#last.state === "running" && this.#last.devices.length === 0;
+  }
+
+  get qemuVersion(): string {
+    return this.#qemu.version;
+  }
+
+  /** What an operator must fix on a primary. */
+  get problem(): string | undefined {
+    const { name } = this.hardware;
+    const { state } = this.#last;
+    if (state !== "crashed" && state !== "failed") {
+      return this.#unplugged && `vm "${name}" ${this.#unplugged}`;
+    }
+    return `vm "${name}" has ${state}: read its console and status, and run \`mycnet vm start ${name}\``;
+  }
+
+  applied(checkpoint: number, attached: Uint8Array): void {
     this.#qemu.gone.throwIfAborted(); // A backup whose standby QEMU has died must be replaced.
     this.#last = attachment.parse(decode(attached));
+    this.#received = checkpoint;
+    const { state, qemu = this.qemuVersion } = this.#last;
+    if (state !== "running" || qemu === this.qemuVersion) return;
+    this.loadError ??= olderQemuError(this.hardware.name, qemu, this.qemuVersion);
+    if (this.loadError !== undefined) throw this.loadError;
+  }
+
+  accessed(): void {
+    this.#memory.releaseDiskSoon();
+  }
+
+  checkpointWanted(): void {
+    this.#isWanted = true;
+    this.#demand.changed();
+  }
+
+  async settle(epoch: number): Promise<void> {
+    const label = { epoch, role: "backup", checkpoint: this.#received } as const;
+    await Promise.all([this.#diskFile.keep(label), this.#rehearsal.prepare()]);
+  }
+
+  async rehearse(): Promise<void> {
+    const { state, devices } = this.#last;
+    try {
+      if (state === "running") await this.#rehearsal.load(devices);
+    } catch (error) {
+      if (!this.closing.aborted) this.loadError = error as Error;
+      throw error;
+    }
+    this.#qemu.gone.throwIfAborted();
+  }
+
+  /** The disk stays in its file, so only the RAM and the console are saved. */
+  async suspend(): Promise<{ length: number; state: Uint8Array } | undefined> {
+    await this.#leading;
+    if (!this.#diskFile.isKept) return undefined; // An incomplete backup.
+    try {
+      if (this.#primary !== undefined && this.#last.state === "running") {
+        this.#last = await this.#pause();
+        this.#memory.takePages(); // Without dirty page tracking, this updates the bytes.
+      }
+      // A standby cannot boot, so a guest that has never run resumes with a reboot.
+      if (this.#isUnbooted) this.#last = { ...this.#last, state: "reset" };
+    } finally {
+      this.#qemu.kill();
+      await this.#diskFile.sync();
+    }
+    return { length: this.hardware.memory + consoleBytes, state: encode(this.#last) };
   }
 
   async lead(primary: Primary): Promise<void> {
+    const label = { epoch: primary.epoch, role: "primary", checkpoint: this.#received } as const;
+    const keeping = this.#diskFile.keep(label);
+    // A guest must not write to a disk that is still marked as stopped. A takeover does not wait.
+    if (this.#isUnbooted) await orAborted(keeping, primary.signal);
     const { console } = this.#memory;
     console.written = console.released = this.#last.console;
     this.#memory.activate();
@@ -132,7 +230,7 @@ export class Machine implements Replica {
         this.#log("error", "Virtual machine error.", errorFields(error));
       }
     };
-    const kept = this.#memory.keepDisk().catch(failed);
+    const kept = keeping.catch(failed);
     this.#leading = this.#lead(primary, signal).catch(failed).then(() => kept).finally(() => {
       this.#leaving?.reject(
         new MycnetError("unavailable", "another node has already taken over"),
@@ -145,9 +243,10 @@ export class Machine implements Replica {
 
   status(): GuestStatus {
     const { state } = this.#last;
-    const { diskPath, unwatched } = this.#memory;
+    const { unwatched } = this.#memory;
     const notes = [
       this.#failure,
+      this.#unplugged && `The guest ${this.#unplugged}.`,
       state === "crashed" &&
       "The guest kernel panicked, which failover cannot fix. Check its console.",
       state === "running" && this.#qemu.isHeldBack &&
@@ -160,7 +259,7 @@ export class Machine implements Replica {
     ];
     return {
       state: state === "reset" ? "running" : state,
-      disk: diskPath,
+      disk: this.#diskFile.path,
       pid: this.#qemu.gone.aborted ? undefined : this.#qemu.pid,
       notes: notes.filter((it) => typeof it === "string"),
     };
@@ -174,8 +273,12 @@ export class Machine implements Replica {
   async migrate(to?: string): Promise<void> {
     const primary = this.#primary!;
     if (to !== undefined && to !== primary.backup) await primary.moveBackup(to);
-    else await primary.backed();
+    else {
+      await primary.backed();
+      await primary.checkBackup?.();
+    }
     primary.signal.throwIfAborted();
+    this.checkpointWanted();
     await (this.#leaving ??= Promise.withResolvers()).promise;
   }
 
@@ -191,7 +294,9 @@ export class Machine implements Replica {
     if (this.#disposed !== undefined) return this.#disposed;
     this.#disposed = Promise.resolve(this.#leading).then(async () => {
       await this.#qemu[Symbol.asyncDispose]();
-      await this.#memory[Symbol.asyncDispose]();
+      await this.#rehearsal[Symbol.asyncDispose]();
+      this.#memory[Symbol.dispose]();
+      await this.#diskFile[Symbol.asyncDispose]();
     });
     this.#closing.abort(
       new MycnetError("unavailable", `"${this.hardware.name}" is no longer on this node`),
@@ -213,6 +318,7 @@ export class Machine implements Replica {
     }
     this.#qemu.kill();
     this.#unpublished = [];
+    this.#unplugged = undefined;
     this.#halted.resolve();
     const { state } = this.#last;
     this.#log(state === "off" ? "info" : "error", "Guest halted.", { state });
@@ -238,7 +344,8 @@ export class Machine implements Replica {
     }
     const { devices, frames } = this.#last;
     const beganAt = this.#environment.host.now();
-    this.#qemu.plugIn();
+    this.#qemu.onWaiting = () => this.checkpointWanted();
+    this.#unplugged = this.#qemu.plugIn();
     await (devices.length > 0 ? this.#qemu.restore(devices) : this.#qemu.resume());
     await this.#qemu.release(frames);
     const afterMs = Math.round(this.#environment.host.now() - beganAt);
@@ -249,41 +356,65 @@ export class Machine implements Replica {
   /** Takes checkpoints until the guest halts. */
   async #run(primary: Primary, deposed: AbortSignal): Promise<void> {
     const { host } = this.#environment;
-    const { interval } = this.hardware;
     const [qemu, memory] = [this.#qemu, this.#memory];
     const signal = AbortSignal.any([deposed, qemu.gone]);
-    using _polling = qemu.pollProcess(memory);
-    let resumedAt = host.now();
-    for (let runMs = firstIntervalMs; this.#last.state === "running"; runMs *= 1.5) {
-      runMs = Math.min(runMs, interval);
-      await host.sleep(Math.max(1, resumedAt + runMs - host.now()), signal);
-      const { serial, ...still } = await qemu.pause();
+    const pacer = new Pacer(this.hardware, host.now());
+    while (this.#last.state === "running") {
+      await this.#untilWanted(pacer.latestMs, signal);
+      using _polling = qemu.pollProcess(memory, busyPollMs);
+      if (host.now() < pacer.earliestMs) await host.sleep(pacer.earliestMs - host.now(), signal);
       await this.#room(primary, signal);
-      memory.console.append(serial);
-      const last = {
-        ...still,
-        state: qemu.halted ?? "running",
-        console: memory.console.written,
-      } as const;
-      const acknowledged = orAborted(primary.checkpoint(memory.takePages(), encode(last)), deposed);
+      const pausedAtMs = host.now();
+      const last = await this.#pause();
+      await this.#room(primary, signal);
+      const pages = memory.takePages();
+      this.#isWanted = qemu.holdsFrames || qemu.halted !== undefined;
+      const acknowledged = orAborted(primary.checkpoint(pages, encode(last)), deposed);
       if (this.#leaving !== undefined) {
         await acknowledged;
         await this.#handOver(primary, deposed);
       }
       // In the same turn as the checkpoint, whose pages are compressed and sent right after it.
-      resumedAt = host.now();
+      pacer.taken(pages.length, pausedAtMs, host.now());
       await Promise.all([qemu.resume(), acknowledged]);
       primary.paused(qemu.pauseMs);
       this.#last = last;
       memory.console.released = last.console;
+      this.#unreleased = nothing.frames;
+      this.#unplugged &&= qemu.plugIn();
       await qemu.release(last.frames);
       await this.#publish(this.#unpublished);
     }
   }
 
-  /** Keeps the guest paused while it writes faster than a backup can be filled. */
+  /** Lets the guest run until something waits for a checkpoint, or until a time. */
+  async #untilWanted(latestMs: number, signal: AbortSignal): Promise<void> {
+    const { host } = this.#environment;
+    const isIdle = this.#last.frames.length === 0;
+    using _polling = this.#qemu.pollProcess(this.#memory, isIdle ? idlePollMs : busyPollMs);
+    using _due = host.after(Math.max(1, latestMs - host.now()), () => this.checkpointWanted());
+    await this.#demand.until(() => this.#isWanted, signal);
+  }
+
+  /** Stops the guest, and returns its state with all output that has not been released. */
+  async #pause(): Promise<Attachment> {
+    const { console } = this.#memory;
+    const { serial, devices, frames } = await this.#qemu.pause();
+    console.append(serial);
+    this.#unreleased = Buffer.concat([this.#unreleased, frames]);
+    const state = this.#qemu.halted ?? "running";
+    return {
+      state,
+      devices,
+      frames: this.#unreleased,
+      console: console.written,
+      qemu: this.qemuVersion,
+    };
+  }
+
+  /** Waits while a backup lags or rehearses. */
   async #room(primary: Primary, signal: AbortSignal): Promise<void> {
-    while (primary.full) await this.#environment.host.sleep(firstIntervalMs, signal);
+    while (primary.full) await this.#environment.host.sleep(roomCheckMs, signal);
   }
 
   /**

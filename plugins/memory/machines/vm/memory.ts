@@ -5,128 +5,100 @@
  * RAM is compared with a copy, and the copy is replicated. Otherwise a page that changes and
  * changes back between two comparisons could reach a backup that is being filled.
  */
-import { join } from "node:path";
 import { pageBytes } from "@mycnet/protocols/pages";
-import { codeOf, MycnetError, textOf } from "../../../../core/mod.ts";
+import { codeOf, LazyTimer, textOf } from "../../../../core/mod.ts";
 import { changedPages } from "../../written_pages.ts";
 import { consoleBytes, ConsoleRing } from "./console.ts";
 import type { Disk } from "./disk.ts";
-import { type Hardware, tool, type VmEnvironment } from "./hardware.ts";
-import type { Image } from "./image.ts";
-import type { Descriptor } from "./linux.ts";
+import { type DiskFile, mebibytes, noRoom } from "./disk_file.ts";
+import type { Hardware, VmEnvironment } from "./hardware.ts";
+import type { Descriptor, Mapping } from "./linux.ts";
 import { type Watch, watchChild } from "./watch.ts";
 
-/** The suffix of a disk file on which no guest has run on this node. */
-export const spareSuffix = ".spare";
 const ramName = "guest";
-/** The space that disks must leave free in their file system. */
-const reserveBytes = 256 * 2 ** 20;
+/** How long the disk's pages stay in this process's resident memory after their use, in ms. */
+const residentMs = 20;
+
+/** The machine that uses the memory. */
+interface MemoryOwner {
+  /** Whether a backup exists, so that disk writes need no sync. */
+  isBacked(): boolean;
+  diskWritten(): void;
+}
 
 /** A guest's RAM, console and disk as one range of replicated pages. */
-export class GuestMemory implements AsyncDisposable {
+export class GuestMemory implements Disposable {
   /** The replicated bytes. */
   bytes: Uint8Array;
-  /** The file of the disk, if there is one. */
-  diskPath: string | undefined;
   /** Why dirty page tracking is unavailable, so that pages must be compared. */
   unwatched: string | undefined;
   readonly ramFile: Descriptor;
   readonly console: ConsoleRing;
   readonly disk: Disk;
   readonly #environment: VmEnvironment;
-  readonly #hardware: Hardware;
   readonly #owned: DisposableStack;
   readonly #ram: Uint8Array;
   /** The files mapped after the RAM (console and disk), and their sizes. */
   readonly #rest: [Descriptor, number][];
   /** The dirty pages of those files. */
   readonly #dirty = new Set<number>();
+  readonly #mappings: Mapping[] = [];
+  readonly #release: LazyTimer;
   #written: Watch | undefined;
-  #keepsDisk = false;
 
-  /**
-   * Creates zero-filled memory, and copies the image to the disk if one is given.
-   * @param isBacked Whether a backup exists, so that disk writes need no sync.
-   * @throws `overloaded` if memory or disk space is insufficient.
-   */
-  static async create(
-    environment: VmEnvironment,
-    hardware: Hardware,
-    isBacked: () => boolean,
-    image?: Image,
-  ): Promise<GuestMemory> {
-    const { memory, diskBytes } = hardware;
-    const freeBytes = 1024 *
-      Number(/^MemAvailable:\s*(\d+)/m.exec(environment.linux.proc("meminfo"))![1]);
+  /** @throws `overloaded` if the RAM does not fit. */
+  static checkRoom({ linux }: VmEnvironment, { memory }: Hardware): void {
+    const freeBytes = 1024 * Number(/^MemAvailable:\s*(\d+)/m.exec(linux.proc("meminfo"))![1]);
     if (memory > freeBytes) throw noRoom("memory", memory, `${mebibytes(freeBytes)} are free`);
-    if (diskBytes === 0) return new GuestMemory(environment, hardware, isBacked, undefined);
-    await Deno.mkdir(environment.folder, { recursive: true, mode: 0o700 });
-    // Remove the stale disk from when this node was primary, to make room for the current one.
-    await Deno.remove(diskPathOf(environment, hardware)).catch(() => {});
-    // Check first: a failed attempt would fill the file system that also holds the node's state.
-    const room = Math.max(0, environment.linux.freeBytes(environment.folder) - reserveBytes);
-    if (diskBytes > room) {
-      throw noRoom("image", diskBytes, `${environment.folder} can spare ${mebibytes(room)}`);
-    }
-    const path = await Deno.makeTempFile({ dir: environment.folder, suffix: spareSuffix });
-    try {
-      if (image !== undefined) {
-        await tool(
-          environment,
-          "qemu-img",
-          "convert",
-          "-f",
-          image.format,
-          "-Oraw",
-          "--",
-          image.path,
-          path,
-        );
-      }
-      return new GuestMemory(environment, hardware, isBacked, path);
-    } catch (error) {
-      await Deno.remove(path);
-      const isFull = ["ENOSPC", "EFBIG", "EDQUOT"].includes(codeOf(error) ?? "");
-      throw isFull
-        ? noRoom("image", diskBytes, `${environment.folder} has too little free space`)
-        : error;
-    }
   }
 
-  private constructor(
+  /** Creates zero-filled RAM, followed by the disk. @throws `overloaded` if the disk does not fit. */
+  constructor(
     environment: VmEnvironment,
     hardware: Hardware,
-    isBacked: () => boolean,
-    diskPath?: string,
+    diskFile: DiskFile,
+    owner: MemoryOwner,
   ) {
-    const { linux } = this.#environment = environment;
-    const { memory, diskBytes } = this.#hardware = hardware;
+    const { host, linux } = this.#environment = environment;
+    const { memory, diskBytes } = hardware;
     using owned = new DisposableStack();
-    this.diskPath = diskPath;
     this.ramFile = owned.use(linux.memoryFile(ramName, memory));
     this.#rest = [[owned.use(linux.memoryFile("console", consoleBytes)), consoleBytes]];
-    let synced: Deno.FsFile | undefined;
-    if (diskPath !== undefined) {
-      synced = owned.use(Deno.openSync(diskPath, { write: true }));
-      const file = owned.use(linux.open(diskPath));
-      // Allocate now: writing to a mapped hole on a full file system would kill the process.
-      linux.call("fallocate", file.fd, 0, 0, diskBytes);
+    if (diskFile.path !== undefined) {
+      const file = owned.use(linux.open(diskFile.path));
+      allocate(environment, file, diskBytes);
       this.#rest.push([file, diskBytes]);
     }
-    const { bytes } = owned.use(linux.map([[this.ramFile, memory], ...this.#rest]));
+    const { bytes } = owned.use(this.#map(this.ramFile, memory));
     const diskAt = memory + consoleBytes;
-    const from = (at: number) => (page: number) => void this.#dirty.add(at / pageBytes + page);
+    const markDirty = (at: number, page: number) => void this.#dirty.add(at / pageBytes + page);
     this.bytes = bytes;
     this.#ram = bytes.subarray(0, memory);
-    this.console = new ConsoleRing(bytes.subarray(memory, diskAt), from(memory));
+    this.console = new ConsoleRing(
+      bytes.subarray(memory, diskAt),
+      (page) => markDirty(memory, page),
+    );
     this.disk = {
       bytes: bytes.subarray(diskAt),
-      wrote: from(diskAt),
+      wrote: (page) => {
+        markDirty(diskAt, page);
+        owner.diskWritten();
+      },
+      accessed: () => this.releaseDiskSoon(),
       flush: async () => {
-        if (!isBacked()) await synced?.syncData();
+        if (!owner.isBacked()) await diskFile.sync();
       },
     };
+    this.#release = owned.use(
+      new LazyTimer(host, () => this.#mappings.forEach((it) => it.releaseLast())),
+    );
     this.#owned = owned.move();
+  }
+
+  /** Call this whenever the disk's bytes are used, or they count towards the node's memory limit. */
+  releaseDiskSoon(): void {
+    // The bytes are also empty after disposal, when their addresses may belong to something else.
+    if (this.disk.bytes.length > 0) this.#release.by(this.#environment.host.now() + residentMs);
   }
 
   /** The dirty bytes of the disk and the console, which the next checkpoint has to copy. */
@@ -155,7 +127,7 @@ export class GuestMemory implements AsyncDisposable {
     if (this.unwatched === undefined || this.bytes.buffer !== this.#ram.buffer) return;
     const { linux } = this.#environment;
     using copy = linux.memoryFile("copy", this.#ram.length);
-    this.bytes = this.#owned.use(linux.map([[copy, this.#ram.length], ...this.#rest])).bytes;
+    this.bytes = this.#owned.use(this.#map(copy, this.#ram.length)).bytes;
     this.bytes.set(this.#ram);
   }
 
@@ -171,22 +143,19 @@ export class GuestMemory implements AsyncDisposable {
   takeOtherPages(): number[] {
     const pages = [...this.#dirty];
     this.#dirty.clear();
+    if (pages.length > 0) this.releaseDiskSoon();
     return pages;
   }
 
-  /** Gives the disk file its permanent name, so that it outlives this object. */
-  async keepDisk(): Promise<void> {
-    if (this.diskPath === undefined) return;
-    const path = diskPathOf(this.#environment, this.#hardware);
-    this.#keepsDisk = true;
-    await Deno.rename(this.diskPath, path);
-    this.diskPath = path;
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
+  [Symbol.dispose](): void {
     this.#written?.[Symbol.dispose]();
     this.#owned.dispose();
-    if (this.diskPath !== undefined && !this.#keepsDisk) await Deno.remove(this.diskPath);
+  }
+
+  #map(ram: Descriptor, bytes: number): Mapping {
+    const mapping = this.#environment.linux.map([[ram, bytes], ...this.#rest]);
+    this.#mappings.push(mapping);
+    return mapping;
   }
 
   #compare(): number[] {
@@ -199,12 +168,12 @@ export class GuestMemory implements AsyncDisposable {
   }
 }
 
-const diskPathOf = ({ folder }: VmEnvironment, { name, id }: Hardware) =>
-  join(folder, `${name}-${id}.raw`);
-const mebibytes = (bytes: number) => `${Math.round(bytes / 2 ** 20)} MiB`;
-
-function noRoom(field: string, bytes: number, there: string): MycnetError {
-  return new MycnetError("overloaded", `${field}: cannot allocate ${mebibytes(bytes)}, ${there}`, {
-    remedy: "Request less, free up space, or run the machine on another node.",
-  });
+/** Allocates a disk now: writing to a mapped hole on a full file system would kill the process. */
+function allocate({ linux, folder }: VmEnvironment, file: Descriptor, bytes: number): void {
+  try {
+    linux.call("fallocate", file.fd, 0, 0, bytes);
+  } catch (error) {
+    const isFull = ["ENOSPC", "EFBIG", "EDQUOT"].includes(codeOf(error) ?? "");
+    throw isFull ? noRoom("image", bytes, `${folder} has too little free space`) : error;
+  }
 }

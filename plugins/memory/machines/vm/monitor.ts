@@ -8,7 +8,7 @@ import type { Pipe } from "./pipe.ts";
 export interface MonitorEvent {
   readonly event: string;
   readonly timestamp: { readonly seconds: number; readonly microseconds: number };
-  readonly data?: { readonly reason?: string };
+  readonly data?: { readonly reason?: string; readonly status?: string };
 }
 
 /** A QMP client. Commands may be pipelined. */

@@ -14,16 +14,15 @@ import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { MycnetError, orAborted, textOf } from "../../../../core/mod.ts";
 import { serveDisk } from "./disk.ts";
-import type { Hardware, VmEnvironment } from "./hardware.ts";
+import { type Hardware, machineTypeOf, qemuVersion, type VmEnvironment } from "./hardware.ts";
 import type { Descriptor } from "./linux.ts";
 import type { GuestMemory } from "./memory.ts";
 import { Monitor, type MonitorEvent } from "./monitor.ts";
 import { Pipe } from "./pipe.ts";
-import { bringUp, joinBridge } from "./tap.ts";
+import { checkBridge, joinBridge } from "./tap.ts";
 
 /** How long QEMU may take to respond before it is killed. */
 const timeoutSeconds = 20;
-const pollIntervalMs = 10;
 /** Maximum frame bytes buffered per checkpoint. Further frames are dropped, as by a full switch. */
 const maxHeldBytes = 4 * 2 ** 20;
 /** A guest that has written this much since a checkpoint is paused until the next. */
@@ -39,6 +38,14 @@ const emptyDescription = Uint8Array.of(6, 0, 0, 0, 2, 0x7b, 0x7d);
 export function socketsPrefix(folder: string): string {
   return `mycnet-vm-${createHash("sha256").update(folder).digest("hex").slice(0, 10)}-`;
 }
+
+/** The options of each use of QEMU. A rehearsal loads a guest, but does not run it. */
+const roleOptions = {
+  boot: ["-S"],
+  standby: ["-incoming", "defer"],
+  rehearsal: ["-S", "-incoming", "defer"],
+};
+type Role = keyof typeof roleOptions;
 
 /** A paused guest's device state, and its output since the previous pause. */
 export interface PauseSnapshot {
@@ -56,11 +63,15 @@ export class Qemu implements AsyncDisposable {
   pauseMs = 0;
   /** True while the guest is paused before its checkpoint because it wrote too much. */
   isHeldBack = false;
+  /** Called when something begins to wait for a checkpoint: a frame, or the stopped guest. */
+  onWaiting: (() => void) | undefined;
+  /** The major and minor version. */
+  readonly version: string;
   readonly #environment: VmEnvironment;
   readonly #hardware: Hardware;
   readonly #owned = new AsyncDisposableStack();
   readonly #gone = new AbortController();
-  readonly #resumed = Promise.withResolvers<void>();
+  readonly #restored = Promise.withResolvers<void>();
   readonly #serial: Descriptor;
   readonly #devices: Descriptor;
   readonly #tap: string;
@@ -81,12 +92,12 @@ export class Qemu implements AsyncDisposable {
     environment: VmEnvironment,
     hardware: Hardware,
     memory: GuestMemory,
-    role: "boot" | "standby",
+    role: Role,
   ): Promise<Qemu> {
-    const qemu = new Qemu(environment, hardware);
+    const qemu = new Qemu(environment, hardware, await qemuVersion(environment));
     try {
       await qemu.#start(memory, role);
-      await memory.watch(qemu.pid);
+      if (role !== "rehearsal") await memory.watch(qemu.pid);
       return qemu;
     } catch (error) {
       const why = await qemu.explain(error);
@@ -96,7 +107,8 @@ export class Qemu implements AsyncDisposable {
     }
   }
 
-  private constructor(environment: VmEnvironment, hardware: Hardware) {
+  private constructor(environment: VmEnvironment, hardware: Hardware, version: string) {
+    this.version = version;
     this.#environment = environment;
     this.#hardware = hardware;
     this.#serial = this.#owned.use(environment.linux.memoryFile("serial"));
@@ -108,6 +120,11 @@ export class Qemu implements AsyncDisposable {
     return this.#child!.pid;
   }
 
+  /** True if frames wait for the next {@linkcode pause}. */
+  get holdsFrames(): boolean {
+    return this.#frames.length > 0;
+  }
+
   /** Aborts when the process has exited or is being killed. */
   get gone(): AbortSignal {
     return this.#gone.signal;
@@ -116,7 +133,7 @@ export class Qemu implements AsyncDisposable {
   /** Resumes a standby from saved device state. The guest then announces itself to the network. */
   async restore(devices: Uint8Array): Promise<void> {
     const written = this.#incoming.write(devices, emptyDescription);
-    await this.#withTimeout(Promise.all([written, this.#resumed.promise]));
+    await this.#withTimeout(Promise.all([written, this.#restored.promise]));
   }
 
   /**
@@ -127,20 +144,28 @@ export class Qemu implements AsyncDisposable {
    * - To pause a guest that writes faster than its backup receives. Otherwise each checkpoint would
    *   be larger than the last, until both nodes held the whole disk in memory.
    */
-  pollProcess(memory: GuestMemory): Disposable {
+  pollProcess(memory: GuestMemory, everyMs: number): Disposable {
     const { host, linux } = this.#environment;
-    return host.every(pollIntervalMs, () => {
+    return host.every(everyMs, () => {
       if (linux.isDying(this.pid)) this.kill(new Error("QEMU exited"));
       if (this.gone.aborted || this.isHeldBack) return;
       this.isHeldBack = memory.otherBytes > maxDiskBytes ||
         linux.call("pread", this.#serial.fd, new Uint8Array(1), 1, maxSerialBytes) > 0;
-      if (this.isHeldBack) this.#ask("stop").catch((error) => this.kill(error));
+      if (!this.isHeldBack) return;
+      this.#ask("stop").catch((error) => this.kill(error));
+      this.onWaiting?.();
     });
   }
 
-  /** Brings up the tap device, if there is one. */
-  plugIn(): void {
-    if (this.#hardware.network === "tap") bringUp(this.#environment.linux, this.#tap);
+  /** Connects the tap device to its bridge, if there is one. Returns why that failed. */
+  plugIn(): string | undefined {
+    const { host, linux } = this.#environment;
+    const { network, bridge } = this.#hardware;
+    try {
+      if (network === "tap") joinBridge(linux, this.#tap, bridge!, host.randomBytes(5));
+    } catch (error) {
+      return `cannot join the bridge ${bridge} (${textOf(error)}): create it on this node`;
+    }
   }
 
   /** Forwards a host port on the user network. Returns false if the port is in use. */
@@ -207,8 +232,8 @@ export class Qemu implements AsyncDisposable {
     return this.#disposed ??= this.#owned.disposeAsync();
   }
 
-  async #start(memory: GuestMemory, role: "boot" | "standby"): Promise<void> {
-    const { host, linux } = this.#environment;
+  async #start(memory: GuestMemory, role: Role): Promise<void> {
+    const { linux } = this.#environment;
     const { diskBytes, network, bridge } = this.#hardware;
     // The sockets have names only until QEMU has connected.
     await using meanwhile = new AsyncDisposableStack();
@@ -227,32 +252,36 @@ export class Qemu implements AsyncDisposable {
       serve("released", (pipe) => Promise.resolve(this.#network = pipe)),
       diskBytes > 0 && serve("disk", (pipe) => serveDisk(pipe, memory.disk)),
     ]);
-    this.#spawn([
-      ...this.#options(folder, memory.ramFile.path),
-      ...role === "boot" ? ["-S"] : ["-incoming", "defer"],
-    ]);
+    this.#spawn(this.#options(folder, memory.ramFile.path, role));
     await this.#withTimeout(connected);
     // With "oob", QEMU reads the next command while it executes one, which shortens each pause.
     await this.#ask("qmp_capabilities", { enable: ["oob"] });
-    if (network === "tap") joinBridge(linux, this.#tap, bridge!, host.randomBytes(5));
+    if (network === "tap") checkBridge(linux, this.#tap, bridge!);
     if (role === "boot") return;
+    if (role === "rehearsal") {
+      const capabilities = [{ capability: "events", state: true }];
+      await this.#ask("migrate-set-capabilities", { capabilities });
+    }
     const path = `${folder}/incoming`;
     await this.#ask("migrate-incoming", { uri: `unix:${path}` });
     this.#incoming = new Pipe(this.#owned.use(await Deno.connect({ transport: "unix", path })));
   }
 
-  #options(folder: string, ramPath: string): string[] {
+  #options(folder: string, ramPath: string, role: Role): string[] {
     const { name, id, memory, cpus, accelerator, network, diskBytes, kernel, initrd, append } =
       this.#hardware;
+    const { mac = id } = this.#hardware;
+    const machine = machineTypeOf(this.#hardware, this.version);
+    const share = role === "rehearsal" ? "off" : "on";
     const sockets = folder.replaceAll(",", ",,");
     const tap = `tap,ifname=${this.#tap},script=no,downscript=no,vnet_hdr=off`;
     const options = [
       ["-name", name],
-      ["-machine", "pc,memory-backend=ram,smm=off,vmport=off"],
+      ["-machine", `${machine},memory-backend=ram,smm=off,vmport=off`],
       ["-accel", accelerator],
       ["-cpu", "max"],
       ["-smp", String(cpus)],
-      ["-object", `memory-backend-file,id=ram,size=${memory},mem-path=${ramPath},share=on`],
+      ["-object", `memory-backend-file,id=ram,size=${memory},mem-path=${ramPath},share=${share}`],
       // No device may have memory of its own, as a display has: it would not be replicated.
       ["-nodefaults", "-no-user-config", "-display", "none"],
       ["-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny"],
@@ -267,7 +296,7 @@ export class Qemu implements AsyncDisposable {
         "chardev:serial",
       ],
       ["-netdev", `${network === "tap" ? tap : "user"},id=net`],
-      ["-device", `virtio-net-pci,netdev=net,romfile=,mac=52${id.replace(/../g, ":$&")}`],
+      ["-device", `virtio-net-pci,netdev=net,romfile=,mac=52${mac.replace(/../g, ":$&")}`],
       ["-chardev", `socket,id=held,path=${sockets}/held`],
       ["-chardev", `socket,id=released,path=${sockets}/released`],
       ["-object", "filter-redirector,id=gate,netdev=net,queue=rx,outdev=held,indev=released"],
@@ -277,6 +306,7 @@ export class Qemu implements AsyncDisposable {
       kernel && ["-kernel", kernel.path],
       initrd && ["-initrd", initrd.path],
       append && ["-append", append],
+      roleOptions[role],
     ];
     return options.flatMap((it) => it || []);
   }
@@ -286,6 +316,7 @@ export class Qemu implements AsyncDisposable {
     const child = this.#child = new Deno.Command("setpriv", {
       args: ["--pdeathsig", "KILL", "--", config.qemu, ...options],
       cwd: baseDir,
+      detached: true, // Ctrl-C must reach only the node, which then moves or suspends the guest.
       stdin: "null",
       stdout: "null",
       stderr: "piped",
@@ -305,10 +336,12 @@ export class Qemu implements AsyncDisposable {
     if (event === "STOP") this.#stoppedAt = at;
     else if (event === "RESUME") {
       if (this.#stoppedAt > 0) this.pauseMs = Math.max(0, at - this.#stoppedAt);
-      this.#resumed.resolve();
-    } else if (event === "GUEST_PANICKED") this.halted ??= "crashed";
+      this.#restored.resolve();
+    } else if (event === "MIGRATION" && data?.status === "completed") this.#restored.resolve();
+    else if (event === "GUEST_PANICKED") this.halted ??= "crashed";
     else if (event === "SHUTDOWN" && data?.reason === "guest-shutdown") this.halted ??= "off";
     else if (event === "SHUTDOWN" && data?.reason === "guest-reset") this.halted ??= "reset";
+    if (this.halted !== undefined) this.onWaiting?.();
   }
 
   async #holdFrames(pipe: Pipe): Promise<never> {
@@ -321,6 +354,7 @@ export class Qemu implements AsyncDisposable {
       const frame = await pipe.read(length);
       this.#heldBytes += head.length + length;
       if (this.#heldBytes <= maxHeldBytes) this.#frames.push(Buffer.concat([head, frame]));
+      this.onWaiting?.();
     }
   }
 

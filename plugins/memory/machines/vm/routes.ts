@@ -7,11 +7,11 @@ import { type RawQueryInput, typedGroup, typedRoute } from "../../../shared/http
 
 const path = "/api/v1/vms";
 const migration = z.strictObject({ to: z.string().optional() });
-const stopping = z.strictObject({ force: z.boolean().optional() });
+const forcing = z.strictObject({ force: z.boolean().optional() });
 const consoleQuery = z.object({ offset: z.int().min(0).optional() });
 
 /** Creates the routes. */
-export function vmRoutes(vms: VirtualMachines) {
+export function vmRoutes(vms: Required<VirtualMachines>) {
   const done = (): void => {};
   return typedGroup(path, [
     typedRoute("GET", path, {
@@ -53,8 +53,17 @@ export function vmRoutes(vms: VirtualMachines) {
     }),
     typedRoute("POST", `${path}/:name/stop`, {
       summary: "Shuts down and removes a virtual machine.",
-      body: stopping,
+      body: forcing,
       handler: ({ params, body }) => vms.stop(params.name, body.force).then(done),
+    }),
+    typedRoute("POST", `${path}/:name/start`, {
+      summary: "Boots a stopped, crashed or lost virtual machine from its newest disk.",
+      body: forcing,
+      handler: ({ params, body }) => vms.start(params.name, body.force).then(done),
+    }),
+    typedRoute("POST", `${path}/:name/remove`, {
+      summary: "Deletes the disks of a stopped virtual machine on all nodes.",
+      handler: ({ params }) => vms.remove(params.name).then(done),
     }),
   ]);
 }

@@ -2,10 +2,11 @@
  * Configures taps and bridges with the ioctls of netdevice(7). Running `ip` would delay a takeover.
  */
 import { Buffer } from "node:buffer";
-import { MycnetError, textOf } from "../../../../core/mod.ts";
+import { codeOf, MycnetError, textOf } from "../../../../core/mod.ts";
 import type { Linux } from "./linux.ts";
 
 const [SIOCSIFFLAGS, SIOCSIFHWADDR, SIOCGIFINDEX, SIOCBRADDIF] = [0x8914, 0x8924, 0x8933, 0x89a2];
+const [SIOCGIFMTU, SIOCSIFMTU, SIOCBRDELIF] = [0x8921, 0x8922, 0x89a3];
 const [AF_INET, SOCK_DGRAM, ARPHRD_ETHER, CAP_NET_ADMIN] = [2, 2, 1, 12n];
 /** IFF_UP, IFF_BROADCAST and IFF_MULTICAST. */
 const upFlags = [0x03, 0x10];
@@ -16,13 +17,12 @@ export function mayMakeTaps(linux: Linux): boolean {
   return (capabilities >> CAP_NET_ADMIN & 1n) === 1n && linux.mayOpen("/dev/net/tun");
 }
 
-/** Makes a tap a port of a bridge. It stays down, so that no stale frames pile up for a standby. */
-export function joinBridge(linux: Linux, tap: string, bridge: string, random: Uint8Array): void {
-  // A bridge takes the lowest address among its ports, and must not change it for a guest.
-  request(linux, SIOCSIFHWADDR, tap, [ARPHRD_ETHER, 0, 0xfe, ...random]);
+/** Checks a bridge for a tap that has not joined it, and changes nothing. @throws `invalid_argument`. */
+export function checkBridge(linux: Linux, tap: string, bridge: string): void {
   try {
-    request(linux, SIOCBRADDIF, bridge, request(linux, SIOCGIFINDEX, tap, []));
+    request(linux, SIOCBRDELIF, bridge, request(linux, SIOCGIFINDEX, tap, []));
   } catch (error) {
+    if (codeOf(error) === "EINVAL") return; // Only a bridge answers that the tap is not its port.
     throw new MycnetError(
       "invalid_argument",
       `bridge: ${bridge} is not a bridge (${textOf(error)})`,
@@ -33,8 +33,15 @@ export function joinBridge(linux: Linux, tap: string, bridge: string, random: Ui
   }
 }
 
-/** Brings a tap device up. */
-export function bringUp(linux: Linux, tap: string): void {
+/**
+ * Makes a tap a port of a bridge, and brings it up. A standby does that only when it takes over,
+ * because the bridge may be created anew while it waits.
+ */
+export function joinBridge(linux: Linux, tap: string, bridge: string, random: Uint8Array): void {
+  // A bridge takes the lowest address and MTU among its ports, and must not change them for a guest.
+  request(linux, SIOCSIFHWADDR, tap, [ARPHRD_ETHER, 0, 0xfe, ...random]);
+  request(linux, SIOCSIFMTU, tap, request(linux, SIOCGIFMTU, bridge, []));
+  request(linux, SIOCBRADDIF, bridge, request(linux, SIOCGIFINDEX, tap, []));
   request(linux, SIOCSIFFLAGS, tap, upFlags);
 }
 
