@@ -6,7 +6,10 @@ export type Arguments = Partial<Record<"events" | "workloads" | "traits" | "copy
 
 const operations = ["deploy", "leave", "reload", "canary"];
 /** The workloads of the events that take too long with all of them. */
-const fewerWorkloads = { slowHost: "indexes,jobs,primaryStore", schemaChange: "register" };
+const fewerWorkloads = {
+  slowHost: "indexes,jobs,primaryStore,transactions",
+  schemaChange: "register",
+};
 
 /** Takes turns with the workloads, because a long life with all of them is slow. */
 function someWorkloads(turn: number): string {

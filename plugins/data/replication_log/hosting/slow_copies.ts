@@ -10,7 +10,7 @@ import type { ShardHost } from "@mycnet/protocols/replication";
 const minLateMs = 100;
 /** How many times as long as the slowest of its peers a late copy takes. */
 const lateFactor = 4;
-/** The score at which a host is slow. A late entry adds 1, and a timely one subtracts 1. */
+/** The score at which a host is slow. A late entry adds 1 to 3, and a timely one subtracts 1. */
 const slowScore = 16;
 
 /** How long one copy took to store an entry, as its primary saw it. */
@@ -49,7 +49,7 @@ export class SlowCopies {
       if (peers.length === 0) continue;
       const history = this.#histories.get(copy.host)!;
       if (!sharesMachine(copy.host, primary.host)) peers.push(primary);
-      const change = this.#isLate(copy, peers) ? 1 : -1;
+      const change = this.#isLate(copy, peers) ? weightOf(copy) : -1;
       history.score = Math.max(0, history.score + change);
       if (history.score < slowScore) continue;
       history.score = 0;
@@ -64,6 +64,11 @@ export class SlowCopies {
     const usualMs = Math.max(...peers.map(excessOf));
     return excessOf(copy) >= Math.max(minLateMs, distanceOf(copy), lateFactor * usualMs);
   }
+}
+
+/** A very slow copy lets few entries commit, so each counts for more. One stall is never enough. */
+function weightOf({ delayMs }: CopyDelay): number {
+  return Math.min(3, Math.ceil(delayMs / (2 * minLateMs)));
 }
 
 /** True for the same host, and for two that are known to be on one machine. */
