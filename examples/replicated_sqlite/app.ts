@@ -12,7 +12,12 @@ export const sql = defineService("sql", {
 });
 
 export default function app(node: Node): void {
-  const options = { bytes: "256Mi", version: "sqlite-3.53.4-build2", requireBackup: true };
+  const options = {
+    bytes: "256Mi",
+    version: "sqlite-3.53.4-build2",
+    requireBackup: true,
+    saveOnStop: true,
+  };
   node.hostRegion("db", options, async (region) => {
     const { config, oo1, wasm, SQLite3Error } = await loadSqlite();
     const isRestored = region.attach(config.memory, { grow: () => wasm.alloc(1 << 20) });

@@ -63,6 +63,8 @@ export const extendedTests: readonly string[] = [
   "tests/upgrade/authorize_test.ts",
   // s3_store_test.ts
   "tests/integration/backups/s3_cluster_test.ts",
+  // engines_test.ts and failover_test.ts
+  "tests/integration/memory/sqlite_drill_test.ts",
   // vm_test.ts
   "tests/integration/memory/vm_errors_test.ts",
   "tests/integration/memory/vm_bridge_test.ts",

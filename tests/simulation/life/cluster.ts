@@ -164,8 +164,8 @@ export class Cluster {
       this.#life.note(`${victim.name} crashes (${options.connections})`);
       const process = this.#latest.get(victim.name)!;
       process.absences.use(faults.impair(victim.machine));
-      this.#end(victim, process);
       ledgers.allowLoss("crash", (write) => write.onlyOn === victim.name);
+      this.#end(victim, process);
     }
     return victims;
   }
@@ -176,6 +176,7 @@ export class Cluster {
     this.hosts.splice(this.hosts.indexOf(host), 1);
     this.#latest.get(host.name)!.absences.dispose();
     host.wipe();
+    this.#life.ledgers.noteLostMemory(host.machine, false);
   }
 
   /** Starts a node again that has exited for a restart, as systemd does. */
@@ -197,7 +198,7 @@ export class Cluster {
     if (process.state === "ended") return;
     process.state = "ended";
     process.ended.resolve(undefined);
-    this.#life.ledgers.noteLostMemory(host.machine);
+    this.#life.ledgers.noteLostMemory(host.machine, host.state !== "crashed");
   }
 
   async #add(name: string, type: HostType, machine = name): Promise<Member> {

@@ -5,8 +5,9 @@ import type { LifeState } from "./state.ts";
  * - `restore`: the data goes back to a backup.
  * - `crash`, `wipe`: a node dies, or loses its disk, before it has passed a write on.
  * - `memory`: a second node goes down before a fault or an outage is repaired.
+ * - `unsaved`: the same, unless all of them stop gracefully and keep their disks.
  */
-type Hazard = "restore" | "crash" | "wipe" | "memory";
+type Hazard = "restore" | "crash" | "wipe" | "memory" | "unsaved";
 
 interface Write {
   readonly atMs: number;
@@ -61,6 +62,7 @@ export class Ledgers {
   readonly #ledgers: Ledger[] = [];
   /** The machines on which a node has lost its memory since the cluster was last healthy. */
   readonly #emptied = new Set<string>();
+  #hasLostUnsaved = false;
 
   constructor(life: LifeState) {
     this.#life = life;
@@ -83,12 +85,17 @@ export class Ledgers {
     }
   }
 
-  noteLostMemory(machine: string): void {
+  /** @param isSaved true if the node has stopped gracefully, and keeps its disk. */
+  noteLostMemory(machine: string, isSaved: boolean): void {
+    this.#hasLostUnsaved ||= !isSaved;
     this.#emptied.add(machine);
-    if (this.#life.isDisturbed && this.#emptied.size > 1) this.allowLoss("memory", () => true);
+    if (!this.#life.isDisturbed || this.#emptied.size < 2) return;
+    this.allowLoss("memory", () => true);
+    if (this.#hasLostUnsaved) this.allowLoss("unsaved", () => true);
   }
 
   noteRecovery(): void {
     this.#emptied.clear();
+    this.#hasLostUnsaved = false;
   }
 }

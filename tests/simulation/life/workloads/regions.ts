@@ -15,27 +15,33 @@ const tickets = defineService("tickets", {
 
 /** Each release of the application asks for a larger region. */
 function host(life: Life, node: Node, release: number): void {
-  const options = { bytes: 65_536 * release, requireBackup: true, ifLost: "empty" } as const;
+  const options = {
+    bytes: 65_536 * release,
+    requireBackup: true,
+    saveOnStop: true,
+    ifLost: "empty",
+  } as const;
   node.hostRegion("tickets", options, (region) => {
     const { bytes } = region;
     assert.ok(bytes.length >= options.bytes);
-    return node.serve(tickets, {
+    const append = (id: string) => bytes.set(new TextEncoder().encode(` ${id}`), bytes.indexOf(0));
+    const read = () => new TextDecoder().decode(bytes.slice(0, bytes.indexOf(0)));
+    node.serve(tickets, {
       async sell(id) {
         life.startsWork(node, id);
-        bytes.set(new TextEncoder().encode(` ${id}`), bytes.indexOf(0));
-        await region.commit();
+        const undone = region.update(() => {
+          append(id);
+          throw new Error("a failed first attempt");
+        });
+        await Promise.all([assert.rejects(undone), region.update(() => append(id))]);
       },
-      async sold() {
-        const text = new TextDecoder().decode(bytes.slice(0, bytes.indexOf(0)));
-        await region.commit();
-        return text;
-      },
+      sold: () => region.update(read),
     });
   });
 }
 
 export function regions(life: Life): Workload {
-  const ledger = life.ledgers.open("memory");
+  const ledger = life.ledgers.open("unsaved");
   const sold = async (node: Node) => (await node.client(tickets).sold()).split(" ");
   return {
     failoverMs: failovers.lease,
