@@ -19,6 +19,9 @@ import {
 /** The maximum number of addresses used from one hint or hello. */
 const maxAddresses = 16;
 
+/** How many addresses are still tried at which a node once answered, but that no source names. */
+const maxFormerAddresses = 2;
+
 /**
  * The maximum number of remembered handshake results (address to node id). The oldest is evicted
  * first.
@@ -142,18 +145,32 @@ export class AddressBook {
     return false;
   }
 
+  /** Stops preferring the addresses that a node has dropped from its hello. */
+  reannounced(id: string, before: readonly string[], now: readonly string[]): void {
+    const dropped = new Set(before.map(targetOf)).difference(new Set(now.map(targetOf)));
+    for (const address of this.#answeredById.get(id) ?? []) {
+      if (dropped.has(targetOf(address))) unindex(this.#answeredById, id, address);
+    }
+  }
+
   /**
-   * Returns a node's addresses. Those at which it has answered come before hinted and announced
-   * ones. Within each group, more secure transports come first.
+   * Returns a node's addresses in three groups:
+   * 1. Current addresses at which it has answered.
+   * 2. Other hinted and announced addresses.
+   * 3. The last few other addresses at which it has answered.
+   *
+   * In the first two, more secure transports come first, and then the latest news.
    */
   addressesOf(id: string, announced: readonly string[]): string[] {
-    const answered = this.#answeredById.get(id);
-    const hinted: string[] = [];
-    for (const hint of this.#hintsById.get(id) ?? []) hinted.push(...hint.addresses);
-    const all = [...new Set([...answered ?? [], ...hinted, ...announced])];
-    const order = (address: string) =>
-      (answered?.has(address) ? 0 : 100) + rank(parseAddress(address).scheme);
-    return all.sort((a, b) => order(a) - order(b)).slice(0, maxAddresses);
+    const answered = [...this.#answeredById.get(id) ?? []].reverse();
+    const hinted = (this.#hintsById.get(id) ?? []).toReversed().flatMap((it) => it.addresses);
+    // Hints follow a node that moves, while its last hello may be from before the move.
+    const isCurrent = (address: string): boolean =>
+      this.#hintedAddresses.has(address) || hinted.length === 0 && announced.includes(address);
+    const proven = answered.filter(isCurrent).sort(bySecurity);
+    const named = [...hinted, ...announced].sort(bySecurity);
+    const former = answered.filter((it) => !isCurrent(it)).slice(0, maxFormerAddresses);
+    return [...new Set([...proven, ...named, ...former])].slice(0, maxAddresses);
   }
 
   #forgetAnswer(address: string): void {
@@ -162,6 +179,14 @@ export class AddressBook {
     this.#answers.delete(address);
     unindex(this.#answeredById, id, address);
   }
+}
+
+function targetOf(address: string): string {
+  return parseAddress(address).target;
+}
+
+function bySecurity(a: string, b: string): number {
+  return rank(parseAddress(a).scheme) - rank(parseAddress(b).scheme);
 }
 
 function index<T>(map: Map<string, Set<T>>, key: string, value: T): void {

@@ -113,6 +113,23 @@ Deno.test("the book knows where a node answered, what hints say, and forgets wha
   assert.throws(() => book.learn(hint(["nonsense"])), (it) => codeOf(it) === "address_invalid");
 });
 
+Deno.test("the book puts a node's current address first, however often it has moved", () => {
+  const book = new AddressBook(() => 10);
+  const hint = (address: string) =>
+    book.learn({ id: "b", addresses: [address], source: "test", keep: false });
+  using _outdatedSeed = hint("tls://h0:1");
+  book.answered("tls://h0:1", "b");
+  book.reannounced("b", ["tls://h0:1"], ["tls://h1:1"]);
+  for (let move = 1; move <= 20; move++) {
+    const address = `tls://h${move}:1`;
+    using _current = hint(address);
+    const addresses = book.addressesOf("b", [`tls://h${move - 1}:1`]);
+    assert.equal(addresses[0], address);
+    assert.ok(addresses.length <= 4, addresses.join());
+    book.answered(address, "b");
+  }
+});
+
 Deno.test("a refusal is logged once an address and reason, again after a while, and boundedly in all", async () => {
   const host = new FakeHost();
   const log = new RefusalLog(host);

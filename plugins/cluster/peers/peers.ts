@@ -190,11 +190,14 @@ export class NodePeers implements Peers, AsyncDisposable {
           if (hello.node.id === this.#rivalled?.by) this.#rivalled = undefined;
           if (link.connection.via === undefined) this.#advertiser.linked(link, hello.seen);
           callLinks.up(link, hello);
+          const announced = this.#table.get(hello.node.id)?.announced ?? [];
           this.#table.up(link, hello);
           this.#dialler.up(link);
           const peer = this.#table.get(hello.node.id);
-          if (peer !== undefined) this.#choice.up(peer, hello);
-          if (peer !== undefined) this.#pool.up(peer, link);
+          if (peer === undefined) return;
+          this.#book.reannounced(peer.id, announced, peer.announced);
+          this.#choice.up(peer, hello);
+          this.#pool.up(peer, link);
         },
         draining: (link, code, message) => this.#table.draining(link, code, message),
         health: (link) => this.#table.health(link),
