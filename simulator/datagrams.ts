@@ -19,6 +19,7 @@ import {
   type Sockets,
   sockets,
 } from "../core/mod.ts";
+import { natRouters } from "./nat.ts";
 import {
   type DatagramTarget,
   type Machine,
@@ -109,6 +110,7 @@ export class DatagramSocket implements DatagramTarget, Disposable {
       this.#note(to, "overflow", bytes);
       return false;
     }
+    natRouters.get(from)?.sentTo(machine.name, network.scheduler.now);
     const departMs = network.departMs(from, machine, bytes.length);
     if (network.blocked(from, machine) || network.lost(from, machine)) {
       this.#note(to, "lost", bytes);
@@ -176,6 +178,8 @@ interface Packet {
 
 function deliver({ network, source, from, target, bytes }: Packet): void {
   if (network.blocked(from, target.machine)) return;
+  const router = natRouters.get(target.machine);
+  if (router?.admitsDatagram(from.name, network.scheduler.now) === false) return;
   target.machine.sockets.get(target.port)?.arrive(bytes, source);
 }
 

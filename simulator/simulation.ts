@@ -6,6 +6,7 @@
  * the work it started completes before virtual time advances. The driver is in simulate.ts.
  */
 import { bindMethods, MycnetError, textOf } from "../core/mod.ts";
+import { NatRouter, natRouters } from "./nat.ts";
 import { type LinkConditions, MachineClock, Network } from "./network.ts";
 import {
   type CrashOptions,
@@ -194,6 +195,29 @@ export class Simulation {
   /** Blocks traffic from the first group to the second, but not in the other direction. */
   partitionOneWay(from: readonly string[], to: readonly string[]): Disposable {
     return this.network.partitionOneWay(this.#machinesOf(from), this.#machinesOf(to));
+  }
+
+  /**
+   * Puts a node behind a NAT router of its own until the result is disposed of. It can dial out and
+   * gets replies, and all other traffic to it is dropped. Both changes silence its open connections.
+   * The node need not exist yet.
+   */
+  nat(name: string): Disposable {
+    const machine = this.network.machine(this.#machineOf(name));
+    this.network.note(`fault nat ${machine.name}`);
+    natRouters.getOrInsert(machine, new NatRouter());
+    return { [Symbol.dispose]: () => void natRouters.delete(machine) };
+  }
+
+  /** Gives a node behind NAT a new public address. Its open connections fall silent at both ends. */
+  changeAddress(name: string): void {
+    const router = natRouters.get(this.network.machine(this.#machineOf(name)));
+    if (router === undefined) {
+      const message = `node ${name} is not behind NAT; call sim.nat("${name}") first`;
+      throw new MycnetError("simulation_failed", message);
+    }
+    this.network.note(`fault new address ${name}`);
+    router.changeAddress();
   }
 
   /** Removes all partitions. */

@@ -19,6 +19,7 @@ import {
   type PeerAuthentication,
   type Timer,
 } from "../core/mod.ts";
+import { natRouters, watchAddresses } from "./nat.ts";
 import { type End, type Machine, type Network, parseAddress, type StreamFacts } from "./network.ts";
 import type { Loop } from "./scheduler.ts";
 
@@ -31,7 +32,7 @@ const maxPieceBytes = 65_536;
 /** One in this many segments is split at a random offset. */
 const cutEvery = 16;
 /** The last day of the year 9999: simulated certificates do not expire. */
-const neverExpires = 253_402_214_400_000;
+export const neverExpires = 253_402_214_400_000;
 
 interface PendingWrite {
   readonly bytes: Uint8Array;
@@ -172,7 +173,7 @@ export class StreamEnd implements End {
     const to = other.#dependencies.machine;
     network.note(`${this.localAddress}>${this.remoteAddress} reset`);
     network.scheduler.after(network.transitMs(machine, to), () => {
-      if (!network.blocked(machine, to)) other.fail("the peer reset the connection");
+      if (!this.#out.isBlocked) other.fail("the peer reset the connection");
     });
     this.abandon();
   }
@@ -376,6 +377,7 @@ export class Pipe {
   readonly #from: Machine;
   readonly #to: Machine;
   readonly #ends: PipeEnds;
+  readonly #hasMoved: () => boolean;
   #segments: Segment[] = [];
   #arrival: Timer | undefined;
   #lastAt: number;
@@ -395,6 +397,12 @@ export class Pipe {
     this.#to = to;
     this.#ends = ends;
     this.#lastAt = openAt;
+    this.#hasMoved = from === to ? () => false : watchAddresses(from, to);
+  }
+
+  /** True while nothing gets through. */
+  get isBlocked(): boolean {
+    return this.#network.blocked(this.#from, this.#to) || this.#hasMoved();
   }
 
   /** How many bytes may be sent now; 0 while the window is full. */
@@ -458,7 +466,7 @@ export class Pipe {
     if (segment === undefined) return;
     const network = this.#network;
     const now = network.scheduler.now;
-    const blocked = network.blocked(this.#from, this.#to);
+    const blocked = this.isBlocked;
     const packets = segment.tries > 0 ? 1 : packetsOf(segment.bytes);
     if (blocked || network.lost(this.#from, this.#to, packets)) {
       return this.#retransmit(segment, now, blocked);
@@ -521,8 +529,7 @@ export class Pipe {
 
   /** Probes whether the receiving end still exists. */
   probe(): void {
-    const reached = !this.#network.blocked(this.#from, this.#to);
-    if (reached && this.#ends.receiverGone()) this.#ends.refuse();
+    if (!this.isBlocked && this.#ends.receiverGone()) this.#ends.refuse();
     else this.#checkWindow();
   }
 }
@@ -615,7 +622,8 @@ class DialAttempt {
       });
       return;
     }
-    const lost = network.blocked(machine, target) || network.lost(machine, target);
+    const isHidden = machine !== target && natRouters.has(target);
+    const lost = isHidden || network.blocked(machine, target) || network.lost(machine, target);
     if (lost) return this.#retry(target, port);
     const transit = network.transitMs(machine, target);
     this.#next = network.scheduler.after(transit, () => this.#answer(target, port));

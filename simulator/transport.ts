@@ -21,6 +21,7 @@ import {
   type Transport,
   transport,
 } from "../core/mod.ts";
+import { secureNested } from "./nested_connection.ts";
 import { backlog, dial } from "./stream.ts";
 import type { Loop } from "./scheduler.ts";
 import {
@@ -172,6 +173,9 @@ function setUp(
       });
     },
     accept: (handler) => acceptQueue.subscribe(handler),
+    ...facts.principal && {
+      secure: (carrier, { signal }) => secureNested(carrier, facts.principal!, signal),
+    },
   };
 }
 
