@@ -3,7 +3,7 @@
  *
  * Gossip is authenticated only by its shared key, so the addresses, types and tags that it carries
  * are hints until a certificate confirms them. Only membership declares a member dead; a failed
- * link does not.
+ * link does not. A link that answers outweighs gossip.
  */
 import { type Capability, capability, type Slot, slot } from "../kernel/plugin.ts";
 import { type Topic, topic } from "../kernel/host.ts";

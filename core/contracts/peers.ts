@@ -438,7 +438,13 @@ export const peerHealth: Topic<
 );
 /** Emitted when a peer loses its last usable link. `left`: it announced that it was leaving. */
 export const peerDown: Topic<
-  { readonly peer: NodeDescription; readonly reason: string; readonly left: boolean }
+  {
+    readonly peer: NodeDescription;
+    readonly reason: string;
+    readonly left: boolean;
+    /** True if the link was idle, its relay has handed over, or this node is stopping. */
+    readonly stillRuns?: boolean;
+  }
 > = topic("peers.peer_down");
 /** Emitted when links to a peer move to another path. `from` and `to` are remote addresses. */
 export const routeChanged: Topic<{

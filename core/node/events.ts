@@ -151,8 +151,8 @@ function translate(
   undo.use(host.on(peerUp, (node) => {
     if (stateOf(node.id) === undefined) presence.came(node);
   }));
-  undo.use(host.on(peerDown, ({ peer, reason, left }) => {
-    if (stateOf(peer.id) === undefined) presence.went(peer, reason, left);
+  undo.use(host.on(peerDown, ({ peer, reason, left, stillRuns }) => {
+    if (!stillRuns && stateOf(peer.id) === undefined) presence.went(peer, reason, left);
   }));
   undo.use(host.on(memberEvent, ({ type, member }) => {
     if (member.node === undefined) return;

@@ -17,12 +17,15 @@ import {
   type Connection,
   definePlugin,
   FairShareQuota,
+  holders,
   type Host,
   identity,
   type IncomingExchange,
+  linkUp,
   live,
   type MessageHandler,
   metricsSources,
+  MycnetError,
   orAborted,
   parseRelayed,
   type PeerLink,
@@ -40,17 +43,20 @@ import {
 import { attempt } from "../shared/network/dialling.ts";
 import { AcceptQueue } from "../shared/network/listening.ts";
 import { insecureTransports } from "../shared/network/insecure_transports.ts";
+import type { RelayTransport } from "../shared/network/reachability.ts";
+import { RelayHolder } from "./relay/holder.ts";
+import { isDirect, RelayRoutes } from "./relay/routes.ts";
 import { Tunnel, type TunnelOptions } from "./relay/tunnel.ts";
 
-/** Maximum relays tried in one round of dialling. */
-const maxDetours = 3;
+/** Only so many tunnels of a peer get `windowBytes`, which bounds the memory that it can hold. */
+const maxWideTunnels = 32;
 
 const config = z.strictObject({
   forward: z.boolean().optional()
     .describe(
       "Whether this node relays connections for other nodes. Default: true, except for hyphae.",
     ),
-  maxTunnels: z.int().min(1).max(4096).default(32)
+  maxTunnels: z.int().min(1).max(4096).default(1024)
     .describe(
       "Maximum concurrent tunnels per peer, of which half may go to one target node. The total " +
         "for all peers is twice this.",
@@ -58,7 +64,7 @@ const config = z.strictObject({
   windowBytes: z.int().min(1024).max(2 ** 28).default(2 * 2 ** 20).describe(
     "Flow control window for data from the dialling side, in bytes, in addition to " +
       "peers.link.streamWindowBytes. Set it to bandwidth times round-trip time. This much is " +
-      "buffered per connection if its reader stalls.",
+      "buffered per connection if its reader stalls. It applies to 32 tunnels per peer.",
   ),
 });
 
@@ -87,6 +93,7 @@ const plugin: Plugin<Transport> = definePlugin({
     contribute(insecureTransports, { id, allowed: () => true });
     own(peers.handle(messageTypes["relay.dial"], relay.dials));
     own(peers.handle(messageTypes["relay.arrive"], relay.arrivals));
+    contribute(holders, relay.holder);
     contribute(reloadGuards, {
       holds: () => relay.metrics().relay_tunnels > 0 ? "tunnels" : undefined,
     });
@@ -119,13 +126,25 @@ interface Offer {
   readonly signal: AbortSignal;
 }
 
-class Relay implements Transport, Disposable {
+/** A tunnel that a limit has refused. The dialler reports a refusal before any address's silence. */
+class TunnelLimitError extends MycnetError {
+  readonly refusal = "full";
+
+  constructor(message: string) {
+    super("unreachable", message);
+  }
+}
+
+class Relay implements RelayTransport, Disposable {
   readonly id: string;
   readonly scheme = "relay";
   readonly addresses = [];
   readonly dials = this.#handler((offer) => this.#forward(offer));
   readonly arrivals = this.#handler((offer) => this.#arrive(offer));
+  readonly holder: RelayHolder;
   readonly #setup: RelaySetup;
+  readonly #routes: RelayRoutes;
+  readonly #wideShares = new FairShareQuota(2 * maxWideTunnels);
   readonly #queue: AcceptQueue;
   readonly #shares: FairShareQuota;
   /**
@@ -142,16 +161,22 @@ class Relay implements Transport, Disposable {
     this.#setup = setup;
     this.#queue = new AcceptQueue(setup.host);
     this.#shares = new FairShareQuota(2 * setup.config.maxTunnels);
+    const { host, self, peers } = setup;
+    this.holder = new RelayHolder({
+      host,
+      hasOtherRelay: (id) => this.hasRelayTo(id),
+      changed: () => this.#routes.forwardingChanged(),
+    });
+    const forwards = (): boolean => this.#whyNotForwarding() === undefined;
+    this.#routes = new RelayRoutes({ host, self: self.id, peers, forwards });
   }
 
-  /** Picks relays at random on each call to spread the load, preferring rhizomorphs. */
   detours(id: string): string[] {
-    const { host, peers } = this.#setup;
-    return peers.links()
-      .filter((it) => it.peer.id !== id && it.peer.type !== "hyphae" && isDirect(it))
-      .map(({ peer }) => ({ peer, lot: host.random() * (peer.type === "rhizomorph" ? 1 : 4) }))
-      .sort((a, b) => a.lot - b.lot).slice(0, maxDetours)
-      .map(({ peer }) => relayAddress(id, peer.id));
+    return this.#routes.choose(id).map((via) => relayAddress(id, via));
+  }
+
+  hasRelayTo(id: string): boolean {
+    return this.#routes.reaching(id).length > 0;
   }
 
   dial(target: string, options: { signal: AbortSignal; timeoutMs: number }): Promise<Connection> {
@@ -177,6 +202,7 @@ class Relay implements Transport, Disposable {
 
   [Symbol.dispose](): void {
     this.#stopping.abort();
+    this.#routes[Symbol.dispose]();
     this.#queue[Symbol.dispose]();
     for (const it of this.#tunnels) {
       it.fail("shutting_down", `"${this.#setup.self.id}" is stopping`);
@@ -194,16 +220,25 @@ class Relay implements Transport, Disposable {
     throw new Error(`relay "${via}" connected to the wrong node, "${who.principal.id}"`);
   }
 
+  #whyNotForwarding(): string | undefined {
+    const { self, config: { forward = self.type !== "hyphae" } } = this.#setup;
+    if (!forward) return `relaying is disabled on "${self.id}" (relay.forward)`;
+    return this.holder.isHandingOver ? `"${self.id}" is draining` : undefined;
+  }
+
+  #describeLimit(which: string): string {
+    const { self, config: { maxTunnels } } = this.#setup;
+    return `"${self.id}" has reached its limit of tunnels ${which}; raise ` +
+      `plugins.relay.maxTunnels (${maxTunnels}) on that node`;
+  }
+
   async #forward({ exchange, tunnel, node, signal }: Offer): Promise<void> {
-    const { self, config: { maxTunnels, forward = self.type !== "hyphae" } } = this.#setup;
-    if (!forward) throw new Error(`relaying is disabled on "${self.id}" (relay.forward)`);
+    const reason = this.#whyNotForwarding();
+    if (reason !== undefined) throw new Error(reason);
     const { id } = exchange.link.peer;
-    const shares = this.#onward.get(node) ?? new FairShareQuota(maxTunnels);
+    const shares = this.#onward.get(node) ?? new FairShareQuota(this.#setup.config.maxTunnels);
     if (!shares.take(id)) {
-      throw new Error(
-        `"${self.id}" has reached its limit of tunnels from "${id}" to "${node}" ` +
-          "(relay.maxTunnels)",
-      );
+      throw new TunnelLimitError(this.#describeLimit(`from "${id}" to "${node}"`));
     }
     this.#onward.set(node, shares);
     void tunnel.over.then(() => {
@@ -212,19 +247,23 @@ class Relay implements Transport, Disposable {
     });
     const link = await this.#directLinkTo(node, signal);
     const onward = await this.#open(link, "relay.arrive", id, signal);
+    this.holder.add(tunnel, node);
     const counted = (bytes: number) => this.#forwardedBytes += bytes;
     tunnel.forwardTo(onward, counted);
     onward.forwardTo(tunnel, counted);
-    this.#accept(exchange);
+    this.#accept(exchange, tunnel);
   }
 
   async #arrive({ exchange, tunnel, signal }: Offer): Promise<void> {
-    this.#accept(exchange);
+    this.#accept(exchange, tunnel);
     this.#queue.push(await this.#secure(tunnel, exchange.link, "acceptor", signal));
   }
 
-  #accept(exchange: IncomingExchange): void {
+  #accept(exchange: IncomingExchange, tunnel: Tunnel): void {
     exchange.accept?.();
+    const { id } = exchange.link.peer;
+    if (!this.#wideShares.take(id)) return;
+    void tunnel.over.then(() => this.#wideShares.give(id));
     exchange.widen(this.#setup.config.windowBytes);
   }
 
@@ -235,7 +274,7 @@ class Relay implements Transport, Disposable {
   #handler(serve: (offer: Offer) => Promise<void>): MessageHandler {
     return {
       request: (exchange, { route: node }, _body, upload) => {
-        const { host, self, timeoutMs: ms } = this.#setup;
+        const { host, timeoutMs: ms } = this.#setup;
         const { link } = exchange;
         const { id } = link.peer;
         if (!upload || !isNodeId(node) || !isDirect(link)) {
@@ -245,9 +284,7 @@ class Relay implements Transport, Disposable {
           );
         }
         if (!this.#shares.take(id)) {
-          const message =
-            `"${self.id}" has reached its limit of tunnels from "${id}" (relay.maxTunnels)`;
-          return void exchange.reset("overloaded", message);
+          return void exchange.reset("overloaded", this.#describeLimit(`from "${id}"`));
         }
         const tunnel = this.#tunnel(link, node, () => exchange);
         const over = new AbortController();
@@ -257,7 +294,12 @@ class Relay implements Transport, Disposable {
         });
         const limit = { host, ms, what: `"${node}"`, signal: over.signal };
         withTimeout(limit, (signal) => serve({ exchange, tunnel, node, signal }))
-          .catch((error) => tunnel.fail("cancelled", textOf(error)));
+          .catch((error) =>
+            tunnel.fail(
+              error instanceof TunnelLimitError ? "overloaded" : "cancelled",
+              textOf(error),
+            )
+          );
         return tunnel.events;
       },
     };
@@ -279,8 +321,10 @@ class Relay implements Transport, Disposable {
       (events) =>
         link.open(messageTypes[type], { route: node }, new Uint8Array(), true, {
           ...events,
-          closed: (it) =>
-            events.closed(it.code === "unhandled" ? { ...it, message: undeclared } : it),
+          closed: (it) => {
+            if (it.code === "overloaded") agreed.reject(new TunnelLimitError(it.message));
+            events.closed(it.code === "unhandled" ? { ...it, message: undeclared } : it);
+          },
           accepted: agreed.resolve,
           response: answered,
           failure: answered,
@@ -332,14 +376,24 @@ class Relay implements Transport, Disposable {
     throw new Error('no running transport can encrypt a relayed connection: configure "tls"');
   }
 
-  /**
-   * Returns a direct link. It dials by address, because a dial by id may use a relay, and two
-   * relays would deadlock.
-   */
+  /** Returns a direct link. A node behind NAT may dial in while its addresses are being tried. */
   async #directLinkTo(id: string, signal: AbortSignal): Promise<PeerLink> {
+    const { host, peers, self } = this.#setup;
+    const bulk = peers.link(id, "bulk");
+    const isFit = bulk !== undefined && id !== self.id && isDirect(bulk);
+    if (isFit && bulk.info.direction === "dialled") return bulk;
+    const linked = this.#routes.directLink(id) ?? (isFit ? bulk : undefined);
+    if (linked !== undefined) return linked;
+    const arrived = Promise.withResolvers<PeerLink>();
+    using _listening = host.on(linkUp, (link) => {
+      if (link.peer.id === id && isDirect(link)) arrived.resolve(link);
+    });
+    return await Promise.race([arrived.promise, this.#dialDirectly(id, signal)]);
+  }
+
+  /** Dials by address, because a dial by id may use a relay, and two relays would deadlock. */
+  async #dialDirectly(id: string, signal: AbortSignal): Promise<PeerLink> {
     const { peers, self } = this.#setup;
-    const linked = peers.link(id, "bulk");
-    if (linked !== undefined && id !== self.id && isDirect(linked)) return linked;
     const peer = peers.get(id);
     const isThere = peer !== undefined && peer.state !== "dead" && peer.state !== "left";
     const addresses = isThere ? peer.addresses.filter((it) => !it.startsWith("relay:")) : [];
@@ -351,8 +405,4 @@ class Relay implements Transport, Disposable {
     }
     throw new Error(`"${self.id}" has no direct link to "${id}"`);
   }
-}
-
-function isDirect(link: PeerLink): boolean {
-  return link.info.via === undefined;
 }

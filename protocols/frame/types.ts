@@ -55,6 +55,7 @@ export const messageTypes = {
   "certificate.renew": 0x0306,
   "node.removals": 0x0307,
   "node.upkeep": 0x0308,
+  "node.members": 0x0309,
   "node.views": 0x0310,
   "sessions.data": 0x0311,
   "custom": 0x03ff,
@@ -69,6 +70,7 @@ export const messageTypes = {
   "bulk.data": 0x0601,
   "relay.dial": 0x0602,
   "relay.arrive": 0x0603,
+  "relay.reach": 0x0604,
 } as const;
 
 /** The name of a registered type. */

@@ -53,6 +53,7 @@ b link.join
 306 certificate.renew
 307 node.removals
 308 node.upkeep
+309 node.members
 310 node.views
 311 sessions.data
 3ff custom
@@ -66,7 +67,8 @@ b link.join
 502 heartbeat
 601 bulk.data
 602 relay.dial
-603 relay.arrive`,
+603 relay.arrive
+604 relay.reach`,
   );
 });
 

@@ -27,6 +27,7 @@ import {
   kind,
   laneOf,
   type MessageFields,
+  noFields,
   normalLane,
   writeMessage,
 } from "../frame/prefix.ts";
@@ -252,7 +253,7 @@ export class Streams<Owner = undefined> {
     }
     this.#check(exchange.type, body);
     this.#write(kind.item, exchange.type, exchange.lane, stream, false, undefined, body);
-    this.#liveness!.sending();
+    if (!this.#setup.isBackground?.(exchange.type, noFields)) this.#liveness!.sending();
     if (!exchange.streaming) this.#table.markStreaming(exchange);
     exchange.credit -= itemCost(body.length);
     if (exchange.credit <= 0) exchange.waiting = "credit";
@@ -377,7 +378,8 @@ export class Streams<Owner = undefined> {
     this.#counters.messagesReceived++;
     this.#counters.types.received(type);
     const { stream } = prefix;
-    if (this.#setup.isBackground === undefined || prefix.kind === kind.item) {
+    const { isBackground } = this.#setup;
+    if (isBackground === undefined || prefix.kind === kind.item && !isBackground(type, noFields)) {
       this.#liveness!.received = true;
     }
     switch (prefix.kind) {

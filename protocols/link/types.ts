@@ -284,7 +284,8 @@ export interface LinkOptions {
   readonly skipsCancelled?: boolean;
   /**
    * Returns true for a message or request that does not count as traffic, and so does not shorten
-   * the ping interval. With this option, responses never count. Default: all messages count.
+   * the ping interval. With this option, responses never count, and items are judged without
+   * fields. Default: all messages count.
    */
   readonly isBackground?: (type: number, fields: MessageFields) => boolean;
   /**

@@ -7,6 +7,8 @@
  *
  * - driver.ts feeds packets, streams and time to the machines.
  * - gossip.ts implements the membership contract.
+ * - member_view.ts combines gossip with what links show.
+ * - dial_back.ts keeps a node that can only dial out away from gossip.
  * - joiner.ts finds other members through seeds, discovery and links.
  * - members.ts passes members to the peers plugin as hints.
  * - memory.ts persists state across restarts.

@@ -300,6 +300,8 @@ export interface NodePeersSetup {
   interfaces?(): readonly LocalAddress[];
   /** A node's state according to membership. Default: only links are used. */
   stateOf?(id: string): NodeState | undefined;
+  /** True if membership knows that a node, which may be this one, can only dial out. */
+  dialsOut?(id: string): boolean;
   /** True if the node runs a coordination plugin. */
   hasCoordination?(): boolean;
   /** The phi accrual suspicion level of a node according to gossip, if known. */

@@ -45,6 +45,8 @@ interface DiallerSetup {
   transports(): Iterable<Transport>;
   /** This node's advertised addresses. */
   own(): readonly string[];
+  /** True for a node whose relays are tried before its own addresses. */
+  prefersRelay?(id: string): boolean;
   /** Opens a connection and starts a link on it. */
   start(
     connect: (signal: AbortSignal) => Promise<Connection>,
@@ -96,13 +98,18 @@ export class Dialler {
   /**
    * Tries addresses in order until a link is up ({@linkcode firstOf}).
    * @param id The expected node, if known.
-   * @param slot The link's slot. If absent, this is the first link, and relays are tried after the
-   * addresses.
+   * @param slot The link's slot. If absent, this is the first link, and relays are tried too.
+   * @param refused Called for each refusal, while other addresses may still be silent.
    * @throws {MycnetError} The most informative error, or the first refusal that would apply to all
    * addresses.
    */
-  round(addresses: readonly string[], id: string | undefined, slot?: number): Promise<Link> {
-    return this.#round(addresses, id, this.#timeoutMs, slot);
+  round(
+    addresses: readonly string[],
+    id: string | undefined,
+    slot?: number,
+    refused?: (error: unknown) => void,
+  ): Promise<Link> {
+    return this.#round(addresses, id, this.#timeoutMs, slot, refused);
   }
 
   /** Like {@linkcode round}, with a longer timeout, for a node that is slow to answer. */
@@ -116,12 +123,21 @@ export class Dialler {
     id: string | undefined,
     timeoutMs: number,
     slot: number | undefined,
+    refused?: (error: unknown) => void,
   ): Promise<Link> {
-    const paths = [...addresses, ...id !== undefined && slot === undefined ? this.detours(id) : []];
+    const detours = id !== undefined && slot === undefined ? this.detours(id) : [];
+    const prefersRelay = detours.length > 0 && this.#setup.prefersRelay?.(id!);
+    const paths = prefersRelay ? [...detours, ...addresses] : [...addresses, ...detours];
     if (paths.length === 0) {
       return Promise.reject(new MycnetError("unreachable", "no address is known for the node"));
     }
-    const link = this.#firstOf(paths, timeoutMs, (it, ms) => this.dial(it, id, ms, slot));
+    const link = this.#firstOf(paths, timeoutMs, (address, ms) => {
+      const attempt = this.dial(address, id, ms, slot);
+      attempt.catch((error) => {
+        if (errorRank(error) > 0) refused?.(error);
+      });
+      return attempt;
+    });
     if (id !== undefined && !slot) link.catch(() => this.#setup.host.emit(dialUnanswered, id));
     return link;
   }

@@ -40,6 +40,8 @@ export class Peer {
   state: NodeState = "alive";
   /** True once it has said that it leaves for good. `state` is "left" after a stop too. */
   hasLeft = false;
+  /** True if its latest link was opened through a relay. */
+  wasRelayed = false;
   /** The name in the certificate of its last link. */
   name: CertifiedName | undefined;
   /** Links that are up or draining. */
@@ -320,6 +322,8 @@ interface LinkPoolSetup {
   wanted(id: string): number;
   /** True for a link that the path selection places, possibly on a relay. */
   managed(link: Link): boolean;
+  /** True if this node keeps a persistent link to the peer. */
+  isSeed?(id: string): boolean;
   /** Dials one more link to a peer. Rejects if the peer is unreachable. */
   dial(id: string, slot: number): Promise<Link>;
 }
@@ -387,8 +391,11 @@ export class LinkPool {
     const kept = Math.max(config.warm, this.#setup.wanted(peer.id));
     let left = up.length;
     for (const link of up) {
-      if (link.direction !== "dialled") continue;
-      if (link.connection.via !== undefined && !this.#setup.managed(link)) {
+      const isDetour = link.connection.via !== undefined && !this.#setup.managed(link);
+      // A seed that came through a relay may be unable to dial this node.
+      const isFromSeed = isDetour && peer.wasRelayed && this.#setup.isSeed?.(peer.id);
+      if (link.direction !== "dialled" && !isFromSeed) continue;
+      if (isDetour) {
         left--;
         void this.#replace(peer, link, up);
       } else if (

@@ -64,6 +64,11 @@ import { SeedFallback, uplinkSource } from "./uplinks.ts";
 import { smallClusterNodes } from "../../shared/node/cluster_size.ts";
 import { AddressAdvertiser } from "./address_advertiser.ts";
 import { TransportChoice } from "./transport_choice.ts";
+import {
+  type RelayedPeers,
+  relayFound,
+  type RelayTransport,
+} from "../../shared/network/reachability.ts";
 import { register } from "../../shared/collections/registration.ts";
 
 /**
@@ -82,7 +87,7 @@ const ownHealthStatistics: HealthStatistics = {
 };
 
 /** The peers of one node. Disposing of it says goodbye on every link. */
-export class NodePeers implements Peers, AsyncDisposable {
+export class NodePeers implements RelayedPeers, AsyncDisposable {
   static {
     bindAndCacheMethods(this);
   }
@@ -106,6 +111,7 @@ export class NodePeers implements Peers, AsyncDisposable {
   readonly #advertiser: AddressAdvertiser;
   readonly #pendingDials: PendingDials;
   readonly #sweep: Disposable;
+  readonly #relayNews: Disposable;
   readonly #trust: TrustWatch;
   /** The link to this node itself. */
   readonly #own: SelfLink;
@@ -200,7 +206,7 @@ export class NodePeers implements Peers, AsyncDisposable {
           this.#pool.up(peer, link);
         },
         draining: (link, code, message) => this.#table.draining(link, code, message),
-        health: (link) => this.#table.health(link),
+        health: (link) => this.#healthChanged(link),
         checked: (link, tookMs) => {
           this.#table.checked(link, tookMs);
           callLinks.checked(link);
@@ -219,6 +225,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       signal,
       transports,
       own: () => this.addresses,
+      prefersRelay: (id) => this.#prefersRelay(id),
       start: (...dial) => this.#connections.dial(...dial),
     });
     this.#pendingDials = new PendingDials({
@@ -238,6 +245,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       },
       room,
       wanted: (id) => this.#paths.linksWanted(id),
+      isSeed: (id) => this.#seedReconnector.keeps(id),
       managed: (link) => this.#paths.manages(link),
       dial: (id, slot) => this.#dialler.round(this.#addresses(id), id, slot),
     });
@@ -277,6 +285,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       },
       unreachable: (id) => this.#table.unreachable(id),
       changed: () => this.#seedFallback.review(),
+      dialsOut: () => setup.dialsOut?.(self.id) === true,
       alone: () => this.links().length === 0,
       unlinked: (id, signal) =>
         this.#table.get(id)?.pick() === undefined
@@ -285,6 +294,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     });
     this.#own = selfLink(setup, this.#handlers, (link, payload) => this.#acks?.(link, payload));
     this.#trust = new TrustWatch(host, () => this.#connections.links, setup.renewalChecks);
+    this.#relayNews = host.on(relayFound, (id) => this.#waiting.known(id));
     const sweepMs = () => {
       const { idleTimeout, pool } = config;
       return Math.max(10, Math.min(idleTimeout, pool.idleTimeout, pool.maxAge || Infinity) / 4);
@@ -325,6 +335,10 @@ export class NodePeers implements Peers, AsyncDisposable {
 
   get(id: string): PeerInfo | undefined {
     return this.#view.get(id);
+  }
+
+  hasRelayTo(id: string): boolean {
+    return [...this.#setup.transports()].some((it: RelayTransport) => it.hasRelayTo?.(id));
   }
 
   /** Forgets a node that has left permanently, as soon as it has no link. Its hints stay. */
@@ -504,6 +518,7 @@ export class NodePeers implements Peers, AsyncDisposable {
     const closed = new MycnetError("closed", message);
     this.#stop.abort(closed);
     this.#sweep[Symbol.dispose]();
+    this.#relayNews[Symbol.dispose]();
     this.#seedFallback[Symbol.dispose]();
     this.#advertiser[Symbol.dispose]();
     this.#trust[Symbol.dispose]();
@@ -564,7 +579,7 @@ export class NodePeers implements Peers, AsyncDisposable {
 
   /** Waits until a node id is known. @throws `unknown_peer` on timeout. */
   async #known(id: string, untilMs: number, signal: AbortSignal): Promise<void> {
-    if (this.#table.get(id) !== undefined || this.#book.hinted(id)) return;
+    if (this.#table.get(id) !== undefined || this.#book.hinted(id) || this.hasRelayTo(id)) return;
     const { host } = this.#setup;
     const late = new AbortController();
     const waitMs = Math.min(untilMs - host.now(), unknownNodeWaitMs);
@@ -596,6 +611,12 @@ export class NodePeers implements Peers, AsyncDisposable {
     return await this.#pool.grow(peer) ?? link;
   }
 
+  /** The pool still tries the node's own addresses, and replaces the link if one works. */
+  #prefersRelay(id: string): boolean {
+    const isHidden = this.#setup.dialsOut?.(id) || this.#table.get(id)?.wasRelayed;
+    return isHidden === true && this.hasRelayTo(id);
+  }
+
   #addresses(id: string): string[] {
     const peer = this.#table.get(id);
     const addresses = this.#book.addressesOf(id, peer?.announced ?? [])
@@ -604,7 +625,7 @@ export class NodePeers implements Peers, AsyncDisposable {
       const ordered = this.#choice.order(addresses, peer, this.#book.aboutOf(id)?.type);
       return this.#paths.workingFirst(id, ordered);
     }
-    if (peer === undefined && !this.#book.hinted(id)) {
+    if (peer === undefined && !this.#book.hinted(id) && !this.hasRelayTo(id)) {
       throw unknown(id);
     }
     if (this.#dialler.detours(id).length > 0) return [];
@@ -612,6 +633,14 @@ export class NodePeers implements Peers, AsyncDisposable {
       "unreachable",
       `node "${id}" has no known listen address; it must connect to this node`,
     );
+  }
+
+  #healthChanged(link: Link): void {
+    this.#table.health(link);
+    const { self, dialsOut } = this.#setup;
+    if (link.health === "healthy" || !dialsOut?.(self.id)) return;
+    // A new public address silences all links at once.
+    for (const other of this.#connections.links) if (other !== link && other.usable) other.wake();
   }
 
   #down(link: Link, reason: LinkCloseReason): void {
@@ -666,9 +695,10 @@ export class NodePeers implements Peers, AsyncDisposable {
   /**
    * Returns true if spore gossip alone must not keep a link open, as it otherwise would
    * indefinitely. Spores can travel through a seed of both ends, and membership gossip still
-   * notices if either fails.
+   * notices if either fails. They can also travel through the relay of a relayed link.
    */
   #isSpare(link: Link, linkedSeeds: readonly string[]): boolean {
+    if (link.connection.via !== undefined) return true;
     const peer = this.#table.get(link.peer.id);
     return this.#book.size > smallClusterNodes && this.#setup.gossip?.() !== undefined &&
       peer?.gossip !== undefined && linkedSeeds.some((id) => peer.seeds?.includes(id));

@@ -41,6 +41,8 @@ interface PendingDialsSetup {
 export class PendingDials {
   readonly #setup: PendingDialsSetup;
   readonly #dials = new Map<string, Promise<void>>();
+  /** The latest refusal of each pending dial, for the callers that time out. */
+  readonly #refusals = new Map<string, string>();
 
   constructor(setup: PendingDialsSetup) {
     this.#setup = setup;
@@ -71,7 +73,10 @@ export class PendingDials {
         waiting.forLinked(target, AbortSignal.any([arrived.signal, signal])),
       ]).finally(() => arrived.abort());
       this.#dials.set(target, demand);
-      const done = () => void this.#dials.delete(target);
+      const done = (): void => {
+        this.#dials.delete(target);
+        this.#refusals.delete(target);
+      };
       demand.then(done, done);
     }
     return demand;
@@ -81,10 +86,13 @@ export class PendingDials {
   async #dial(target: string, address: boolean, signal: AbortSignal): Promise<void> {
     const { host, config, dialler, addresses, unanswered } = this.#setup;
     const id = address ? undefined : target;
+    const refused = (error: unknown): void => {
+      if (this.#dials.has(target)) this.#refusals.set(target, textOf(error));
+    };
     let dialled = false;
     for (let attempt = 1;; attempt++) {
       try {
-        const round = dialler.round(address ? [target] : addresses(target), id);
+        const round = dialler.round(address ? [target] : addresses(target), id, undefined, refused);
         dialled = true;
         await round;
         return;
@@ -121,7 +129,9 @@ export class PendingDials {
       const abort = () => (settle(), reject(signal!.reason));
       const timer = host.after(Math.max(0, untilMs - host.now()), () => {
         settle();
-        reject(new MycnetError("timeout", `timed out connecting to ${target}`));
+        const refusal = this.#refusals.get(target);
+        const detail = refusal === undefined ? "" : `: ${refusal}`;
+        reject(new MycnetError("timeout", `timed out connecting to ${target}${detail}`));
       });
       signal?.addEventListener("abort", abort, { once: true });
       work.then(() => (settle(), resolve()), (error) => (settle(), reject(error)));
@@ -231,6 +241,8 @@ interface SeedReconnectorSetup {
   readonly removedSeeds: RemovedSeeds;
   /** True on a full node, which can work without any other node. */
   readonly isFull: boolean;
+  /** True if this node can only dial out. */
+  dialsOut?(): boolean;
   /** True while no node at all is linked. */
   alone(): boolean;
   /** Resolves when the node has no usable link; rejects when the signal aborts. */
@@ -397,7 +409,9 @@ export class SeedReconnector {
 
   /** True in a large cluster, and while this node is starved of CPU itself. */
   get #mayBeOverloaded(): boolean {
-    const { book, host } = this.#setup;
+    const { book, host, dialsOut } = this.#setup;
+    // Behind NAT, silence mostly means a new address, and nobody else can restore the link.
+    if (dialsOut?.()) return slowdownOf(host) > 1;
     return book.size > smallClusterNodes || slowdownOf(host) > 1;
   }
 

@@ -44,6 +44,7 @@ import {
   transport,
 } from "../../../core/mod.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
+import type { DialOutStates } from "../../shared/network/reachability.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { ownNames } from "../../shared/node/removed_nodes.ts";
@@ -147,6 +148,7 @@ const plugin: Plugin<Peers> = definePlugin({
       },
       transports: () => transports,
       stateOf: (id) => memberState(states, id),
+      dialsOut: (id) => [...states].some((it: DialOutStates) => it.dialsOut?.(id)),
       hasCoordination: () => scope.needs.groups.size > 0,
       phi: (id) => [...states][0]?.phi(id),
       doubt: (id) => {

@@ -196,6 +196,7 @@ export class PeerTable implements Disposable {
     peer.release = releaseOfHello(hello);
     peer.gossip = hello.gossip;
     peer.seeds = hello.seeds;
+    peer.wasRelayed = link.connection.via !== undefined;
     peer.state = "alive";
     peer.isForgotten = false;
     const wasGone = peer.links.length === 0;
@@ -213,7 +214,7 @@ export class PeerTable implements Disposable {
     const peer = this.#peerOf(link);
     if (peer === undefined) return;
     this.#markGoodbye(peer, link, code);
-    this.#refresh(peer, message);
+    this.#refresh(peer, message, isRoutineGoodbye(link, code));
   }
 
   /** Handles a change in a link's health. */
@@ -339,8 +340,8 @@ export class PeerTable implements Disposable {
   }
 
   /** Handles a change of a peer's links. */
-  #refresh(peer: Peer, reason: string): void {
-    this.#emitConnectivity(peer, reason);
+  #refresh(peer: Peer, reason: string, stillRuns = false): void {
+    this.#emitConnectivity(peer, reason, stillRuns);
     if (peer.toldUp) return;
     // An idle call link would notice a dead connection late, and attract calls until then.
     for (const link of peer.up) {
@@ -349,7 +350,7 @@ export class PeerTable implements Disposable {
   }
 
   /** Emits `peerUp` for the first usable link, and `peerDown` for the loss of the last. */
-  #emitConnectivity(peer: Peer, reason: string): void {
+  #emitConnectivity(peer: Peer, reason: string, stillRuns: boolean): void {
     const { host, usable, unusable } = this.#setup;
     const isUp = peer.pick() !== undefined;
     if (isUp === peer.toldUp) return;
@@ -362,7 +363,8 @@ export class PeerTable implements Disposable {
       usable(peer.id);
     } else {
       this.#log.say("info", "Node disconnected.", { node, state: peer.state, reason });
-      host.emit(peerDown, { peer: peer.description, reason, left: peer.state === "left" });
+      const left = peer.state === "left";
+      host.emit(peerDown, { peer: peer.description, reason, left, ...stillRuns && { stillRuns } });
       unusable(peer.id);
     }
   }
@@ -441,7 +443,8 @@ export class PeerTable implements Disposable {
 
 function contender(link: Link): Contender & { readonly link: Link } {
   const { direction, usable, upAtMs, heardAtMs } = link;
-  return { link, direction, healthy: usable, upAtMs: upAtMs ?? heardAtMs, heardAtMs };
+  const relayed = link.connection.via !== undefined;
+  return { link, direction, relayed, healthy: usable, upAtMs: upAtMs ?? heardAtMs, heardAtMs };
 }
 
 /** Returns two links that are up in the same slot, or an empty array. */
@@ -459,6 +462,12 @@ function sameSlot(peer: Peer): (Contender & { readonly link: Link })[] {
 /** Returns true for a link that blocks a newer incarnation of its node. */
 function contests(link: Link): boolean {
   return link.state === "up";
+}
+
+/** True if a goodbye says nothing about the peer: see `stillRuns` of `peerDown`. */
+function isRoutineGoodbye({ connection, goodbyeSaid }: Link, code: string): boolean {
+  if (code === "recycled") return connection.via !== undefined;
+  return code === "idle" || goodbyeSaid?.by === "us" && stateAfterGoodbye(code) !== undefined;
 }
 
 function stateAfterGoodbye(code: string): NodeState | undefined {
@@ -482,6 +491,7 @@ function stateAfterGoodbye(code: string): NodeState | undefined {
 //
 // The first of these rules that applies picks the winner:
 // - A healthy link beats an unhealthy one.
+// - A direct link beats a relayed one.
 // - A link dialled by the deciding node beats an accepted one.
 // - The older link wins.
 //
@@ -493,6 +503,7 @@ function stateAfterGoodbye(code: string): NodeState | undefined {
 export interface Contender {
   readonly direction: "dialled" | "accepted";
   readonly healthy: boolean;
+  readonly relayed?: boolean;
   /** When its handshake was done. */
   readonly upAtMs: number;
   /** When something last arrived on it. */
@@ -514,6 +525,7 @@ export function proven(winner: Contender, loser: Contender): boolean {
 
 function wins(one: Contender, other: Contender): boolean {
   if (one.healthy !== other.healthy) return one.healthy;
+  if (one.relayed !== other.relayed) return !one.relayed;
   if (one.direction !== other.direction) return one.direction === "dialled";
   return one.upAtMs <= other.upAtMs;
 }

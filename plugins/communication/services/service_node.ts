@@ -51,6 +51,7 @@ import {
   type Spores,
   textOf,
 } from "../../../core/mod.ts";
+import { relayFound } from "../../shared/network/reachability.ts";
 import { defaultResultLimits, KeyedRequests } from "../../shared/calls/keyed.ts";
 import { LruCache } from "../../shared/collections/lru_cache.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
@@ -246,6 +247,10 @@ export class ServiceNode implements Services, AsyncDisposable {
     }));
     this.#stop.use(host.on(servedMethodsChanged, (it) => this.#describeAgain(it)));
     this.#stop.use(host.on(linkDown, () => routing.linksChanged()));
+    this.#stop.use(host.on(relayFound, () => {
+      routing.linksChanged();
+      routing.directoryChanged();
+    }));
     this.#stop.use(host.on(peerDown, ({ peer, left }) => {
       if (left) directory.left(peer.id, peer.generation);
     }));

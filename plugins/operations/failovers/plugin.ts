@@ -113,7 +113,8 @@ function observeNodes(
 ): Disposable {
   const stack = new DisposableStack();
   const now = () => host.wallTime();
-  stack.use(host.on(peerDown, ({ peer: { id, generation }, reason, left }) => {
+  stack.use(host.on(peerDown, ({ peer: { id, generation }, reason, left, stillRuns }) => {
+    if (stillRuns) return;
     if (left) incidents.leave(id, now());
     else if (gossips(id)) incidents.suspect(id, generation, reason, now());
     else incidents.fail(id, generation, reason, now());

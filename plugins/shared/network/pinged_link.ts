@@ -1,4 +1,4 @@
-/** Lets a periodic message travel with the answer to a ping. */
+/** Gives the built-in plugins access to a link's pings. */
 import type { PeerLink } from "../../../core/mod.ts";
 
 /** A link whose peer may ping it while it is dormant (protocols/link/liveness.ts). */
@@ -8,4 +8,8 @@ export interface PingedLink extends PeerLink {
    * within `maxDelayMs`, it runs at once. A later call replaces one that waits.
    */
   withNextPong?(maxDelayMs: number, send: () => void): void;
+  /** Pings a dormant link at once. */
+  wake?(): void;
+  /** When something last arrived, in monotonic ms. */
+  readonly heardAtMs?: number;
 }

@@ -22,9 +22,9 @@ import {
   type MemberEvent,
   memberEvent,
   type Membership,
-  type MemberStates,
   MycnetError,
   type NodeState,
+  type Peers,
   type QueryOptions,
   type QueryReply,
   RateLimitedLogger,
@@ -43,9 +43,12 @@ import {
   repliesOf,
   shownMember,
 } from "./members.ts";
+import { LinkedEvents } from "./linked_events.ts";
+import { type MemberLimits, MemberView } from "./member_view.ts";
 import type { GossipMemory } from "./memory.ts";
 import { Reclaimer } from "./reclaim.ts";
 import { generationOf, supersedes, type TagAnnouncement, type Tags } from "./tags.ts";
+import type { DialOutStates } from "../../../shared/network/reachability.ts";
 import { register } from "../../../shared/collections/registration.ts";
 
 /** Pauses of this many probe intervals, the default minimum suspicion, have their own log limit. */
@@ -62,6 +65,8 @@ interface GossipDependencies {
   /** This node's id. */
   readonly self: string;
   readonly cluster: string;
+  readonly peers: Peers;
+  readonly limits: MemberLimits;
   readonly driver: GossipDriver;
   readonly memory: GossipMemory;
   readonly hints: MemberHints;
@@ -76,18 +81,22 @@ interface GossipDependencies {
   readonly tagChanges: Record<string, string | undefined>;
   /** Raises this node's generation above another. False if that cannot be done. */
   readonly surpass: (generation: number) => boolean;
+  /** Called when this node has refuted a suspicion or its death. */
+  readonly refuted: () => void;
   /** Creates the layer. */
   readonly layer: (handler: LayerHandler) => Layer;
 }
 
 /** Implements the membership contract on the gossip state machines. */
-export class Gossip implements Membership, MemberStates {
+export class Gossip implements Membership, DialOutStates {
   static {
     bindMethods(this);
   }
 
   readonly layer: Layer;
   readonly reclaimer: Reclaimer;
+  readonly view: MemberView;
+  readonly linkedEvents: LinkedEvents;
   readonly #dependencies: GossipDependencies;
   readonly #phi = new PhiDetectors();
   readonly #handlers: UserHandlers;
@@ -95,6 +104,7 @@ export class Gossip implements Membership, MemberStates {
   readonly #memberLog: RateLimitedLogger;
   readonly #pauseLog: RateLimitedLogger;
   #conflicts = 0;
+  #refutations = 0;
   #nameLost = false;
   #partitions = 0;
   readonly #failedTogether = new Map<string, number>();
@@ -118,6 +128,18 @@ export class Gossip implements Membership, MemberStates {
       host: dependencies.host,
       ask: () => this.#askAnyMember(),
       reclaim: (generation) => this.#reclaim(generation),
+    });
+    this.view = new MemberView({
+      ...dependencies,
+      layer: () => this.layer,
+      isLeaving: () => this.leaving,
+      changed: (type, member) => this.#announce(type, member),
+    });
+    this.linkedEvents = new LinkedEvents({
+      ...dependencies,
+      view: this.view,
+      broadcast: (name, payload, coalesce) => this.event(name, payload, coalesce),
+      deliver: (message) => this.#handlers.event(message),
     });
     this.layer = dependencies.layer(this.#handler());
   }
@@ -153,19 +175,24 @@ export class Gossip implements Membership, MemberStates {
   }
 
   members(): readonly Member[] {
-    return this.layer.members().map((it) => this.#shown(it));
+    return this.view.members().map((it) => this.#shown(it));
   }
 
   member(id: string): Member | undefined {
-    const member = this.layer.member(id);
+    const member = this.view.member(id);
     return member === undefined ? undefined : this.#shown(member);
   }
 
   stateOf(id: string): NodeState | undefined {
-    return this.layer.stateOf(id);
+    return this.view.stateOf(id);
+  }
+
+  dialsOut(id: string = this.#dependencies.self): boolean {
+    return this.view.dialsOut(id);
   }
 
   phi(id: string): number | undefined {
+    if (!this.view.followsGossip(id)) return undefined;
     return this.#phi.phi(id, this.#dependencies.host.now());
   }
 
@@ -199,19 +226,23 @@ export class Gossip implements Membership, MemberStates {
 
   /** Leaves gracefully without persisting the leave, so the next run rejoins the known members. */
   depart(): Promise<void> {
-    return this.#left ??= new Promise((resolve) =>
+    this.#left ??= new Promise((resolve) =>
       this.#dependencies.driver.command((layer, nowMs) => layer.leave(nowMs, resolve))
     );
+    this.view.witnesses.gossipChanged(this.#dependencies.self);
+    this.view.witnesses.reports.flush();
+    return this.#left;
   }
 
   async forceLeave(id: string, prune = false): Promise<void> {
     await Promise.resolve(); // Makes errors reject instead of throwing synchronously.
-    if (this.layer.member(id) === undefined) {
+    if (this.view.member(id) === undefined) {
       throw noMember(id, this.members());
     }
     this.#dependencies.driver.command(({ protocol }, nowMs) =>
       protocol.forceLeave(id, nowMs, prune)
     );
+    this.view.forceLeave(id, prune);
     this.#dependencies.memory.forget(id);
   }
 
@@ -222,6 +253,7 @@ export class Gossip implements Membership, MemberStates {
     // Unchanged tags would cost every member a needless broadcast.
     if (told !== this.#sentTags) {
       this.#dependencies.driver.command((layer, nowMs) => layer.setTags(all, nowMs));
+      this.view.witnesses.gossipChanged(this.#dependencies.self);
     }
     this.#sentTags = told;
     Object.assign(this.#dependencies.tagChanges, tags);
@@ -242,6 +274,7 @@ export class Gossip implements Membership, MemberStates {
   }
 
   event(name: string, payload: Uint8Array, coalesce = false): void {
+    if (this.dialsOut()) return this.linkedEvents.submit(name, payload, coalesce);
     this.#dependencies.driver.command(({ protocol }, nowMs) =>
       protocol.event(name, payload, nowMs, coalesce)
     );
@@ -252,6 +285,11 @@ export class Gossip implements Membership, MemberStates {
     payload: Uint8Array,
     { nodes, tags, ack = false, timeoutMs, signal }: QueryOptions = {},
   ): AsyncIterableIterator<QueryReply> {
+    if (this.dialsOut()) {
+      throw new MycnetError("unavailable", "replies cannot reach a node that can only dial out", {
+        remedy: "Send the query from a node whose gossip port is reachable, or call a service.",
+      });
+    }
     const request = { name, payload, ack, nodes, tags, timeoutMs };
     return repliesOf(
       (listener) =>
@@ -319,7 +357,7 @@ export class Gossip implements Membership, MemberStates {
     const { host, self } = this.#dependencies;
     const other = member.name !== self;
     return shownMember(host, member, {
-      phi: other ? this.#phi.phi(member.name, host.now()) : undefined,
+      phi: other ? this.phi(member.name) : undefined,
       distanceMs: other ? this.layer.protocol.distanceMs(self, member.name) : undefined,
     });
   }
@@ -345,9 +383,13 @@ export class Gossip implements Membership, MemberStates {
           ms >= longPauseProbes * this.#dependencies.probeIntervalMs ? "long" : "",
         );
       },
-      incarnation: (incarnation) => memory.incarnated(incarnation),
+      incarnation: (incarnation) => {
+        memory.incarnated(incarnation);
+        queueMicrotask(() => this.#noteRefutations());
+      },
       userEvent: (name, payload, time) => {
         memory.ticked();
+        this.linkedEvents.forward({ name, payload, time });
         this.#handlers.event({ name, payload, time });
       },
       query: (query) => {
@@ -389,6 +431,12 @@ export class Gossip implements Membership, MemberStates {
     };
   }
 
+  #noteRefutations(): void {
+    const { refutations } = this.layer.swim.counters;
+    if (refutations > this.#refutations) this.#dependencies.refuted();
+    this.#refutations = refutations;
+  }
+
   #supersedes(other: TagAnnouncement, known: TagAnnouncement): boolean | undefined {
     const isLater = supersedes(other, known);
     if (isLater && known.name === this.#dependencies.self) {
@@ -415,22 +463,30 @@ export class Gossip implements Membership, MemberStates {
   }
 
   #memberChanged(type: MemberEvent["type"], member: LayerMember): void {
-    const { host, self, memory, hints, port } = this.#dependencies;
-    const { name, address, state } = member;
+    const { host, self, memory, port } = this.#dependencies;
+    const { name, address } = member;
     if (type === "joined" || type === "recovered" || type === "updated") {
       // This node itself is reported while the layer is being constructed.
       memory.saw(name, address, name === self ? 1 : this.layer.swim.liveCount);
     }
     if (type === "left") memory.forget(name);
     if (type === "reaped") this.#phi.forget(name);
-    if (type === "failed") this.#noteFailure(name);
-    else if (state === "alive") this.#failedTogether.delete(name);
     if (name === self) return;
     if (type === "joined" && this.layer.swim.liveCount <= 2) this.#companyMs = host.now();
     if (!this.leaving && (type === "joined" || type === "recovered")) memory.returned();
-    hints.update(member);
     port.update(member);
-    if (type === "reaped") [hints, port].forEach((it) => it.remove(name));
+    if (type === "reaped") port.remove(name);
+    this.view.gossipChanged(type, member);
+  }
+
+  /** Tells the rest of the node about a change in the view. */
+  #announce(type: MemberEvent["type"], member: LayerMember): void {
+    const { host, hints } = this.#dependencies;
+    const { name, address, state } = member;
+    if (type === "failed" && this.view.followsGossip(name)) this.#noteFailure(name);
+    else if (state === "alive") this.#failedTogether.delete(name);
+    hints.update(member);
+    if (type === "reaped") hints.remove(name);
     const level = type === "failed" ? "warn" : type === "suspected" ? "debug" : "info";
     this.#memberLog.say(level, sentences[type], { node: name, address, state });
     host.emit(memberEvent, { type, member: this.#shown(member) });

@@ -57,11 +57,12 @@ interface JoinerDependencies {
   /** Previously known members and their addresses. */
   readonly known: () => readonly (readonly [name: string, address: string])[];
   /**
-   * The gossip addresses of removed nodes. A new node may use one, but failures there are ignored.
+   * The gossip addresses of removed and dial-out nodes.
+   * A new node may use one, but failures there are ignored.
    */
   readonly removed?: () => readonly string[];
   readonly intervalMs: number;
-  /** False once this node leaves. */
+  /** False while this node must not join, as after it has left. */
   readonly active: () => boolean;
   /** Runs a call into the machines. */
   readonly enter: (run: () => void) => void;

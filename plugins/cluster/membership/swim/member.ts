@@ -1,4 +1,5 @@
 /** Starts the gossip of a full node or a worker. */
+import { messageTypes } from "@mycnet/protocols/frame";
 import { GossipKeyring } from "@mycnet/protocols/swim";
 import { resolve } from "node:path";
 import {
@@ -33,6 +34,7 @@ import {
 import type { SwimScope } from "../swim.ts";
 import { catchUpAfterJoins } from "./catch_up.ts";
 import type { SwimPluginConfig } from "./config.ts";
+import { DialBack, GatedPort } from "./dial_back.ts";
 import { GossipDriver } from "./driver.ts";
 import { loopStalls } from "../../../shared/node/loop_stalls.ts";
 import { BootGate } from "../../../shared/node/readiness.ts";
@@ -40,6 +42,7 @@ import { FailoverPort } from "./failover_port.ts";
 import { Gossip, topologyGauges } from "./gossip.ts";
 import { type Candidates, candidatesNow, followSource, isMissingMember, Joiner } from "./joiner.ts";
 import { gcmCipher, KeyReplacement, loadKeys } from "./keys.ts";
+import { eventRoute } from "./linked_events.ts";
 import { machineConfig } from "./machine_config.ts";
 import { MemberlistLayer } from "./memberlist_layer.ts";
 import { MemberHints } from "./members.ts";
@@ -81,8 +84,9 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
       ? []
       : linkedPeers().find((it) => it.gossipAddress === address)?.addresses ?? [];
   const failover = new FailoverPort(host, port, () => needs.peers.addresses, linkedAddresses);
+  const gatedPort = new GatedPort(failover);
   const lagEveryMs = Math.max(50, machine.lagMs);
-  const driver = own(new GossipDriver({ host, port: failover, lagEveryMs }));
+  const driver = own(new GossipDriver({ host, port: gatedPort, lagEveryMs }));
   const hints = own(
     new MemberHints({
       self: needs.settings.id,
@@ -107,10 +111,13 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     }, users);
   };
   const Layer = config.interop === "memberlist" ? MemberlistLayer : SerfLayer;
-  const gossip = new Gossip({
+  const gossip: Gossip = new Gossip({
     host,
     self: needs.settings.id,
     cluster: needs.settings.cluster,
+    peers: needs.peers,
+    limits: { ...config, maxMembers: machine.maxMembers },
+    refuted: () => dialBack.doubt(),
     driver,
     memory,
     hints,
@@ -145,12 +152,17 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   memory.followClocks(() => layer.protocol.clocks);
   driver.start(layer);
   own(catchUpAfterJoins(host, () => driver.enter((nowMs) => layer.swim.catchUp(nowMs))));
-  advertisedAddress.onMoved = (address) => gossip.move(address);
+  const dialBack = followLinks(scope, gossip, gatedPort, () => joiner.start());
+  advertisedAddress.onMoved = (address) => {
+    gossip.move(address);
+    dialBack.doubt();
+  };
 
   const ownPort = parseHostPort(port.address).port;
   const gossipPort = config.bindAddress === undefined ? defaultGossipPort : () => ownPort;
   const found = new Map<string, Candidates>();
-  const stateOf = (id: string) => layer.member(id)?.state;
+  const { dialOutPeers } = gossip.view.witnesses;
+  const stateOf = (id: string) => dialOutPeers.has(id) ? "alive" : layer.member(id)?.state;
   // A removed node has an obsolete gossip key. A new node with its id is recognised by its link.
   const stays = (id: string) =>
     needs.identity.removals.count(id) === 0 || needs.peers.link(id) !== undefined;
@@ -175,10 +187,15 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
       known: () =>
         memory.hasLeft && !config.rejoin
           ? []
-          : memory.known.filter(([name]) => name !== needs.settings.id && stays(name)),
-      removed: () => memory.known.filter(([name]) => !stays(name)).map(([, at]) => at),
+          : memory.known.filter(([name]) =>
+            name !== needs.settings.id && stays(name) && !gossip.dialsOut(name)
+          ),
+      removed: () => [
+        ...memory.known.filter(([name]) => !stays(name)).map(([, at]) => at),
+        ...[...dialOutPeers].flatMap((id) => gossip.view.member(id)?.address ?? []),
+      ],
       intervalMs: config.reconnectInterval,
-      active: () => boot.isOpen && !gossip.leaving,
+      active: () => boot.isOpen && !gossip.leaving && dialBack.phase === "gossiping",
       enter: (run) => void driver.enter(run),
     }),
   );
@@ -199,7 +216,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   if (config.joinDiscovered) {
     // A linked non-member may lead to the other side of a partition.
     own(host.on(peerUp, ({ id, type }) => {
-      if (isMissingMember(type, stateOf(id))) joiner.strangerLinked();
+      if (isMissingMember(type, stateOf(id)) && !gossip.dialsOut(id)) joiner.strangerLinked();
     }));
     own(needs.sources.each((source) => {
       const following = followSource({
@@ -294,6 +311,41 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   return gossip;
 }
 
+/** Starts the parts of membership that use links. `join` is called when gossip may begin. */
+function followLinks(
+  { host, config, own, needs: { peers, settings } }: SwimScope,
+  { view, layer, linkedEvents }: Gossip,
+  port: GatedPort,
+  join: () => void,
+): DialBack {
+  const isWorker = settings.type === "rhizomorph";
+  const dialBack: DialBack = own(
+    new DialBack({
+      host,
+      peers,
+      port,
+      checksFirst: isWorker && config.join.length === 0,
+      address: () => layer.swim.self.address,
+      // If gossip is blocked in both directions, the full nodes must remain to report that.
+      mayDialOut: () => isWorker || layer.swim.liveCount > 1,
+      changed: () => {
+        view.setDialOut(dialBack.phase === "dial-out");
+        join();
+      },
+    }),
+  );
+  own(view);
+  own(peers.handle(messageTypes["node.members"], {
+    request: (exchange, { route }) => dialBack.serve(exchange, route),
+    message: (link, { route }, body) => {
+      if (route === eventRoute) linkedEvents.receive(link, body);
+      else view.witnesses.reports.receive(link, body);
+    },
+  }));
+  view.witnesses.start();
+  return dialBack;
+}
+
 /** Binds the configured gossip address, or the one derived from the link address. */
 async function bind(
   config: SwimPluginConfig,
@@ -334,6 +386,7 @@ function report(gossip: Gossip, joiner: Joiner): HealthReport {
         "of the two, and the other keeps the id",
     };
   }
+  if (gossip.dialsOut()) return { status: "healthy" };
   const { trouble } = joiner;
   if (trouble !== undefined) return { status: "degraded", reason: trouble };
   const { healthScore, self: { address } } = gossip.layer.swim;

@@ -5,8 +5,16 @@
 import { type MessageFields, messageTypes } from "@mycnet/protocols/frame";
 
 const serviceCall = messageTypes["service.call"];
-/** The message type of spore gossip. */
-export const sporeGossip: number = messageTypes["service.directory"];
+const sporeGossip = messageTypes["service.directory"];
+const memberReports = messageTypes["node.members"];
+const relayReports = messageTypes["relay.reach"];
+const removals = messageTypes["node.removals"];
+
+/** True for the types that spread news over whatever links exist, and need none in particular. */
+export function isGossip(type: number): boolean {
+  return type === sporeGossip || type === memberReports || type === relayReports ||
+    type === removals;
+}
 
 /** True for a message or request that nodes exchange even when the application does nothing. */
 export function isBackground(type: number, { route }: MessageFields): boolean {
@@ -15,5 +23,7 @@ export function isBackground(type: number, { route }: MessageFields): boolean {
   }
   if (type === messageTypes["consensus.message"]) return route === "coordination/idle";
   if (type === messageTypes["shards.status"]) return true;
-  return type === sporeGossip || type === messageTypes["node.removals"];
+  // The link inside a tunnel has its own checks, whose pings must not speed up those of its carrier.
+  if (type === messageTypes["relay.dial"] || type === messageTypes["relay.arrive"]) return true;
+  return isGossip(type);
 }

@@ -39,7 +39,7 @@ import {
 } from "../../../../core/mod.ts";
 import { InputBudget } from "../../../shared/network/input_budget.ts";
 import type { SpreadingLink } from "../../../shared/network/spreading_link.ts";
-import { isBackground, sporeGossip } from "./background.ts";
+import { isBackground, isGossip } from "./background.ts";
 import { type CompressionCounters, compressionOf, type LinkCompressor } from "./compression.ts";
 import { type ExchangeLink, kept, LinkExchange, translate } from "./exchange.ts";
 import { offeredCapabilities, signerOf } from "./features.ts";
@@ -117,7 +117,7 @@ export class Link implements ExchangeLink {
   upAtMs: number | undefined;
   /** Monotonic time at which something last arrived. */
   heardAtMs: number;
-  /** How many of the messages, in both directions, were spore gossip. */
+  /** How many of the messages, in both directions, were gossip. A request counts with its response. */
   gossipMessages = 0;
   /** Requests and responses that arrived in bursts, as they do under load or after a lost packet. */
   burstCalls = 0;
@@ -318,7 +318,7 @@ export class Link implements ExchangeLink {
     } catch (error) {
       throw translate(error);
     }
-    if (type === sporeGossip) this.gossipMessages++;
+    if (isGossip(type)) this.gossipMessages++;
     return this.wrote();
   }
 
@@ -346,6 +346,7 @@ export class Link implements ExchangeLink {
     } catch (error) {
       throw translate(error);
     }
+    if (isGossip(type)) this.gossipMessages += 2;
     this.wrote();
     return exchange;
   }

@@ -13,7 +13,7 @@ import {
   sequencedMessages,
 } from "../../../../core/mod.ts";
 import type { LatencyMeter } from "../../../shared/network/latency.ts";
-import { sporeGossip } from "./background.ts";
+import { isGossip } from "./background.ts";
 import { type ExchangeLink, LinkExchange } from "./exchange.ts";
 
 /** The slot of private links. A node may have many, and they are not in the peer table. */
@@ -97,7 +97,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
   }
 
   message(type: number, fields: MessageFields, body: Uint8Array): void {
-    if (type === sporeGossip) this.#link.gossipMessages++;
+    if (isGossip(type)) this.#link.gossipMessages++;
     try {
       const sequenced = fields.sequence !== undefined;
       const refusal = sequenced ? undefined : this.#refusal(type);
@@ -121,6 +121,7 @@ export class Receiver implements LinkHandler<LinkExchange> {
     upload: boolean,
   ): LinkExchange | undefined {
     this.calls++;
+    if (isGossip(type)) this.#link.gossipMessages += 2;
     const exchange = new LinkExchange(this.#link);
     exchange.stream = stream;
     const refusal = this.#refusal(type);

@@ -407,11 +407,12 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
     });
   }
 
-  /** Moves the call from a silent server to another linked one, if there is any. */
+  /** Moves the call from a silent server to another linked one, or else to another relay. */
   #leaveSilent(): void {
     const { exchange } = this;
     if (this.over || exchange === undefined || exchange.link.usable) return;
-    if (!this.#candidates.hasOtherThan(this.#node!.id, true)) return;
+    const isRelayed = exchange.link.info.via !== undefined;
+    if (!isRelayed && !this.#candidates.hasOtherThan(this.#node!.id, true)) return;
     const message = "the node is not responding";
     const failure = { code: "link_lost", message, mayHaveRun: true, sent: true } as const;
     if (!this.#mayRepeat(failure)) return;

@@ -45,6 +45,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import type { RelayedPeers } from "../../../shared/network/reachability.ts";
 import { adaptiveExponents } from "../../../shared/calls/balancing.ts";
 import { worse } from "../../../../core/node/control.ts";
 import type { Offer, Offers } from "../directory/offers.ts";
@@ -121,7 +122,7 @@ export class Routing {
   readonly counts: RoutingCounts = { routed: 0, near: 0, stranded: 0, rebalanced: 0, hotSpots: 0 };
   readonly #host: Host;
   readonly #log: RateLimitedLogger;
-  readonly #peers: Peers;
+  readonly #peers: RelayedPeers;
   readonly #view: Offers;
   readonly #left: (id: string) => boolean;
   readonly #self: NodeLocation;
@@ -562,7 +563,8 @@ export class Routing {
     node.roundTripMs = undefined;
     if (this.#left(node.id)) return undefined;
     const peer = this.#peers.get(node.id);
-    if (!dialable && (peer?.addresses.length ?? 0) === 0) return undefined;
+    const hasAddress = dialable || (peer?.addresses.length ?? 0) > 0;
+    if (!hasAddress && !this.#peers.hasRelayTo?.(node.id)) return undefined;
     node.health = peer?.health ?? "healthy";
     if (peer !== undefined) this.#setLocation(node, peer);
     // Ignore the state of an earlier incarnation.

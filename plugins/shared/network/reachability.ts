@@ -1,0 +1,26 @@
+/** What the built-in plugins tell each other about nodes that cannot be dialled. */
+import {
+  type MemberStates,
+  type Peers,
+  type Topic,
+  topic,
+  type Transport,
+} from "../../../core/mod.ts";
+
+/** Member states that know which members can only dial out. */
+export interface DialOutStates extends MemberStates {
+  /** True if others cannot connect to this member, which may be this node. */
+  dialsOut?(id: string): boolean;
+}
+
+/** A transport that knows whom its relays reach. */
+export interface RelayTransport extends Transport {
+  /** True if a linked relay has a direct link to this node. */
+  hasRelayTo?(id: string): boolean;
+}
+
+/** Peers that know whom the relays of their transports reach. */
+export interface RelayedPeers extends Peers, Pick<RelayTransport, "hasRelayTo"> {}
+
+/** Emitted with a node's id when a relay has reported a link to it. */
+export const relayFound: Topic<string> = topic("mycnet.relay_found");
