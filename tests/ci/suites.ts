@@ -69,6 +69,7 @@ export const extendedTests: readonly string[] = [
   "tests/integration/memory/vm_errors_test.ts",
   "tests/integration/memory/vm_bridge_test.ts",
   "tests/integration/memory/vm_lifecycle_test.ts",
+  "tests/upgrade/guests_test.ts",
   // serf_test.ts
   "tests/interop/serf_survival_test.ts",
   // tests/simulation/poison/, and the kill tests of queues and sessions

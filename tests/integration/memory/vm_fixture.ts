@@ -131,13 +131,13 @@ export class Lab implements AsyncDisposable {
     return this.#cluster.folder;
   }
 
-  async start(id: string): Promise<void> {
+  async start(id: string, root: string = this.#root): Promise<void> {
     const child = new Child("setpriv", [
       ...this.#mayMakeTaps || Deno.uid() !== 0
         ? []
         : ["--bounding-set=-net_admin,-sys_admin,-sys_ptrace"],
       ...[Deno.execPath(), "run", "--quiet", "--no-prompt", ...taskPermissions("node")],
-      ...["--allow-run", "--allow-ffi", `${this.#root}mod.ts`, ...nodeArguments],
+      ...["--allow-run", "--allow-ffi", `${root}mod.ts`, ...nodeArguments],
       ...["--config", this.#cluster.configPath(id)],
     ]);
     this.nodes.set(id, this.#stack.use(await running(child, this.#cluster.stateDir)));
