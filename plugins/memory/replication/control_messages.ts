@@ -80,7 +80,7 @@ export const statusSchema = z.object({
 const copySchema = z.object({
   node: name,
   filled: figure,
-  /** True if several copies to that node have failed, and this one has not got further yet. */
+  /** True if several copies to that node have failed, and this one is not much further yet. */
   isFailing: z.boolean().optional(),
 });
 /** The response to `replace`. */

@@ -54,6 +54,8 @@ const noticeMs = 10_000;
  * they wait for it, so that the copy ends at any write rate.
  */
 const maxLeadBytes = 256 * 1024;
+/** A copy that gets up to this much further than the failed ones may only have started sooner. */
+const luckFactor = 2;
 /** How often a replica is told that its bytes are being read for a copy, in ms. */
 const accessMs = 10;
 
@@ -191,7 +193,8 @@ export class Leadership implements Primary {
     if (feed === undefined) return undefined;
     const { filled } = feed.channel.status();
     const failed = this.#failedCopies.get(feed.node);
-    const isFailing = failed !== undefined && failed.count > 1 && filled <= failed.filled;
+    const isFailing = failed !== undefined && failed.count > 1 &&
+      filled <= luckFactor * failed.filled;
     return { node: feed.node, filled, isFailing };
   }
 
