@@ -136,7 +136,7 @@ const plugin: Plugin<Replication> = definePlugin({
     own(host.on(policyChanged, police));
     contribute(adminRoutes, memoryRoutes(replicas, lost, files));
     const problems = () => [lost, hosts, suspension].flatMap((it) => it.problems());
-    contribute(healthSources, () => memoryHealth(replicas, records, problems()));
+    contribute(healthSources, () => memoryHealth(replicas, records, problems(), hosts));
     contribute(holders, {
       holdings: (absence) => absence === "short" ? [] : suspension.holdings(),
     });

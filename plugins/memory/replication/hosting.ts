@@ -71,6 +71,11 @@ export class RegionHosts implements AsyncDisposable {
     return [...this.#standbys.values()].flatMap((it) => it.problem ?? []).slice(0, 3);
   }
 
+  /** True if every node that gets this code would fail to host one of its regions. */
+  get blocksDeploy(): boolean {
+    return this.#standbys.values().some((it) => it.blocksDeploy);
+  }
+
   /** Ends the terms while their regions can still commit. */
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([...this.#standbys.values()].map((it) => it[Symbol.asyncDispose]()));
@@ -140,6 +145,8 @@ class Standby implements HostedRegion {
   #ending: Promise<void> | undefined;
   #failures = 0;
   #failure: string | undefined;
+  /** True if the region does not suit this code, as with another version. */
+  #isRefused = false;
   /** The number of callbacks that still run long after their region has closed. */
   #overdue = 0;
 
@@ -153,8 +160,12 @@ class Standby implements HostedRegion {
     return this.#region?.closed.aborted === false;
   }
 
+  get blocksDeploy(): boolean {
+    return this.#isRefused || this.#region?.mistake !== undefined;
+  }
+
   get problem(): string | undefined {
-    if (this.#overdue === 0) return this.#failure;
+    if (this.#overdue === 0) return this.#region?.mistake ?? this.#failure;
     return `the callback of region "${this.#setup.name}" ignores its signal`;
   }
 
@@ -182,6 +193,7 @@ class Standby implements HostedRegion {
       } catch (error) {
         if (signal.aborted) return;
         isLost = this.#region === undefined && codeOf(error) === "memory_lost";
+        this.#isRefused = this.#region === undefined && codeOf(error) === "invalid_argument";
         this.#failures++;
         this.#failure = `cannot host region "${name}": ${withRemedy(error)}`;
         this.#log.say("warn", "Hosting a region failed; retrying.", {
@@ -209,6 +221,7 @@ class Standby implements HostedRegion {
   #forgetFailures(): void {
     this.#failures = 0;
     this.#failure = undefined;
+    this.#isRefused = false;
   }
 
   /** Serves one term. @throws the callback's error. */

@@ -3,6 +3,7 @@ import { Buffer } from "node:buffer";
 import { pageBytes } from "@mycnet/protocols/pages";
 import {
   type AttachOptions,
+  CallError,
   type MemorySpec,
   type ModuleMemory,
   MycnetError,
@@ -33,6 +34,7 @@ export class ModuleHeap implements Disposable {
   readonly #capacity: number;
   #tracked: TrackedBytes | undefined;
   #recordedBytes: number;
+  #wasGrownDirectly = false;
 
   /** Fills the memory from the image, if that has a heap. @throws `invalid_argument`. */
   constructor(memory: ModuleMemory, setup: HeapSetup) {
@@ -63,6 +65,12 @@ export class ModuleHeap implements Disposable {
     tracked.keep(pages);
     this.#recordSize();
     return pages.length;
+  }
+
+  /** True if an error shows that the module still uses the buffer from before it was attached. */
+  isStaleBuffer(error: unknown): boolean {
+    return this.#wasGrownDirectly && error instanceof TypeError &&
+      error.message.includes("detached");
   }
 
   /** Makes the memory equal to the image. */
@@ -102,6 +110,7 @@ export class ModuleHeap implements Disposable {
 
   #growTo(bytes: number): void {
     const growDirectly = () => this.#memory.grow(Math.ceil((bytes - this.bytes) / wasmPageBytes));
+    this.#wasGrownDirectly = this.#setup.grow === undefined && this.bytes < bytes;
     const { grow = growDirectly } = this.#setup;
     for (let calls = 0; this.bytes < bytes && calls < maxGrowCalls; calls++) grow();
     if (this.bytes >= bytes) return;
@@ -111,10 +120,10 @@ export class ModuleHeap implements Disposable {
     });
   }
 
-  #tooLarge(): MycnetError {
+  #tooLarge(): CallError {
     const message = `the module has written beyond the ${this.#capacity} bytes of region ` +
       `"${this.#setup.spec.name}"`;
-    return new MycnetError("too_large", message, { remedy: "Deploy a larger `bytes`." });
+    return new CallError("too_large", message, { remedy: "Deploy a larger `bytes`." });
   }
 }
 

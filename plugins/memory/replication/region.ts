@@ -57,6 +57,8 @@ export class OpenRegion implements PrimaryRegion {
   readonly shared: SharedRegion;
   readonly epoch: number;
   readonly tracking: Region["tracking"];
+  /** A mistake in the program that keeps its module from working, with the remedy. */
+  mistake: string | undefined;
   readonly #setup: RegionSetup;
   readonly #own: TrackedBytes;
   #heap: ModuleHeap | undefined;
@@ -126,7 +128,10 @@ export class OpenRegion implements PrimaryRegion {
     validateStrictly("region.attach", options, { grow: option.function });
     this.#closed.signal.throwIfAborted();
     if (!holdsHeap(primary)) {
-      throw refusal("give hostRegion a version that names the module's build");
+      throw refusal(
+        "give hostRegion a version that names the module's build, and delete the region that " +
+          `was created without one: \`mycnet memory remove ${this.name}\``,
+      );
     }
     if (!(memory instanceof WebAssembly.Memory)) throw refusal("expected a WebAssembly.Memory");
     if (this.#heap !== undefined) throw refusal("the region already has a memory");
@@ -270,6 +275,10 @@ export class OpenRegion implements PrimaryRegion {
     this.#own.undo(this.#own.takeWritten());
     if (this.#heap === undefined) return;
     this.#heap.undoWrites();
+    if (this.#heap.isStaleBuffer(error)) {
+      this.mistake = `the module of region "${this.name}" has not noticed that its memory grew; ` +
+        "pass `grow` to region.attach";
+    }
     if (!hasGrown && !isTrap(error) && !hasUnwoundModule(error)) return;
     this.#setup.host.log.warn("An update failed; the region's callback starts again.", {
       memory: this.name,

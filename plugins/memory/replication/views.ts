@@ -41,13 +41,14 @@ export function memoryHealth(
   replicas: ReplicaManager,
   { undecided }: Records,
   problems: readonly string[],
+  { blocksDeploy }: { readonly blocksDeploy: boolean },
 ): HealthReport {
   const reasons = replicas.led().filter(([, it]) => !it.hasRequiredBackup).slice(0, 3)
     .map(([name, it]) => `"${name}" has no backup (${it.status().problem ?? "none assigned yet"})`);
   for (const [name, why] of undecided.entries().take(3)) reasons.push(`"${name}" waits: ${why}`);
   reasons.push(...problems);
   if (reasons.length === 0) return { status: "healthy" };
-  return { status: "degraded", reason: reasons.join("; ") };
+  return { status: "degraded", reason: reasons.join("; "), ...blocksDeploy && { blocksDeploy } };
 }
 
 /** The metrics of lost memories, and of those of which this node is the primary. */

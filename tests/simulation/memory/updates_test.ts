@@ -142,6 +142,7 @@ scenario("a standby with another version is degraded, and takes nothing", once, 
   const newer = await host(site, "y", { version: "2" });
   const reasons = () => site.nodes.y.value.health().reasons.join();
   assert.match(reasons(), /has version "1", but this code has version "2".*export the data/);
+  assert.ok((await site.operator.report("y")).blocksDeploy);
   await site.stop("x");
   await sim.run(30_000);
   assert.deepEqual(newer, []);
@@ -175,4 +176,21 @@ scenario("a callback's beforeStop ends with its term", once, async (sim) => {
   await hosted[Symbol.asyncDispose]();
   await site.stop("x");
   assert.equal(runs, 0);
+});
+
+scenario("health names grow if a module has not noticed its memory's growth", once, async (sim) => {
+  const site = await Site.start(sim, "xy");
+  const [first] = await host(site, "x", { version: "1" });
+  await first.region.update(() => first.memory.grow(1));
+  const y = site.nodes.y.value;
+  const used = Promise.withResolvers();
+  y.hostRegion("orders", { bytes, version: "1" }, (region) => {
+    const memory = new WebAssembly.Memory({ initial: 1 });
+    const { buffer } = memory;
+    region.attach(memory);
+    region.update(() => new Uint8Array(buffer)).catch(used.resolve);
+  });
+  await site.stop("x");
+  await used.promise;
+  assert.match(y.health().reasons.join(), /pass `grow` to region.attach/);
 });

@@ -62,7 +62,7 @@ async function start(sim: Simulation, names: string, hosts: string, config = {},
 
 for (
   const [what, names, hosts, message] of [
-    ["voter", "abc", "", /"b" to get a spare Raft voter .*"c"/],
+    ["voter", "abc", "", /"b" to keep its Raft vote .*"c"/],
     ["host", "axyz", "xyz", /"x" to get a spare copy of 4 shards of "counter"/],
   ] as const
 ) {

@@ -64,6 +64,6 @@ function quorumHoldings(node: string, members: readonly PlacedMember[]): Holding
   // A quorum that is already lost needs no protection, and its repair may need a restart.
   if (voters.length < 3 || spare < 0) return [{ name, redundancy: "none" }];
   const names = absent.map((it) => `"${it.node}"`).join(", ");
-  const waitingFor = `to get a spare Raft voter (down or behind: ${names})`;
+  const waitingFor = `to keep its Raft vote until other voters are back in sync: ${names}`;
   return [{ name, redundancy: "lost", waitingFor }];
 }
