@@ -40,6 +40,7 @@ export class Namespaces implements AsyncDisposable {
   readonly #prefix = `mycnet-${Deno.pid}-${Math.random().toString(36).slice(2, 6)}`;
   readonly #names: readonly string[];
   readonly #isV6: boolean;
+  #publicAddresses = 0;
 
   private constructor(names: readonly string[], family: IpFamily) {
     this.#isV6 = family === "IPv6";
@@ -99,6 +100,30 @@ export class Namespaces implements AsyncDisposable {
     await this.#nft("add", "chain", "ip", "mycnet", "loss", ...hook);
     const chance = ["numgen", "random", "mod", "100", "<", String(percent)];
     await this.#nft("add", "rule", "ip", "mycnet", "loss", ...chance, "counter", "drop");
+  }
+
+  /**
+   * Lets one dial out only, from a public address with random ports. Each further call changes that
+   * address, which breaks the connections of the previous one. It needs `nft` and IPv4.
+   */
+  async putBehindNat(name: string): Promise<void> {
+    const table = `ip nat${this.#number(name)}`;
+    const own = this.address(name);
+    const zone = ++this.#publicAddresses;
+    const outer = `10.78.0.${zone}`;
+    // A new conntrack zone has none of the earlier mappings.
+    await this.#nft(`add table ${table}; delete table ${table}; table ${table} {
+      chain zones {
+        type filter hook prerouting priority raw
+        ip saddr ${own} ct zone set ${zone}
+        ip daddr ${outer} ct zone set ${zone}
+        ip daddr ${own} drop
+      }
+      chain sources {
+        type nat hook postrouting priority srcnat
+        ip saddr ${own} snat to ${outer} fully-random
+      }
+    }`);
   }
 
   /** Undoes {@linkcode lose}. Resolves with how many packets were lost. */
