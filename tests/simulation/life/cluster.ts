@@ -42,6 +42,7 @@ export class Cluster {
   readonly #addresses = new Map<string, string>();
   readonly #types = new Map<string, HostType>();
   #maxDiskDelayMs = 2;
+  #nat: Disposable | undefined;
 
   constructor(life: Dependencies) {
     this.#life = life;
@@ -121,6 +122,11 @@ export class Cluster {
 
   async addWorker(): Promise<void> {
     this.worker = await this.#add("web", "rhizomorph");
+  }
+
+  /** From now on the worker can only dial out. */
+  putWorkerBehindNat(): void {
+    this.#nat ??= this.#life.sim.nat("web");
   }
 
   /** Waits until a node runs, in case a fault has ended it. */
@@ -212,6 +218,7 @@ export class Cluster {
         node: { type, supervised: true, bindAddress: `0.0.0.0:${7000 + offset}` },
         plugins: {
           file: {},
+          relay: {},
           raft: { bootstrap: context.claims("founder") },
           swim: { insecure: true, bindAddress: `0.0.0.0:${7946 + offset}` },
           static: { seeds: this.seeds },

@@ -75,6 +75,7 @@ async function live(life: Life, plan: Plan): Promise<void> {
   if (plan.traits.includes("workerHosts")) {
     for (let count = 0; count < 2; count++) await life.cluster.addHost("rhizomorph");
   }
+  if (plan.traits.includes("natWorker")) life.cluster.putWorkerBehindNat();
   await life.cluster.addWorker();
   using _monitor = life.health.monitor();
   await life.health.untilGood();

@@ -33,6 +33,12 @@ export function standardLives(): Arguments[] {
     })),
     { events: "deadHost+deploy", workloads: "register,primaryStore,regions" },
     { events: "deploy,leave+crash", traits: "workerHosts" },
+    {
+      events: "deploy,addressChange,replace",
+      traits: "natWorker",
+      workloads: "messages,presence,jobs,services,transactions",
+    },
+    { events: "longAbsence", workloads: "latentStore,primaryStore,register,presence,regions" },
     ...eventsOf("outage").map((it) => ({ events: it, workloads: fewerWorkloads[it] })),
     ...eventsOf("planned").map((it) => ({ events: it })),
     { events: "blueGreen", workloads: "log", "copy-seconds": "240" },

@@ -1,4 +1,5 @@
 /** All events, under the names that `--events` takes. */
+export * from "./address_change.ts";
 export * from "./blue_green.ts";
 export * from "./canary.ts";
 export * from "./cancelled_leave.ts";
@@ -14,6 +15,7 @@ export * from "./full_disk.ts";
 export * from "./full_stop.ts";
 export * from "./instance_refresh.ts";
 export * from "./leave.ts";
+export * from "./long_absence.ts";
 export * from "./partition.ts";
 export * from "./pause.ts";
 export * from "./power_cut.ts";
