@@ -23,8 +23,10 @@ const timesSchema = z.lazy(() =>
     /** Since then, this table or one that it was filled from has had no long absence. */
     continuousSince: z.number(),
     activeAt: z.number(),
-    /** A peer has had every value here that was written before then. */
+    /** Every value here from before then has reached a peer, and no full node was cut off from it. */
     sharedBefore: z.number(),
+    /** What `sharedBefore` was at `leftAt`. Later deliveries may not have reached a witness yet. */
+    sharedWhenLeft: z.number(),
     /** The start of a long absence, until the values from before it have been checked. */
     leftAt: z.number().nullable(),
   })
@@ -47,7 +49,13 @@ export class Continuity {
   constructor(host: Host) {
     const now = host.wallTime();
     this.#host = host;
-    this.#times = { continuousSince: now, activeAt: now, sharedBefore: 0, leftAt: null };
+    this.#times = {
+      continuousSince: now,
+      activeAt: now,
+      sharedBefore: 0,
+      sharedWhenLeft: 0,
+      leftAt: null,
+    };
   }
 
   get times(): Times {
@@ -62,24 +70,39 @@ export class Continuity {
   /** Notices a long absence, be it a stop, a sleep or a lost network. */
   check(isActive: boolean): void {
     const now = this.#host.wallTime();
-    const { activeAt } = this.#times;
+    const { activeAt, sharedBefore: sharedWhenLeft } = this.#times;
     if (now - activeAt > longAbsenceMs) {
-      this.#times = { ...this.#times, continuousSince: now, leftAt: activeAt };
+      this.#times = { ...this.#times, continuousSince: now, leftAt: activeAt, sharedWhenLeft };
     }
     if (isActive && Math.abs(now - activeAt) >= activeStepMs) this.change({ activeAt: now });
   }
 
+  /** Notes that the cluster has every value from before a time. */
+  noteShared(before: number): void {
+    if (before <= this.#times.sharedBefore) return;
+    this.check(false);
+    this.change({ sharedBefore: before, activeAt: this.#host.wallTime() });
+  }
+
+  /** After the clock was set back, a new value must not pass for one that the cluster has had. */
+  noteWritten(spore: Spore): void {
+    const writtenAt = spore.clock / 1000;
+    const { sharedBefore, sharedWhenLeft } = this.#times;
+    if (writtenAt >= sharedBefore || !outlivesWriter(spore)) return;
+    this.change({ sharedBefore: writtenAt, sharedWhenLeft: Math.min(sharedWhenLeft, writtenAt) });
+  }
+
   /** True for a value that may have been deleted during a long absence. */
   mayBeDeleted(spore: Spore): boolean {
-    const { leftAt, sharedBefore } = this.#times;
+    const { leftAt, sharedWhenLeft } = this.#times;
     if (leftAt === null || !outlivesWriter(spore) || spore.body.length === 0) return false;
-    return spore.clock / 1000 < Math.min(sharedBefore, leftAt + activeStepMs);
+    return spore.clock / 1000 < sharedWhenLeft;
   }
 
   /** True if a table that is continuous since that time has seen all of this node's long absence. */
   isWitness(continuousSince: number): boolean {
     const { leftAt } = this.#times;
-    return leftAt !== null && continuousSince <= leftAt + activeStepMs;
+    return leftAt !== null && continuousSince <= leftAt;
   }
 
   async load(store: Store): Promise<void> {

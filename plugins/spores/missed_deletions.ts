@@ -21,6 +21,7 @@ import {
   type Spores,
 } from "../../core/mod.ts";
 import { tryDecodeAs } from "../shared/encoding/decoding.ts";
+import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { type Continuity, outlivesWriter } from "./continuity.ts";
 import { exchangeEnded } from "./first_exchange.ts";
 
@@ -29,6 +30,8 @@ const firstRelease = 7;
 /** How often changed values are confirmed as shared, and an unanswered question is repeated, in ms. */
 const periodMs = 20_000;
 const keysPerQuestion = 400;
+/** How long other nodes may take to notice that a node is cut off, in ms. */
+const detectionMs = 30_000;
 
 const messageSchema = z.lazy(() => {
   const keys = z.array(z.string()).max(keysPerQuestion).optional();
@@ -38,6 +41,8 @@ type Message = z.infer<typeof messageSchema>;
 
 interface Dependencies {
   readonly host: Host;
+  /** This node's id. */
+  readonly self: string;
   readonly type: NodeType;
   readonly spores: Spores;
   readonly continuity: Continuity;
@@ -57,6 +62,8 @@ export class MissedDeletions implements Disposable {
   #unchecked: Set<string> | undefined;
   /** The values that no peer is known to have, by key. */
   readonly #unshared = new Map<string, Spore>();
+  /** The wall-clock time at which the last complete delivery began. */
+  #deliveredAt = 0;
   #dropped = 0;
 
   constructor(dependencies: Dependencies) {
@@ -82,14 +89,14 @@ export class MissedDeletions implements Disposable {
 
   /** Gives a peer all values, and notes that. @throws if the link fails. */
   async share(link: PeerLink, signal?: AbortSignal): Promise<void> {
-    const { host, continuity, synchronize } = this.#dependencies;
+    const { host, synchronize } = this.#dependencies;
     const startedAt = host.wallTime();
     const sent = this.unshared();
     await synchronize(link, signal);
     if (!this.#countsAsCluster(link)) return;
     for (const it of sent) if (this.#unshared.get(it.key) === it) this.#unshared.delete(it.key);
-    const times = this.#unshared.values().map((it) => it.clock / 1000);
-    continuity.change({ sharedBefore: times.reduce((a, b) => Math.min(a, b), startedAt) });
+    this.#deliveredAt = startedAt;
+    this.#confirmDelivered();
   }
 
   /** True if a spore must not be sent on a link yet. */
@@ -175,6 +182,28 @@ export class MissedDeletions implements Disposable {
     if (since < continuity.times.continuousSince) continuity.change({ continuousSince: since });
   }
 
+  /** A full node that has been cut off since a write lacks the value, and may become a witness. */
+  #confirmDelivered(): void {
+    const { host, spores, continuity } = this.#dependencies;
+    if (continuity.times.sharedBefore >= this.#deliveredAt) return;
+    let before = this.#deliveredAt;
+    for (const { spore } of spores.table.tier("latent").values()) {
+      if (this.#unshared.has(spore.key)) before = Math.min(before, spore.clock / 1000);
+      if (spore.kind !== "node" || spore.type !== "sclerotia") continue;
+      before = Math.min(before, host.wallTime() - this.#silenceMs(spore.origin));
+    }
+    continuity.noteShared(before);
+  }
+
+  /** Returns how long a node may have been out of reach. */
+  #silenceMs(node: string): number {
+    const { host, self, peers, spores } = this.#dependencies;
+    if (node === self) return 0;
+    const link: PingedLink | undefined = peers.link(node);
+    if (link?.heardAtMs !== undefined) return host.now() - link.heardAtMs;
+    return spores.table.ageMs(node, spores.now) + detectionMs;
+  }
+
   #noteUnshared(spore: Spore): void {
     if (outlivesWriter(spore)) this.#unshared.set(spore.key, spore);
   }
@@ -192,7 +221,8 @@ export class MissedDeletions implements Disposable {
     continuity.check(type === "sclerotia" || links.length > 0);
     const witness = peers.links().find((it) => this.#mayAsk(it));
     if (witness !== undefined) return this.#takeAnswer(witness, {});
-    if (this.#unshared.size === 0 || links.length === 0) return;
+    if (links.length === 0) return;
+    if (this.#unshared.size === 0) return this.#confirmDelivered();
     const link = links[Math.floor(host.random() * links.length)];
     this.share(link).catch(() => {}); // The next tick tries again.
   }

@@ -48,7 +48,7 @@ import {
   type Verdict,
 } from "../../core/mod.ts";
 import { compareWithSigner, ownNames } from "../shared/node/removed_nodes.ts";
-import { Continuity, outlivesWriter } from "./continuity.ts";
+import { Continuity } from "./continuity.ts";
 import { FirstExchange } from "./first_exchange.ts";
 import { hasher, sporeKinds } from "./kinds.ts";
 import { checkSize, deletionMs, isPresencePage } from "../shared/stores/latent_tables.ts";
@@ -169,13 +169,7 @@ export class NodeSpores implements Spores, Disposable {
   publishAll(drafts: readonly SporeDraft[]): HeldSpore[] {
     const promised = new Map();
     const admitted = drafts.map((it) => this.#admitted(this.sign("latent", it), promised));
-    for (const { spore } of admitted) {
-      // The clock was set back, and a new value must not pass for one that a peer has had.
-      const isBackdated = spore.clock / 1000 < this.continuity.times.sharedBefore;
-      if (isBackdated && outlivesWriter(spore)) {
-        this.continuity.change({ sharedBefore: spore.clock / 1000 });
-      }
-    }
+    for (const { spore } of admitted) this.continuity.noteWritten(spore);
     return admitted.map((it) => this.table.put(it));
   }
 

@@ -80,3 +80,38 @@ scenario("a worker that is gone leaves no record in any tier", once, async (sim)
   await worker.stop();
   await sim.until(() => records() === 0, 90_000);
 });
+
+scenario("a site that was cut off and then off keeps what it wrote", once, async (sim) => {
+  const hub = await start(sim, "hub", "sclerotia");
+  const local = { static: { seeds: ["hub:7000", "full:7000"] } };
+  const site = [await start(sim, "full", "sclerotia"), await start(sim, "w", "rhizomorph", local)];
+  await flagsOf(hub).set("deleted", 1);
+  await sim.run(50_000);
+  sim.partition(["hub"], ["full", "w"]);
+  await flagsOf(site[1]).set("early", 1);
+  await sim.run(60_000);
+  await flagsOf(site[1]).set("late", 1);
+  await sim.run(30_000);
+  for (const it of site) await it.stop();
+  await flagsOf(hub).delete("deleted");
+  await passNineDays(sim, [hub, ...site]);
+  for (const it of site) await it.start();
+  await sim.run(30_000);
+  sim.heal();
+  await sim.run(90_000);
+  for (const it of [hub, ...site]) assert.deepEqual(await keysOf(it), ["early", "late"]);
+});
+
+scenario("a node that has lost its values is no witness of their deletion", once, async (sim) => {
+  const hub = await start(sim, "hub", "sclerotia", { file: false });
+  const worker = await start(sim, "worker");
+  await flagsOf(hub).set("kept", 1);
+  await sim.run(30_000);
+  for (const it of [worker, hub]) await it.stop();
+  await sim.run(60_000);
+  await hub.start();
+  await passNineDays(sim, [hub, worker]);
+  await worker.start();
+  await sim.run(30_000);
+  assert.deepEqual(await keysOf(hub), ["kept"]);
+});
