@@ -10,6 +10,7 @@
  * stack, which allocates nothing.
  */
 import type { Priority } from "@mycnet/protocols/frame";
+import type { Host } from "../kernel/host.ts";
 import { contextVariable } from "./context_variable.ts";
 import type { GatewayTerms } from "./gateway_call.ts";
 
@@ -22,6 +23,8 @@ export interface NestedCall {
 export interface ParentCall {
   /** True once the handler has finished. Later calls inherit nothing from it. */
   readonly finished: boolean;
+  /** True if the handler returns a stream. */
+  readonly isStream?: boolean;
   readonly metadata: Readonly<Record<string, string>>;
   readonly priority: Priority;
   /** The nesting depth; 0 for a call that was not made by a handler. */
@@ -45,6 +48,9 @@ export interface CallBox {
   call: ParentCall | undefined;
 }
 
+/** How long the handler of a cancelled stream has to end by itself, in ms. */
+const unwindMs = 250;
+
 const storage = contextVariable<CallBox | undefined>();
 /** The call whose handler is on the stack, if it runs outside the async context. */
 let onStack: ParentCall | undefined;
@@ -62,15 +68,29 @@ export function currentCall(): ParentCall | undefined {
 }
 
 /**
- * Returns a signal that aborts when the current call is cancelled. A watch ends with it, because a
- * generator that waits for a quiet source cannot be closed from outside.
+ * Returns a signal that aborts when the current call is a cancelled stream whose handler does not
+ * end. A watch ends with it, because a generator that waits for a quiet source cannot be closed from
+ * outside. Other watches go on, since they may feed a cache that later calls share.
  */
-export function callCancellation(): Disposable & { readonly signal: AbortSignal } {
+export function callCancellation(
+  host: Pick<Host, "after">,
+): Disposable & { readonly signal: AbortSignal } {
   const call = currentCall();
   const cancelled = new AbortController();
-  const nested: NestedCall = { cancel: () => cancelled.abort() };
-  call?.adopt(nested);
-  return { signal: cancelled.signal, [Symbol.dispose]: () => call?.release(nested) };
+  const owned = new DisposableStack();
+  if (call?.isStream) {
+    const abortIfStuck = (): void => {
+      if (!call.finished) cancelled.abort();
+    };
+    const nested: NestedCall = {
+      cancel() {
+        if (!owned.disposed) owned.use(host.after(unwindMs, abortIfStuck));
+      },
+    };
+    call.adopt(nested);
+    owned.defer(() => call.release(nested));
+  }
+  return { signal: cancelled.signal, [Symbol.dispose]: () => owned.dispose() };
 }
 
 /**

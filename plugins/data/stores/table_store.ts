@@ -211,7 +211,7 @@ export class TableStore<S extends Schema<unknown, unknown>> implements SharedSto
     signal: AbortSignal | undefined,
   ): AsyncGenerator<TableChange & { readonly kind: "view" | "change" }, void, undefined> {
     const over = new AbortController();
-    using call = callCancellation();
+    using call = callCancellation(this.#host);
     const ends = anySignal(signal, call.signal, over.signal);
     try {
       do yield* this.#engine().watch(this.#table, ends, range); while (

@@ -298,6 +298,10 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     return Math.max(0, this.#deadlineAt - this.#owner.host.now());
   }
 
+  get isStream(): boolean {
+    return this.method.streaming;
+  }
+
   adopt(nested: NestedCall): void {
     if (this.#aborted !== undefined) nested.cancel();
     else (this.#nested ??= new Set()).add(nested);

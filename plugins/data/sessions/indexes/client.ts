@@ -192,8 +192,7 @@ export class IndexClient {
       return pages.return(undefined).then(() => {}, () => {});
     };
     const listen = (): void => {
-      const call = listeners.use(callCancellation()).signal;
-      if (call.aborted) return void end(abortedError(call));
+      const call = listeners.use(callCancellation(this.#dependencies.host)).signal;
       listeners.use(onAbort(call, () => end(abortedError(call))));
       listeners.use(onAbort(stopped, () => end(stopping())));
       if (signal !== undefined) listeners.use(onAbort(signal, () => end(abortedError(signal))));

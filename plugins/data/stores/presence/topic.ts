@@ -76,7 +76,7 @@ export class PresenceTopic<S extends Schema<unknown, unknown>> implements Presen
   ): AsyncGenerator<PresenceChanges<SchemaOutput<S>>, void, undefined> {
     validateStrictly("presence.watch", options, { signal: readRules.signal });
     const { roster, closed, followOthers } = this.#node;
-    using call = callCancellation();
+    using call = callCancellation(this.#node.host);
     const ended = anySignal(options.signal, call.signal, closed);
     await followOthers();
     const shown = new Map<string, RosterEntry>();
