@@ -53,11 +53,13 @@ export const maxChainLength = 4;
 /**
  * Checks a chain of DER certificates, leaf first, at the wall-clock time `nowMs`.
  * Never throws.
+ * @param rootMs the time at which the root must be valid. A renewed one is younger than old chains.
  */
 export function checkChain(
   chain: readonly Uint8Array[],
   authorities: readonly X509Certificate[],
   nowMs: number,
+  rootMs: number = nowMs,
 ): ChainVerdict {
   const no = (reason: string): ChainVerdict => ({ ok: false, reason });
   const lapsed = (reason: string): ChainVerdict => ({ ok: false, reason, lapsed: true });
@@ -72,9 +74,11 @@ export function checkChain(
     return no("the certificate cannot be parsed");
   }
   try {
-    const path = buildPath(certificates, authorities, nowMs);
+    const path = buildPath(certificates, authorities, rootMs);
     if (typeof path === "string") return no(path);
-    const [leafProblem, ...above] = path.map((certificate) => dateProblem(certificate, nowMs));
+    const [leafProblem, ...above] = path.map((it) =>
+      dateProblem(it, it === path.at(-1) ? rootMs : nowMs)
+    );
     if (leafProblem !== undefined) return lapsed(`it ${leafProblem}`);
     const problem = above.find((it) => it !== undefined);
     if (problem !== undefined) return lapsed(`the issuing CA ${problem}`);
@@ -116,7 +120,11 @@ const maxCachedChains = 256;
  * chain costs ten times as much as a signature. A valid chain stays cached until it expires, the
  * clock goes back, or the CAs change.
  */
-export function cachingChainCheck(): typeof checkChain {
+export function cachingChainCheck(): (
+  chain: readonly Uint8Array[],
+  authorities: readonly X509Certificate[],
+  nowMs: number,
+) => ChainVerdict {
   const good = new Map<
     string,
     { verdict: ChainVerdict & { ok: true }; authorities: unknown; sinceMs: number }

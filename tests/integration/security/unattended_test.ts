@@ -4,6 +4,7 @@ import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { dialToJoin } from "../../../cli/start.ts";
 import { createHost, identity, invitations, nodeRemoval, peers } from "../../../core/mod.ts";
 import { createNode } from "../../../mod.ts";
+import { initCluster } from "../../../plugins/cluster/identity/authority.ts";
 import { generatePrivateKey } from "../../../plugins/cluster/identity/keys.ts";
 import { expiryMetric } from "../../../plugins/cluster/identity/renewal/expiry_metric.ts";
 import { tagsOf, validUntil } from "../../../plugins/shared/certificates/chain.ts";
@@ -83,12 +84,33 @@ clusterTest("join renews an expired node, only with its key and a valid token", 
   assert.match(await join(await invite()), /it is another node's/);
   await Deno.writeTextFile(paths.privateKey, key);
   assert.match(await join(await invite({ type: "sclerotia" }), "--id", "kiosk"), /is a hyphae/);
-  await join(await invite({ tags: { role: "admin" } }));
+  const admin = await invite({ tags: { role: "admin" } });
+  await join(admin);
   assertRenewed();
 
   host.aheadMs = 24 * day;
+  for (const path of [paths.certificate, paths.node]) await Deno.remove(path);
+  await join(admin, "--id", "kiosk");
+  assertRenewed();
+
+  host.aheadMs = 32 * day;
   await a.get(nodeRemoval).remove("kiosk", { unknown: true });
   assert.match(await join(await invite()), /removed/);
+});
+
+clusterTest("join renews a certificate that expired before the root was renewed", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using folder = await tempFolder();
+  const join = async (host) => {
+    await using a = await startIssuer(cluster, "a", { host });
+    const { token } = await a.get(invitations).invite({ type: "hyphae" });
+    const { code, err } = await run(folder.path, host, "join", token, "--id", "kiosk");
+    assert.equal(code, 0, err);
+  };
+  await join(hostAhead(0));
+  const host = hostAhead(20 * day);
+  await initCluster({ stateDir: cluster.stateDir, nodes: [], renewAuthority: true, host });
+  await join(host);
 });
 
 clusterTest("a node that starts in 1970 waits for its clock", async () => {

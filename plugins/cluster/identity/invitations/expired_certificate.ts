@@ -14,6 +14,7 @@ export function renewalAfterExpiry(
   { id, type, publicKey }: JoinRequest,
   certificate: string,
   { credentials, removals, self }: Identity,
+  nowMs: number,
 ): CertificateRequest {
   const refusal = (reason: string) =>
     new MycnetError(
@@ -26,7 +27,7 @@ export function renewalAfterExpiry(
   const chain = parsePem(certificate, "the expired certificate");
   const roots = parsePem(credentials!.authorities, "the cluster's CA certificates");
   const lastValidAt = Math.min(...chain.map((it) => validUntil(it)));
-  const verdict = checkChain(chain.map((it) => Uint8Array.from(it.raw)), roots, lastValidAt);
+  const verdict = checkChain(chain.map((it) => Uint8Array.from(it.raw)), roots, lastValidAt, nowMs);
   if (!verdict.ok) throw refusal(verdict.reason);
   const { principal, path } = verdict;
   const isSameNode = principal.cluster === self.cluster && principal.id === id;

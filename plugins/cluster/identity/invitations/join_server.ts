@@ -241,14 +241,15 @@ export class JoinServer implements Disposable {
     }
     // A token for a specific id may replace the previous node with that id, and sets its rights.
     const replace = terms.node !== undefined;
-    if (request.expired !== undefined && !replace) {
-      return await this.#issue(token, key, renewalAfterExpiry(request, request.expired, identity));
+    const expired = request.expired ?? tokenUse?.certificate;
+    if (expired !== undefined && !replace) {
+      const renewal = renewalAfterExpiry({ ...request, id }, expired, identity, now);
+      return await this.#issue(token, key, renewal);
     }
     const { type, publicKey } = request;
     const wanted = { id, type, publicKey, tags: store.tags(token), replace };
-    const isItself = tokenUse?.certificate !== undefined || replace;
     try {
-      if (!isItself && await isTaken(id)) {
+      if (!replace && await isTaken(id)) {
         throw new MycnetError("already_exists", `node "${id}" already exists`);
       }
       return await this.#issue(token, key, wanted);
