@@ -8,6 +8,7 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { noFields } from "@mycnet/protocols/frame";
 import { isNodeId, type NodeDescription } from "@mycnet/protocols/identity";
 import {
+  codeOf,
   type Host,
   LazyTimer,
   linkDown,
@@ -54,6 +55,8 @@ export class LinkReports<T> implements Disposable {
   readonly #links = new Map<PeerLink, LinkState>();
   readonly #received = new Map<string, Map<PeerLink, T>>();
   readonly #unsent = new Set<string>();
+  /** The links that were too full for a message. Both ends repeat all their reports. */
+  readonly #behind = new Set<PeerLink>();
   readonly #owned = new DisposableStack();
   readonly #timer: LazyTimer;
 
@@ -109,6 +112,10 @@ export class LinkReports<T> implements Disposable {
     const ids = [...this.#unsent];
     this.#unsent.clear();
     for (const link of this.#links.keys()) this.#sendReports(link, ids);
+    for (const link of [...this.#behind]) {
+      this.#behind.delete(link);
+      if (this.#links.has(link) && this.#send(link, { repeat: true })) this.#sendAll(link);
+    }
   }
 
   /** Sends a peer all its reports again, and withdraws those that it no longer gets. */
@@ -187,14 +194,24 @@ export class LinkReports<T> implements Disposable {
       if (report === undefined) sent.delete(id);
       else sent.add(id);
     }
-    while (reports.length > 0) this.#send(link, { reports: reports.splice(0, pageReports) });
+    while (reports.length > 0) {
+      const page = reports.splice(0, pageReports);
+      if (this.#send(link, { reports: page })) continue;
+      for (const [id] of page) sent.add(id); // So that a withdrawal is repeated too.
+    }
   }
 
-  #send(link: PeerLink, message: object): void {
+  /** Returns false if the link is full or closing. The successor of a link gets all reports. */
+  #send(link: PeerLink, message: object): boolean {
     try {
       link.send(this.#deps.type, noFields, encode(message));
-    } catch {
-      // The link is closing, and its successor gets all reports.
+      return true;
+    } catch (error) {
+      if (codeOf(error) === "overloaded" && !this.#owned.disposed) {
+        this.#behind.add(link);
+        this.#timer.by(this.#deps.host.now() + maxDelayMs);
+      }
+      return false;
     }
   }
 }

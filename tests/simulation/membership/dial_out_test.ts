@@ -1,6 +1,7 @@
 // A link that answers outweighs gossip, and a node that can only dial out is a member all the same.
 import assert from "node:assert/strict";
 import { z } from "zod";
+import { MycnetError, peers } from "../../../core/mod.ts";
 import type { Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -131,4 +132,21 @@ scenario("a dormant link to a silent host does not outweigh gossip", once, async
   await sim.until(() => seen.includes("failed"), 1400);
   await sim.run(10_000);
   assert.deepEqual(seen, ["suspected", "failed"]);
+});
+
+scenario("a report that meets a full link arrives later", once, async (sim) => {
+  const { allSee } = await observers(sim);
+  sim.nat("edge");
+  const edge = await sim.node("edge", member("rhizomorph"));
+  await sim.until(() => allSee("alive"), 30_000);
+  const links = sim.nodes.slice(0, 2).map(({ value }) => value.get(peers).link("office"));
+  for (const link of links) {
+    link.send = () => {
+      throw new MycnetError("overloaded", "the send queue is full");
+    };
+  }
+  await edge.stop();
+  await sim.run(2000);
+  for (const link of links) delete link.send;
+  await sim.until(() => allSee("left"), 60_000);
 });
