@@ -469,7 +469,8 @@ export class Gossip implements Membership, DialOutStates {
       // This node itself is reported while the layer is being constructed.
       memory.saw(name, address, name === self ? 1 : this.layer.swim.liveCount);
     }
-    if (type === "left") memory.forget(name);
+    // Nodes that stop together must find each other again, even if their seed does not return.
+    if (type === "left" && !this.leaving) memory.forget(name);
     if (type === "reaped") this.#phi.forget(name);
     if (name === self) return;
     if (type === "joined" && this.layer.swim.liveCount <= 2) this.#companyMs = host.now();
