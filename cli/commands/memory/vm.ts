@@ -77,7 +77,7 @@ export const vm: Command = defineCommand({
   details:
     "`run` starts the VM on the connected node, and waits until it has a backup or none is available.\n" +
     "`migrate` moves it live, without losing state. `failover` resumes it on the backup from the last\n" +
-    "checkpoint, without contacting the primary. `stop` shuts it down and removes it, keeping its disk.\n" +
+    "checkpoint, without contacting the primary. `stop` shuts it down, and keeps its disk.\n" +
     "`start` boots a stopped, crashed or lost VM from its newest disk. `remove` deletes its disks.\n\n" +
     "The nodes need the `vm` plugin and QEMU. Exits with 1 if the VM that is shown is not running.",
   maxPositionals: 2,
@@ -162,7 +162,7 @@ async function remove({ client, out, name, options: { yes } }: Context): Promise
   }
   await client.call("POST /api/v1/vms/:name/remove", { params: { name }, limitMs: copyTimeoutMs });
   if (out.json) out.value({ name });
-  else out.line(printable(`Deleted the disks of ${name}.`));
+  else out.line(printable(`Deleted the disks of ${name} on the nodes that are running.`));
   return exitCodes.ok;
 }
 

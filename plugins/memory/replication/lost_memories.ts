@@ -95,7 +95,8 @@ export class LostMemories implements Disposable {
     if (found.version !== version) return undefined;
     if (state === "unreachable") {
       const nodes = backup ? `"${primary.node}" and "${backup.node}"` : `"${primary.node}"`;
-      const problem = `${kind} "${name}" has no reachable copy: start or remove ${nodes}`;
+      const problem = `${kind} "${name}" has no reachable copy: ${nodes} held it; ` +
+        "start a holder that is down, or remove it if it is gone for good";
       return { isLost: false, problem };
     }
     if (!await this.#replicas.isLost(found)) return undefined;

@@ -112,7 +112,7 @@ export class VmCommands implements VirtualMachines {
       if (codeOf(cause) !== "already_exists" || record === undefined) throw cause;
       const message = `"${name}" may still be running or suspended on ${nodes.join(" or ")}`;
       const remedy =
-        "Start or remove those nodes, and check their health. Or pass --force to give " +
+        "Start whichever of them is down, and check its health. Or pass --force to give " +
         `up the guest's memory, and boot from the disk on "${disk.node}".`;
       throw new MycnetError("unavailable", message, { cause, remedy });
     }
@@ -160,7 +160,8 @@ export class VmCommands implements VirtualMachines {
     if (record !== undefined) return record;
     const hint = didYouMean(name, records.map((it) => it.name));
     throw new MycnetError("not_found", `unknown virtual machine "${name}"${hint}`, {
-      remedy: "`mycnet vm list` lists the virtual machines.",
+      remedy: "`mycnet vm list` lists the virtual machines. It omits stopped ones, which " +
+        "`mycnet vm start` boots from their disks.",
     });
   }
 
