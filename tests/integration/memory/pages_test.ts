@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { pageBytes } from "@mycnet/protocols/pages";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { changedPages } from "../../../plugins/memory/written_pages.ts";
+import { DiskFile } from "../../../plugins/memory/machines/vm/disk_file.ts";
 import { chooseHardware, optionsSchema } from "../../../plugins/memory/machines/vm/hardware.ts";
 import { inspectImage } from "../../../plugins/memory/machines/vm/image.ts";
 import { Linux } from "../../../plugins/memory/machines/vm/linux.ts";
@@ -25,7 +26,11 @@ guestTest("the pages of a guest that boots", async (t) => {
   const options = optionsSchema.parse({ name: "web", image: "disk.qcow2", memory: "128M" });
   const disk = await inspectImage(site.baseDir, options.image!);
   const hardware = await chooseHardware(site, options, disk.bytes);
-  await using memory = await GuestMemory.create(site, hardware, () => true, disk);
+  await using file = await DiskFile.open(site, hardware, disk);
+  await using memory = new GuestMemory(site, hardware, file, {
+    isBacked: () => true,
+    diskWritten() {},
+  });
   await using qemu = await Qemu.launch(site, hardware, memory, "boot");
   const { bytes } = memory;
   memory.activate();
