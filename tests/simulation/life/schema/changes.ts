@@ -119,6 +119,12 @@ export const schemaChanges: Record<string, SchemaChange> = {
     state: { country: z.string() },
     mixed: ({ canary }) => assertStopsDeploy(canary, /country/),
   },
+  "Remove or rename a field": {
+    isRefused: true,
+    methods: { greet: { input: z.object({}), output: z.object({ message: z.string() }) } },
+    handlers: { greet: () => ({ message: "hello" }) },
+    mixed: ({ canary }) => assertStopsDeploy(canary, /breaks the callers .* greet .*result/),
+  },
   "Add a required input": {
     methods: { greet: { input: greeting, output: greeting } },
     async deployed({ older }) {
