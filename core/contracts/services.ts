@@ -38,7 +38,7 @@ export interface MethodDescription {
   readonly streamItem?: JsonSchema;
   /** True for a session's method that is declared `readOnly`. */
   readonly readOnly?: boolean;
-  /** The schemas that have no exact form, with dates and the like as any. */
+  /** The schemas that JSON Schema cannot express exactly. A date, for example, has no type. */
   readonly approximate?: {
     readonly input?: JsonSchema;
     readonly output?: JsonSchema;

@@ -265,7 +265,7 @@ export function hasFields(schema: unknown): boolean {
   return "properties" in schema || Object.values(schema).some(hasFields);
 }
 
-/** Describes a zod set by its items, a map by its entries, and dates and the like as any. */
+/** Describes a zod set by its items and a map by its entries. Other non-JSON values get no type. */
 function approximateSchema(
   schema: AnySchema | undefined,
   side: "input" | "output",

@@ -26,7 +26,8 @@ function start(sim: Simulation, name: string, program: (node: Node) => unknown =
 }
 
 scenario("a new version and its rollback fail no call of a mere caller", once, async (sim) => {
-  const [first, second] = [partsOf(1, state), partsOf(2, tagged)];
+  const first = partsOf(1, state);
+  const second = partsOf(2, tagged);
   let parts = first;
   const failures: string[] = [];
   const postType = () => defineSession("post", { ...parts, shards: 2, state });

@@ -92,7 +92,8 @@ export function findDropped(
   const received = preferComplete(variantsOf(receivers), fields);
   if (sent.length === 0 || received.length === 0) return undefined;
   if (items !== undefined) {
-    const [from, to] = [sent, received].map((all) => all.flatMap((it) => it.rest ?? []));
+    const from = sent.flatMap((it) => it.rest ?? []);
+    const to = received.flatMap((it) => it.rest ?? []);
     for (const item of items) {
       const dropped = findDropped(item, from, to, isRetired, path);
       if (dropped !== undefined) return dropped;

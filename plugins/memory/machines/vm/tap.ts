@@ -6,7 +6,9 @@ import { codeOf, MycnetError, textOf } from "../../../../core/mod.ts";
 import type { Linux } from "./linux.ts";
 
 const [SIOCSIFFLAGS, SIOCSIFHWADDR, SIOCGIFINDEX, SIOCBRADDIF] = [0x8914, 0x8924, 0x8933, 0x89a2];
-const [SIOCGIFMTU, SIOCSIFMTU, SIOCBRDELIF] = [0x8921, 0x8922, 0x89a3];
+const SIOCGIFMTU = 0x8921;
+const SIOCSIFMTU = 0x8922;
+const SIOCBRDELIF = 0x89a3;
 const [AF_INET, SOCK_DGRAM, ARPHRD_ETHER, CAP_NET_ADMIN] = [2, 2, 1, 12n];
 /** IFF_UP, IFF_BROADCAST and IFF_MULTICAST. */
 const upFlags = [0x03, 0x10];
@@ -35,7 +37,7 @@ export function checkBridge(linux: Linux, tap: string, bridge: string): void {
 
 /**
  * Makes a tap a port of a bridge, and brings it up. A standby does that only when it takes over,
- * because the bridge may be created anew while it waits.
+ * because the bridge may be recreated while it waits.
  */
 export function joinBridge(linux: Linux, tap: string, bridge: string, random: Uint8Array): void {
   // A bridge takes the lowest address and MTU among its ports, and must not change them for a guest.
