@@ -372,9 +372,9 @@ export class ShardPlacer {
     const isHopeless = problem !== undefined && !canCommit(view, record, expected);
     shard.refusal = isHopeless && waited("copies") >= refuseAfterMs
       ? shard.refusal ?? new MycnetError("unavailable", `${shard.label} ${problem}`, {
-        remedy:
-          "Nothing was changed. With a lower minCopies or minDatacenters, one more failure could " +
-          "lose changes.",
+        remedy: "Nothing was changed. Start the stopped nodes first: no copy can be replaced " +
+          "while `mycnet status` shows a lost quorum. With a lower minCopies or minDatacenters, " +
+          "one more failure could lose changes.",
       })
       : undefined;
     this.#context.replicator.snapshots.start(shard, isUp);
