@@ -1,10 +1,9 @@
 /**
  * Remembers the names for which some node has registered an `authorize` function.
  *
- * Each has a value in a latent store, which is gossiped and kept on disk without a quorum, also by
- * release 5. The server writes it. So does every full node that sees the server's record, because
- * the server may run release 5 or lack the permission. Other nodes, which may be many, write it
- * only if a request finds it missing.
+ * Each has a value in a latent store, which is gossiped and kept on disk without a quorum. The
+ * server writes it. So does every full node that sees the server's record, because the server may
+ * lack the permission. Other nodes, which may be many, write it only if a request finds it missing.
  *
  * Only a value with `forgottenAt` that a full node has signed lifts the requirement. Any other
  * keeps it, even a deletion or one that cannot be read. Full nodes overwrite a deletion before it
