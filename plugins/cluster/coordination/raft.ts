@@ -14,9 +14,11 @@ import {
   definePlugin,
   duration,
   identity,
+  live,
   liveConfig,
   maybe,
   messenger,
+  nodeRemoval,
   peers,
   type Plugin,
   policy,
@@ -46,7 +48,16 @@ const config = z.strictObject({
     .describe("How long a Raft member may be unreachable before another full node replaces it."),
 });
 
-const needs = { identity, policy, messenger, peers, services, settings, store: maybe(store) };
+const needs = {
+  identity,
+  policy,
+  messenger,
+  peers,
+  services,
+  settings,
+  store: maybe(store),
+  nodeRemoval: live(nodeRemoval),
+};
 
 /** The scope of this plugin, for its parts. */
 export type RaftScope = Scope<z.output<typeof config>, typeof needs>;

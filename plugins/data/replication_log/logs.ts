@@ -20,6 +20,7 @@ import {
   logLimits,
   type LogStatus,
   MycnetError,
+  type NodeRemoval,
   oneOf,
   option,
   type OptionRules,
@@ -35,6 +36,7 @@ import {
   validateStrictly,
   withoutCallContext,
 } from "../../../core/mod.ts";
+import { isRemovedNode } from "../../shared/node/removed_nodes.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import type { Disk } from "../../shared/storage/disk_reserve.ts";
 import { batchType, Channel } from "./channel.ts";
@@ -80,6 +82,7 @@ export interface LogsDependencies {
   readonly identity: Identity;
   readonly policy: Policy;
   readonly peers: Peers;
+  readonly nodeRemoval: Iterable<NodeRemoval>;
   readonly coordination: Coordination;
   /** See `runningWork`. */
   readonly work: Iterable<() => boolean>;
@@ -305,7 +308,7 @@ export class Logs implements AsyncDisposable {
         monitor: this.#monitor,
         handoverWorkMs: () => this.#handoverWorkMs,
         isLeavingCluster: () => this.#dependencies.control?.leaving === true,
-        isRemoved: (node) => identity.removals.count(node) > 0 && !this.#channel.isLinked(node),
+        isRemoved: (node) => isRemovedNode(this.#dependencies, node),
         isCopying: () => this.hosted.values().some((it) => it.isCopying),
         hostedLogs: () => this.hosted.size,
         hostedShards: () => this.#hostedShards,

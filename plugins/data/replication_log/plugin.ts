@@ -16,6 +16,7 @@ import {
   maybe,
   metricFamilies,
   nodeControl,
+  nodeRemoval,
   peers,
   type Plugin,
   policy,
@@ -43,6 +44,7 @@ const needs = {
   disk: maybe(databases),
   settings: maybe(settings),
   control: maybe(nodeControl),
+  nodeRemoval: live(nodeRemoval),
   work: live(runningWork),
 };
 

@@ -5,7 +5,14 @@
 import { type CertifiedName, checkRemovals, type RemovedNode } from "@mycnet/protocols/removals";
 import { compareClaims } from "@mycnet/protocols/claims";
 import { X509Certificate } from "node:crypto";
-import { type Host, type Identity, type Proof, textOf } from "../../../core/mod.ts";
+import {
+  type Host,
+  type Identity,
+  type NodeRemoval,
+  type Peers,
+  type Proof,
+  textOf,
+} from "../../../core/mod.ts";
 import { privateMode, readTextIfExists, writeFileAtomic } from "../storage/state_files.ts";
 import { namesIn, unauthenticatedName } from "../certificates/chain.ts";
 import { parsePem } from "../certificates/credentials.ts";
@@ -24,6 +31,20 @@ export function ownNames({ self, credentials }: Identity): readonly CertifiedNam
 export function compareWithSigner(identity: Identity, { chain }: Proof): number {
   const [signer] = namesIn(chain.map((it) => new X509Certificate(it)));
   return signer === undefined ? 0 : compareClaims(ownNames(identity)[0]!, signer);
+}
+
+/** The capabilities that know whether a node was removed. */
+interface RemovalSources {
+  readonly identity: Identity;
+  readonly peers: Peers;
+  readonly nodeRemoval: Iterable<NodeRemoval>;
+}
+
+/** True if a node was removed from the cluster, and no other has joined with its id. */
+export function isRemovedNode(sources: RemovalSources, id: string): boolean {
+  const { identity, peers, nodeRemoval } = sources;
+  if (identity.removals.count(id) === 0 || peers.link(id) !== undefined) return false;
+  return [...nodeRemoval].every((it) => it.plan(id).isRemoved);
 }
 
 /** The set of removals as a full node signed it. */

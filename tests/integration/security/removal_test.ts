@@ -8,14 +8,15 @@ import { messenger } from "../../../core/contracts/messenger.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { services } from "../../../core/contracts/services.ts";
 import { spores } from "../../../core/contracts/spores.ts";
-import { definePlugin } from "../../../core/kernel/plugin.ts";
+import { capability, definePlugin, live } from "../../../core/kernel/plugin.ts";
+import { coordination, holders, replicationLog } from "../../../core/mod.ts";
 import { clusterPaths, nodePaths } from "../../../plugins/shared/storage/state_files.ts";
 import { createHost } from "../../../core/kernel/real_host.ts";
 import { issueNode } from "../../../plugins/cluster/identity/certificates.ts";
 import { namesIn } from "../../../plugins/shared/certificates/chain.ts";
 import { parsePem } from "../../../plugins/shared/certificates/credentials.ts";
 import { generatePrivateKey, publicKeyOf } from "../../../plugins/cluster/identity/keys.ts";
-import { defineService, type Node } from "../../../mod.ts";
+import { defineService, defineSession, type Node } from "../../../mod.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { NodeType } from "@mycnet/protocols/identity";
 import { type TestAuthority, testAuthority } from "../../harness/test_ca.ts";
@@ -475,4 +476,40 @@ clusterTest("a removed node closes its public gateway, also after a restart", as
   await b.node!.stop();
   await b.start([a], 0, { plugins });
   await waitFor("the port to close again", isClosed);
+});
+
+const holdersOfNode = capability("holders of the node");
+
+clusterTest("a dead voter and host that has a removed node's id is still missed", async () => {
+  await using own = await cluster(["a", "b", "c"]);
+  const [a, b] = own.machines;
+  const nodeA = await a.start([], 0, { plugins: { raft: { bootstrap: true } } });
+  await remove(nodeA, "c", { unknown: true });
+  await using heir = await certified(own.authority, nodeA, { id: "c", type: "sclerotia" });
+  const reader = definePlugin({
+    name: "reader",
+    provides: holdersOfNode,
+    needs: { holders: live(holders) },
+    config: z.strictObject({}),
+    setup: ({ needs }) => needs.holders,
+  });
+  const nodeB = await b.start([a], 0, { plugins: { reader: { use: reader } } });
+  const methods = { read: { input: z.void(), output: z.int() } };
+  const counter = defineSession("counter", { version: 1, shards: 1, state: z.int(), methods });
+  for (const node of [nodeA, nodeB, await heir.start([a])]) {
+    node.host(counter, { create: () => 0, read: (_, { state }) => state });
+  }
+  await waitFor("three voters", () => nodeB.get(coordination).status(), (status) => {
+    return status.voters.length === 3;
+  });
+  await waitFor("three copies", () => nodeB.get(replicationLog).status(), ([log]) => {
+    return log?.shards[0]?.copies.length === 3;
+  });
+
+  await heir.node.stop();
+  await waitFor("c's link to close", () => nodeB.get(peers).link("c") === undefined);
+  const holdings = () => [...nodeB.get(holdersOfNode)].flatMap((it) => it.holdings("short"));
+  await waitFor("b's vote and copy to wait for c", holdings, (all) => {
+    return all.filter((it) => it.redundancy === "lost").length === 2;
+  });
 });

@@ -59,6 +59,7 @@ export async function startFullNode(
       host,
       identity,
       policy: needs.policy,
+      nodeRemoval: needs.nodeRemoval,
       peers,
       messenger,
       services,

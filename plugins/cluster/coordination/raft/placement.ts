@@ -7,7 +7,8 @@ import {
   usualVoters,
   type VoterPlace,
 } from "@mycnet/protocols/coordination";
-import type { Host, Identity, Peers, Services } from "../../../../core/mod.ts";
+import type { Host, Identity, NodeRemoval, Peers, Services } from "../../../../core/mod.ts";
+import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
 import { isOutdatedNode } from "./format.ts";
 import type { Member } from "./member.ts";
 
@@ -16,6 +17,7 @@ export interface PlacementSetup {
   readonly host: Host;
   readonly identity: Identity;
   readonly peers: Peers;
+  readonly nodeRemoval: Iterable<NodeRemoval>;
   readonly services: Services;
   /** See {@linkcode PlacementPolicy}; `voters` undefined: by the size of the cluster. */
   readonly voters: number | undefined;
@@ -45,14 +47,13 @@ export class Placement {
 
   /** The members, with what placement needs to know about each. */
   placed(member: Member): PlacedMember[] {
-    const { host, peers, identity } = this.#setup;
+    const { host, peers } = this.#setup;
     const progress = new Map(member.raft.progress().map((it) => [it.id, it]));
     const { members } = member.raft.membership;
     return members.map(({ id, node, votes }) => {
       // An earlier leader has admitted this node's next member, and failed before it dropped this one.
       const isReplaced = id !== member.id && members.findLast((it) => it.node === node)!.id !== id;
-      // A removed node has no link, unless a new node has joined under its name.
-      const isOut = id !== member.id && identity.removals.count(node) > 0 && !peers.link(node);
+      const isOut = id !== member.id && isRemovedNode(this.#setup, node);
       const isOutdated = id !== member.id && isOutdatedNode(member.state, peers, node);
       const { isCaughtUp, heardMs } = progress.get(id) ?? { isCaughtUp: true, heardMs: host.now() };
       return {
