@@ -187,10 +187,14 @@ async function joinCluster(
   }
   if (reached === undefined) {
     const where = advertise ?? formatHostPort(grant.seen, place.port);
+    const problem = `${address} could not reach this machine at ${where}.`;
+    // Other nodes join through a full node, and would dial an advertised address in vain.
+    const mustListen = grant.type === "sclerotia" || advertise !== undefined;
     out.note(
-      `Warning: ${address} could not reach this machine at ${where}. Open that port in the ` +
-        "firewall, or pass a reachable address with --advertise. Until then, the node has only " +
-        "outbound links.",
+      mustListen
+        ? `Warning: ${problem} Open that port in the firewall, or pass a reachable address with ` +
+          "--advertise. Until then, the node has only outbound links."
+        : `${problem} No action is needed: the node dials out, and is called over those links.`,
     );
   }
   return { node: grant, reached, settings };
@@ -354,7 +358,7 @@ export const join: Command = defineCommand({
     "only renews an expired certificate, so it is safe in a boot script.\n\n" +
     "Keys are written to the state folder. The seeds, and the advertised address if the machine is\n" +
     "behind NAT, are written to the `mycnet` key of deno.json. The admitting node tries to connect\n" +
-    "back, and a warning is printed if it cannot.",
+    "back. If it cannot, a worker only dials out, and a full node gets a warning.",
   maxPositionals: 2,
   options: specs,
   run,

@@ -106,6 +106,23 @@ clusterTest(
   },
 );
 
+clusterTest("join asks only a full node behind NAT to open a port", async () => {
+  await using cluster = await testAuthority(["a"]);
+  await using a = await startIssuer(cluster, "a");
+  for (const type of ["rhizomorph", "sclerotia"] as const) {
+    await using folder = await tempFolder();
+    const io = Object.assign(new FakeIo(), { cwd: folder.path });
+    // The machine dials from 127.0.0.1, where it does not listen.
+    const mycnet = { node: { id: type, bindAddress: `127.0.0.2:${freePort()}` } };
+    await Deno.writeTextFile(join(folder.path, "deno.json"), JSON.stringify({ mycnet }));
+    const { token } = await a.get(invitations).invite({ type });
+    const { code, err } = await cli(["join", token], io, new Runtime());
+    assert.equal(code, exitCodes.ok, err);
+    assert.match(err, /could not reach this machine/);
+    assert.equal(/Warning|Open that port/.test(err), type === "sclerotia", err);
+  }
+});
+
 clusterTest(
   "a client that joins beside other nodes is administered at a port of its own",
   async () => {
