@@ -232,10 +232,17 @@ class TlsTransport implements Transport, AsyncDisposable {
     this.#config = config;
     this.renew(credentials);
     for (const [connection, socket] of [...this.#connections]) {
-      const isAnonymous = refusesAnonymous && connection.authentication.kind !== "verified";
+      const { authentication } = connection;
+      const isAnonymous = refusesAnonymous && authentication.kind !== "verified";
       const isTooOld = config.minProtocolVersion === "TLSv1.3" &&
         socket.getProtocol() === "TLSv1.2";
-      if (isAnonymous || isTooOld || connection.distrust() !== undefined) connection.destroy();
+      // A link may have outlived its certificate after a renewal, which the peers plugin checks.
+      const hasExpired = authentication.kind === "verified" &&
+        authentication.expiresAt < this.#host.wallTime();
+      const isRefused = hasExpired
+        ? config.cipherSuites?.includes(socket.getCipher()?.name) === false
+        : connection.distrust() !== undefined;
+      if (isAnonymous || isTooOld || isRefused) connection.destroy();
     }
   }
 

@@ -259,6 +259,37 @@ clusterTest(
   },
 );
 
+clusterTest("a reload keeps a connection that has outlived its certificate", async () => {
+  const real = createHost();
+  let passedMs = 0;
+  let reload;
+  const onReconfigure = (handler) => {
+    reload = (config) => handler(tls.parse(config).value);
+  };
+  const reloadable = { ...tls, setup: (scope) => tls.setup({ ...scope, onReconfigure }) };
+  await using a = await startPlugin(reloadable, {
+    needs: {
+      settings: testSettings({ id: "node-a" }),
+      identity: bareIdentity(await cluster.credentials("node-a")),
+    },
+    host: { now: () => real.now() + passedMs, wallTime: () => real.wallTime() + passedMs },
+  });
+  await using b = await start(cluster, "node-b");
+  const [, { connection }] = await pair(b, a);
+  let isDestroyed = false;
+  const destroy = connection.destroy.bind(connection);
+  connection.destroy = () => {
+    isDestroyed = true;
+    destroy();
+  };
+  passedMs = 400 * 86_400_000;
+  assert.match(connection.distrust(), /it has expired/);
+  assert.ok(reload({ minProtocolVersion: "TLSv1.2" }));
+  assert.equal(isDestroyed, false);
+  assert.ok(reload({ cipherSuites: ["TLS_CHACHA20_POLY1305_SHA256"] }));
+  assert.equal(isDestroyed, true);
+});
+
 clusterTest(
   "tls refuses TLS 1.2, strangers to the protocol and garbage, and serves on",
   async () => {
