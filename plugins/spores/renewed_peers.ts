@@ -2,9 +2,9 @@
 import type { CertifiedName } from "@mycnet/protocols/removals";
 import { sporeStatement, type SporeTable } from "@mycnet/protocols/spore";
 import { X509Certificate } from "node:crypto";
-import { isDeepStrictEqual } from "node:util";
 import type { Identity } from "../../core/mod.ts";
 import { namesIn } from "../shared/certificates/chain.ts";
+import { hasSameRights } from "../shared/certificates/renewed.ts";
 
 /** See `renewalChecks`. Only the same key proves that the link's other end has the certificate. */
 export function hasRenewed(table: SporeTable, identity: Identity, before: CertifiedName): boolean {
@@ -13,6 +13,5 @@ export function hasRenewed(table: SporeTable, identity: Identity, before: Certif
   const [bytes, signature, chain] = spore.signed;
   if (!identity.verify(sporeStatement(bytes, chain), { signature, chain }).ok) return false;
   const [now] = namesIn(chain.map((it) => new X509Certificate(it)));
-  return now?.key === before.key && now.type === before.type &&
-    isDeepStrictEqual(now.tags, before.tags);
+  return now?.key === before.key && hasSameRights(now, before);
 }

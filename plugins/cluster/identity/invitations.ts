@@ -46,6 +46,7 @@ import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { nodePaths, readTextIfExists } from "../../shared/storage/state_files.ts";
 import { checkChain, tagsProblem } from "../../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../../shared/certificates/credentials.ts";
+import { linkedKeys } from "../../shared/certificates/renewed.ts";
 import { checkDatabaseFormat } from "../../shared/storage/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
 import { InvitationStore } from "./invitations/store.ts";
@@ -72,6 +73,7 @@ const plugin: Plugin<Invitations> = definePlugin({
     states: live(memberStates),
     keys: live(gossipKeys),
     enrollers: live(enrollers),
+    linkedKeys: live(linkedKeys),
   },
   config: emptyConfig,
   permissions: () => ({ net: true }),
@@ -102,10 +104,12 @@ const plugin: Plugin<Invitations> = definePlugin({
         issuer,
         store,
         enrollers: needs.enrollers,
-        isTaken: async (id) =>
-          id === settings.id || peers.get(id) !== undefined ||
-          memberState(needs.states, id) !== undefined ||
-          await readTextIfExists(nodePaths(settings.stateDir, id).node) !== undefined,
+        async isTaken(id, key) {
+          if (id === settings.id) return true;
+          if ([...needs.linkedKeys].some((keyOf) => keyOf(id) === key)) return false;
+          return peers.get(id) !== undefined || memberState(needs.states, id) !== undefined ||
+            await readTextIfExists(nodePaths(settings.stateDir, id).node) !== undefined;
+        },
         seeds: () => [
           ...peers.addresses.slice(0, 1),
           ...peers.list().filter((it) => it.type === "sclerotia" && it.state === "alive")

@@ -1,5 +1,4 @@
 /** The configuration and the dependencies of the peers plugin. */
-import type { CertifiedName } from "@mycnet/protocols/removals";
 import { defaultHealthLimits, type HealthLimits } from "@mycnet/protocols/health";
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import type { LinkLimits } from "@mycnet/protocols/link";
@@ -20,6 +19,7 @@ import {
   requiredDuration,
   type Transport,
 } from "../../../core/mod.ts";
+import type { RenewalCheck } from "../../shared/certificates/renewed.ts";
 import type { Batch } from "./links/writer.ts";
 import { pathsConfig } from "./paths/config.ts";
 import type { LocalAddress } from "./address_advertiser.ts";
@@ -284,7 +284,7 @@ export interface NodePeersSetup {
   /** Custom authenticators that decide which nodes may link. Default: none. */
   authenticators?(): Iterable<Authenticator>;
   /** See `renewalChecks`. */
-  readonly renewalChecks?: Iterable<(name: CertifiedName) => boolean>;
+  readonly renewalChecks?: Iterable<RenewalCheck>;
   /** Returns why a connection is too insecure for a link. Default: all are accepted. */
   insecurity?(connection: Connection): string | undefined;
   /** Injected network faults. Default: none. */

@@ -46,6 +46,7 @@ import {
   resourcesExhausted,
 } from "../../shared/network/listening.ts";
 import { unauthenticatedName } from "../../shared/certificates/chain.ts";
+import type { RenewalCheck } from "../../shared/certificates/renewed.ts";
 import { LatencyMeter } from "../../shared/network/latency.ts";
 import { type CompressionCounters, newCompressionCounters } from "./links/compression.ts";
 import { Link, type LinkEvents } from "./links/link.ts";
@@ -580,7 +581,7 @@ const roundMs = 30_000;
 export class TrustWatch implements Disposable {
   readonly #host: Pick<Host, "log">;
   readonly #links: () => Iterable<Link>;
-  readonly #renewalChecks: Iterable<(name: CertifiedName) => boolean>;
+  readonly #renewalChecks: Iterable<RenewalCheck>;
   readonly #beat: Disposable;
   /** The links still to be checked in this round. */
   #left: Link[] = [];
@@ -590,7 +591,7 @@ export class TrustWatch implements Disposable {
   constructor(
     host: Pick<Host, "log" | "every">,
     links: () => Iterable<Link>,
-    renewalChecks: Iterable<(name: CertifiedName) => boolean> = [],
+    renewalChecks: Iterable<RenewalCheck> = [],
   ) {
     this.#renewalChecks = renewalChecks;
     this.#host = host;
@@ -602,9 +603,14 @@ export class TrustWatch implements Disposable {
     this.#beat[Symbol.dispose]();
   }
 
-  #hasRenewed({ connection: { authentication } }: Link): boolean {
+  async #hasRenewed(link: Link): Promise<boolean> {
+    const { authentication } = link.connection;
     const name = authentication.kind === "verified" ? authentication.path?.[0] : undefined;
-    return name !== undefined && [...this.#renewalChecks].some((check) => check(name));
+    if (name === undefined) return false;
+    for (const check of [...this.#renewalChecks]) {
+      if (await check(name, link)) return true;
+    }
+    return false;
   }
 
   #checkLinks(): void {
@@ -614,13 +620,17 @@ export class TrustWatch implements Disposable {
     }
     for (const link of this.#left.splice(0, this.#share)) {
       const reason = link.state === "up" ? link.connection.distrust?.() : undefined;
-      if (reason === undefined || this.#hasRenewed(link)) continue;
-      this.#host.log.warn("Closing a link: the peer's certificate is no longer trusted.", {
-        node: link.peer.id,
-        reason,
-        remedy: "Renew the peer's certificate, or issue it one from a CA that this node trusts.",
-      });
-      void link.goodbye("unauthenticated", `the certificate is no longer accepted: ${reason}`);
+      if (reason !== undefined) void this.#closeUnlessRenewed(link, reason);
     }
+  }
+
+  async #closeUnlessRenewed(link: Link, reason: string): Promise<void> {
+    if (await this.#hasRenewed(link) || link.state !== "up") return;
+    this.#host.log.warn("Closing a link: the peer's certificate is no longer trusted.", {
+      node: link.peer.id,
+      reason,
+      remedy: "Renew the peer's certificate, or issue it one from a CA that this node trusts.",
+    });
+    void link.goodbye("unauthenticated", `the certificate is no longer accepted: ${reason}`);
   }
 }

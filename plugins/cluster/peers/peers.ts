@@ -337,6 +337,11 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     return this.#view.get(id);
   }
 
+  /** Returns the fingerprint of the key in a node's last link, if that was authenticated. */
+  linkedKey(id: string): string | undefined {
+    return this.#table.get(id)?.name?.key || undefined;
+  }
+
   hasRelayTo(id: string): boolean {
     return [...this.#setup.transports()].some((it: RelayTransport) => it.hasRelayTo?.(id));
   }

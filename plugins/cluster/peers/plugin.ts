@@ -51,7 +51,7 @@ import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
 import { peersConfig } from "./config.ts";
-import { renewalChecks } from "../../shared/certificates/renewed.ts";
+import { linkedKeys, renewalChecks } from "../../shared/certificates/renewed.ts";
 import { activeAuthenticators } from "./connections.ts";
 import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
@@ -175,6 +175,7 @@ const plugin: Plugin<Peers> = definePlugin({
           : node.close("restarting", "the node is reloading its configuration"),
     });
     forgetDeparted(scope, node);
+    scope.contribute(linkedKeys, (id) => node.linkedKey(id));
     const isOut = () => {
       const { removals } = identity;
       return removals.revision > 0 && removals.isRemoved(ownNames(identity)[0]!);

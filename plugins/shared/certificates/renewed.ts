@@ -1,6 +1,21 @@
-/** Lets a link outlive the certificate of its handshake. */
+/** Recognizes a node whose certificate is no longer valid. */
 import type { CertifiedName } from "@mycnet/protocols/removals";
-import { type Slot, slot } from "../../../core/mod.ts";
+import { isDeepStrictEqual } from "node:util";
+import { type PeerLink, type Slot, slot } from "../../../core/mod.ts";
 
-/** Each function tells whether a peer has a valid certificate with that name's key and rights. */
-export const renewalChecks: Slot<(name: CertifiedName) => boolean> = slot("mycnet.renewal-checks");
+/**
+ * Tells whether the other end of a link holds a valid certificate with the rights of `before`, the
+ * name in the link's handshake. It never rejects.
+ */
+export type RenewalCheck = (before: CertifiedName, link: PeerLink) => boolean | Promise<boolean>;
+
+/** A link outlives the certificate of its handshake if one of these checks passes. */
+export const renewalChecks: Slot<RenewalCheck> = slot("mycnet.renewal-checks");
+
+/** Each function returns the fingerprint of the key with which a node id last linked, if known. */
+export const linkedKeys: Slot<(id: string) => string | undefined> = slot("mycnet.linked-keys");
+
+/** True if two certificates have the same id, type and tags. */
+export function hasSameRights(a: CertifiedName, b: CertifiedName): boolean {
+  return a.id === b.id && a.type === b.type && isDeepStrictEqual(a.tags, b.tags);
+}

@@ -2,12 +2,19 @@
 import assert from "node:assert/strict";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { dialToJoin } from "../../../cli/start.ts";
-import { createHost, identity, invitations, nodeRemoval, peers } from "../../../core/mod.ts";
+import {
+  createHost,
+  identity,
+  invitations,
+  nodeRemoval,
+  peers,
+  spores,
+} from "../../../core/mod.ts";
 import { createNode } from "../../../mod.ts";
 import { initCluster } from "../../../plugins/cluster/identity/authority.ts";
 import { generatePrivateKey } from "../../../plugins/cluster/identity/keys.ts";
 import { expiryMetric } from "../../../plugins/cluster/identity/renewal/expiry_metric.ts";
-import { tagsOf, validUntil } from "../../../plugins/shared/certificates/chain.ts";
+import { namesIn, tagsOf, validUntil } from "../../../plugins/shared/certificates/chain.ts";
 import { parsePem } from "../../../plugins/shared/certificates/credentials.ts";
 import { nodePaths } from "../../../plugins/shared/storage/state_files.ts";
 import { clusterTest } from "../../harness/leaks.ts";
@@ -44,8 +51,8 @@ clusterTest("a client renews early, and its link outlives the old certificate", 
   link.connection.distrust = () => `it has expired, check ${++checks}`;
   await waitFor("two checks, or the link's end", () => checks >= 2 || !link.usable);
   assert.ok(link.usable);
-  link.connection.authentication.path[0].key = "another";
-  await waitFor("a link with another key to close", () => !link.usable);
+  link.connection.authentication.path[0].tags = { role: "admin" };
+  await waitFor("a link with other tags to close", () => !link.usable);
 
   for (const it of [b, a]) await it.node.stop();
   const before = validUntil((await b.chain())[0]);
@@ -55,6 +62,82 @@ clusterTest("a client renews early, and its link outlives the old certificate", 
     "a renewal after half a day",
     async () => validUntil((await b.chain())[0]) > before,
   );
+});
+
+clusterTest("a link outlives its certificate only if its own peer has the new key", async () => {
+  await using authority = await testAuthority(["a"]);
+  await authority.issue([{ id: "b", type: "hyphae" }]);
+  await using a = await Machine.create(authority, "a");
+  await using b = await Machine.create(authority, "b");
+  await a.start();
+  await b.start([a]);
+  const link = await waitFor("a link", () => a.node.get(peers).link("b"));
+  const issued = nodePaths(authority.stateDir, "b");
+  await Deno.remove(issued.dir, { recursive: true });
+  await authority.issue([{ id: "b", type: "hyphae" }]);
+  const { privateKey, certificate } = nodePaths(b.stateDir, "b");
+  await Deno.copyFile(issued.privateKey, privateKey);
+  await Deno.copyFile(issued.certificate, certificate);
+  await b.said("Loaded new credentials");
+  const record = () => a.node.get(spores).table.tier("latent").get("services/b")?.spore;
+  const [leaf] = await b.chain();
+  await waitFor("the new certificate to spread", () => leaf.raw.equals(record().signed[2][0]));
+  let checks = 0;
+  link.connection.distrust = () => `it has expired, check ${++checks}`;
+  await waitFor("three checks, or the link's end", () => checks >= 3 || !link.usable);
+  assert.ok(link.usable);
+
+  // The peer of the next link shows the new certificate, but cannot sign with its key.
+  await link.drain("the test needs another link");
+  const next = await waitFor("another link", () => a.node.get(peers).link("b"));
+  const replayed = b.node.get(identity).sign(new Uint8Array(1));
+  b.node.get(identity).sign = () => replayed;
+  next.connection.authentication.path[0].key = "old";
+  next.connection.distrust = () => "it has expired";
+  await a.said("Closing a link: the peer's certificate is no longer trusted.");
+});
+
+clusterTest("join renews within the token's rights after the old issuer was removed", async () => {
+  await using cluster = await testAuthority(["a", "b"]);
+  await using folder = await tempFolder();
+  await using hub = await Machine.create(cluster, "b");
+  const invite = async (node, tags) =>
+    (await node.get(invitations).invite({ type: "hyphae", uses: 5, tags })).token;
+  const join = async (id, aheadMs, token) => {
+    await Deno.mkdir(`${folder.path}/${id}`, { recursive: true });
+    return await run(`${folder.path}/${id}`, hostAhead(aheadMs), "join", token, "--id", id);
+  };
+  {
+    await using a = await startIssuer(cluster, "a");
+    const token = await invite(a, { site: "north", role: "admin" });
+    for (const id of ["kiosk", "banned", "taken"]) await join(id, 0, token);
+  }
+  await cluster.issue([{ id: "taken", type: "hyphae" }]);
+  await using namesake = await Machine.create(cluster, "taken");
+  const host = adjustableHost();
+  const b = await startIssuer(hub, "b", { host });
+  hub.node = b;
+  const kiosk = await createNode({
+    config: `${folder.path}/kiosk/deno.json`,
+    plugins: { admin: false, static: { seeds: b.addresses } },
+  });
+  await namesake.start([hub]);
+  await waitFor("both links", () => b.get(peers).link("kiosk") && b.get(peers).link("taken"));
+  for (const node of [kiosk, namesake.node]) await node.stop();
+  // `remove` would wait for the stopped nodes to confirm.
+  const removed = ["a", "banned"].map((id) => ({ id, count: 1, keys: [], spared: [] }));
+  b.get(identity).removals.add(removed, () => true);
+
+  host.aheadMs = 8 * day;
+  const token = await invite(b, { site: "north", floor: "2" });
+  const { code, err } = await join("kiosk", 8 * day, token);
+  assert.equal(code, 0, err);
+  const { certificate } = nodePaths(`${folder.path}/kiosk/.mycnet`, "kiosk");
+  const chain = parsePem(Deno.readTextFileSync(certificate), "it");
+  assert.deepEqual(namesIn(chain).map(({ id }) => id), ["kiosk", "b"]);
+  assert.deepEqual({ ...tagsOf(chain[0]) }, { site: "north" });
+  assert.match((await join("banned", 8 * day, token)).err, /"banned" was removed/);
+  assert.match((await join("taken", 8 * day, token)).err, /"taken" already exists/);
 });
 
 clusterTest("join renews an expired node, only with its key and a valid token", async () => {

@@ -48,10 +48,10 @@ import {
   PendingHandshakes,
   resourcesExhausted,
 } from "../../../shared/network/listening.ts";
-import { namesIn } from "../../../shared/certificates/chain.ts";
+import { maxTags, namesIn } from "../../../shared/certificates/chain.ts";
 import { parsePem } from "../../../shared/certificates/credentials.ts";
 import type { Enroller } from "../enrolment/slots.ts";
-import { renewalAfterExpiry } from "./expired_certificate.ts";
+import { judgeExpired } from "./expired_certificate.ts";
 import type { InvitationStore } from "./store.ts";
 
 /** Maximum concurrent joins, apart from brief bursts. */
@@ -68,8 +68,8 @@ export interface JoinServerDependencies {
   readonly store: InvitationStore;
   /** They answer workloads, which have a credential of their platform instead of a token. */
   readonly enrollers: Iterable<Enroller>;
-  /** Whether this node knows of a node with this id. */
-  readonly isTaken: (id: string) => Promise<boolean>;
+  /** Whether this node knows of a node with this id, other than the one with this key. */
+  readonly isTaken: (id: string, key: string) => Promise<boolean>;
   /** Seed addresses for the joiner, including this node's. */
   readonly seeds: () => readonly string[];
   readonly gossipKeys: () => readonly string[] | undefined;
@@ -214,7 +214,7 @@ export class JoinServer implements Disposable {
     request: JoinRequest,
     key: string,
   ): Promise<Certified> {
-    const { host, store, identity, isTaken } = this.#dependencies;
+    const { host, store, identity } = this.#dependencies;
     // Read here because other joins may have run while this one was queued.
     const terms = store.terms(token)!;
     const now = host.wallTime();
@@ -241,21 +241,47 @@ export class JoinServer implements Disposable {
     }
     // A token for a specific id may replace the previous node with that id, and sets its rights.
     const replace = terms.node !== undefined;
-    const expired = request.expired ?? tokenUse?.certificate;
-    if (expired !== undefined && !replace) {
-      const renewal = renewalAfterExpiry({ ...request, id }, expired, identity, now);
-      return await this.#issue(token, key, renewal);
-    }
-    const { type, publicKey } = request;
+    const { type, publicKey, exact } = request;
     const wanted = { id, type, publicKey, tags: store.tags(token), replace };
+    const expired = request.expired ?? tokenUse?.certificate;
+    if (expired === undefined || replace) return await this.#issueNew(token, key, wanted, exact);
+    const old = judgeExpired({ ...request, id }, expired, identity, now);
+    if (old.isTrusted) return await this.#issue(token, key, old.renewal);
+    const tags = Object.fromEntries(
+      Object.entries(wanted.tags).filter(([name, value]) => old.tags[name] === value),
+    );
+    const certified = await this.#issueNew(token, key, { ...wanted, tags }, true);
+    const dropped = Object.keys(old.tags).filter((name) => !Object.hasOwn(tags, name));
+    if (dropped.length > 0) {
+      host.log.warn("Renewed a certificate without the tags that the token lacks", {
+        node: id,
+        dropped: dropped.slice(0, maxTags),
+        reason: old.reason,
+        remedy: `To restore them, invite the node by name: \`mycnet invite --id ${id}\`.`,
+      });
+    }
+    return certified;
+  }
+
+  /**
+   * Issues a certificate on the token's authority alone, so the id must be free.
+   * @param exact False to assign a similar id if it is taken.
+   */
+  async #issueNew(
+    token: string,
+    key: string,
+    wanted: CertificateRequest,
+    exact: boolean,
+  ): Promise<Certified> {
+    const { id, replace } = wanted;
     try {
-      if (!replace && await isTaken(id)) {
+      if (!replace && await this.#dependencies.isTaken(id, key)) {
         throw new MycnetError("already_exists", `node "${id}" already exists`);
       }
       return await this.#issue(token, key, wanted);
     } catch (error) {
       if (codeOf(error) !== "already_exists") throw error;
-      if (!request.exact) {
+      if (!exact) {
         return await this.#issue(token, key, { ...wanted, id: idBeside(id, key) });
       }
       throw new MycnetError("already_exists", textOf(error), {

@@ -25,12 +25,14 @@ import {
   settings,
 } from "../../../../core/mod.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
+import { renewalChecks } from "../../../shared/certificates/renewed.ts";
 import { checkDatabaseFormat } from "../../../shared/storage/formats.ts";
 import { clusterPaths, nodePaths } from "../../../shared/storage/state_files.ts";
 import { enrolmentRecords } from "../enrolment/slots.ts";
 import { usualNodeLife } from "../intermediate.ts";
 import { expiryMetric } from "./expiry_metric.ts";
 import { NodeIssuer } from "./issuer.ts";
+import { LinkProofs } from "./link_proofs.ts";
 import { type NetworkCertificates, reportOf } from "./report.ts";
 import { answerRenewal, type Renewal, Renewer } from "./renewal.ts";
 import type { NoQuery, RouteType } from "../../../shared/http/route_types.ts";
@@ -104,6 +106,8 @@ const plugin: Plugin<Issuer> = definePlugin({
         await host.barrier();
         return await answerRenewal(bytes, context, { identity, issuer });
       })));
+    const proofs = own(new LinkProofs(host, identity, messenger));
+    contribute(renewalChecks, (before, link) => proofs.hasRenewed(before, link));
     const renewer = own(
       new Renewer({ host, identity, issuer, messenger, peers, stateDir, config }),
     );
