@@ -2,7 +2,8 @@
  * The times from which a node can tell whether it has missed deletions, and their file.
  *
  * All are wall-clock times in ms. A full node is active while it runs, and another node while it is
- * linked to a full node.
+ * linked to a full node. A separation is a time in which some full node is out of reach, whichever
+ * of the two is off or cut off.
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { Spore } from "@mycnet/protocols/spore";
@@ -17,18 +18,24 @@ export const continuityFile = "spores.times";
 const longAbsenceMs = deletionMs.lasting - 86_400_000;
 /** The precision of `activeAt`, which limits the writes of an idle node. */
 const activeStepMs = 3_600_000;
+/** How long old values are still checked after a separation, while other nodes drop theirs. */
+const settlingMs = 86_400_000;
 
 const timesSchema = z.lazy(() =>
   z.object({
     /** Since then, this table or one that it was filled from has had no long absence. */
     continuousSince: z.number(),
     activeAt: z.number(),
+    /** Every full node has been heard from since then. */
+    reachedAllAt: z.number(),
     /** Every value here from before then has reached a peer, and no full node was cut off from it. */
     sharedBefore: z.number(),
     /** What `sharedBefore` was at `leftAt`. Later deliveries may not have reached a witness yet. */
     sharedWhenLeft: z.number(),
-    /** The start of a long absence, until the values from before it have been checked. */
+    /** The start of a long separation, until it has settled. */
     leftAt: z.number().nullable(),
+    /** The end of that separation. */
+    rejoinedAt: z.number().nullable(),
   })
 );
 type Times = Readonly<z.infer<typeof timesSchema>>;
@@ -52,9 +59,11 @@ export class Continuity {
     this.#times = {
       continuousSince: now,
       activeAt: now,
+      reachedAllAt: now,
       sharedBefore: 0,
       sharedWhenLeft: 0,
       leftAt: null,
+      rejoinedAt: null,
     };
   }
 
@@ -67,14 +76,32 @@ export class Continuity {
     this.#host.emit(continuityChanged, undefined);
   }
 
-  /** Notices a long absence, be it a stop, a sleep or a lost network. */
+  /** Notices a long absence or separation, be it a stop, a sleep or a lost network. */
   check(isActive: boolean): void {
     const now = this.#host.wallTime();
-    const { activeAt, sharedBefore: sharedWhenLeft } = this.#times;
-    if (now - activeAt > longAbsenceMs) {
-      this.#times = { ...this.#times, continuousSince: now, leftAt: activeAt, sharedWhenLeft };
+    const { activeAt, reachedAllAt, leftAt, sharedBefore: sharedWhenLeft } = this.#times;
+    if (this.isLongAgo(activeAt)) this.#times = { ...this.#times, continuousSince: now };
+    if (this.isLongAgo(reachedAllAt) && leftAt !== reachedAllAt) {
+      this.#times = { ...this.#times, leftAt: reachedAllAt, sharedWhenLeft, rejoinedAt: null };
     }
     if (isActive && Math.abs(now - activeAt) >= activeStepMs) this.change({ activeAt: now });
+  }
+
+  /** True for a time from which a tombstone may have expired by now. */
+  isLongAgo(time: number): boolean {
+    return this.#host.wallTime() - time > longAbsenceMs;
+  }
+
+  /** Notes that every full node has been heard from since a time. It is saved with `activeAt`. */
+  noteReachedAll(reachedAllAt: number): void {
+    this.check(false);
+    this.#times = { ...this.#times, reachedAllAt };
+    const { leftAt, rejoinedAt } = this.#times;
+    if (leftAt === null) return;
+    if (rejoinedAt === null) this.change({ rejoinedAt: reachedAllAt });
+    else if (reachedAllAt - rejoinedAt > settlingMs) {
+      this.change({ leftAt: null, rejoinedAt: null });
+    }
   }
 
   /** Notes that the cluster has every value from before a time. */
@@ -84,7 +111,7 @@ export class Continuity {
     this.change({ sharedBefore: before, activeAt: this.#host.wallTime() });
   }
 
-  /** After the clock was set back, a new value must not pass for one that the cluster has had. */
+  /** A value that arrives late, or after the clock was set back, must not pass for a shared one. */
   noteWritten(spore: Spore): void {
     const writtenAt = spore.clock / 1000;
     const { sharedBefore, sharedWhenLeft } = this.#times;
@@ -92,14 +119,14 @@ export class Continuity {
     this.change({ sharedBefore: writtenAt, sharedWhenLeft: Math.min(sharedWhenLeft, writtenAt) });
   }
 
-  /** True for a value that may have been deleted during a long absence. */
+  /** True for a value that may have been deleted during a long separation. */
   mayBeDeleted(spore: Spore): boolean {
     const { leftAt, sharedWhenLeft } = this.#times;
     if (leftAt === null || !outlivesWriter(spore) || spore.body.length === 0) return false;
     return spore.clock / 1000 < sharedWhenLeft;
   }
 
-  /** True if a table that is continuous since that time has seen all of this node's long absence. */
+  /** True if a table that is continuous since that time has seen all of the long separation. */
   isWitness(continuousSince: number): boolean {
     const { leftAt } = this.#times;
     return leftAt !== null && continuousSince <= leftAt;

@@ -1,16 +1,17 @@
 /**
- * Keeps a node that was away for longer than tombstones last from bringing deleted values back.
+ * Keeps nodes that were apart for longer than tombstones last from bringing deleted values back.
  *
  * On a new link, each end says since when its table is continuous. A peer whose table has covered
- * the whole absence is a witness: a value that was once shared, and that the witness lacks, was
- * deleted. So such values are withheld from a witness until it has been asked about them. After all
- * nodes were off there is no witness, and everything is kept.
+ * the whole separation is a witness: a value that was once shared, and that the witness lacks, was
+ * deleted. So where gossip would send such a value to a witness, the witness is asked about it
+ * instead. Two sides that both kept running are each other's witnesses. After all nodes were off
+ * there is no witness, and everything is kept.
  *
- * Values are dropped without a tombstone, so a wrong answer deletes nothing from other nodes.
+ * Values are dropped without a tombstone. Other holders find out by asking in their turn.
  */
 import { encode } from "@mycnet/protocols/codec";
 import type { NodeType } from "@mycnet/protocols/identity";
-import type { Spore } from "@mycnet/protocols/spore";
+import type { HeldSpore, Spore, SporeRefusal } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import {
   type Host,
@@ -18,26 +19,42 @@ import {
   type PeerLink,
   type Peers,
   sporeChanged,
+  sporeRefused,
   type Spores,
 } from "../../core/mod.ts";
 import { tryDecodeAs } from "../shared/encoding/decoding.ts";
-import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { type Continuity, outlivesWriter } from "./continuity.ts";
 import { exchangeEnded } from "./first_exchange.ts";
+import { FullNodeContact } from "./full_node_contact.ts";
 
 /** The first release that says since when it is continuous. */
 const firstRelease = 7;
-/** How often changed values are confirmed as shared, and an unanswered question is repeated, in ms. */
+/** How often changed values are confirmed as shared, in ms. */
 const periodMs = 20_000;
 const keysPerQuestion = 400;
-/** How long other nodes may take to notice that a node is cut off, in ms. */
-const detectionMs = 30_000;
+/** The `since` of a table that can be no witness. */
+const neverContinuous = Number.MAX_SAFE_INTEGER;
 
 const messageSchema = z.lazy(() => {
   const keys = z.array(z.string()).max(keysPerQuestion).optional();
-  return z.object({ since: z.number(), check: keys, present: keys, absent: keys });
+  const shared = z.object({ reachedAllAt: z.number(), sharedBefore: z.number() }).optional();
+  return z.object({ since: z.number(), shared, check: keys, present: keys, absent: keys });
 });
 type Message = z.infer<typeof messageSchema>;
+
+/** What is known about the table at the other end of a link. */
+interface PeerTable {
+  /** Since when it is continuous. */
+  since?: number;
+  /** Which of its values every full node has had. */
+  shared?: Message["shared"];
+  /** True once its node knows this node's `since`, and so withholds nothing without asking. */
+  isGreeted: boolean;
+  /** The keys of the next question. */
+  readonly unasked: Set<string>;
+  /** The keys that it has confirmed. Each may be sent once. */
+  readonly present: Set<string>;
+}
 
 interface Dependencies {
   readonly host: Host;
@@ -56,29 +73,37 @@ interface Dependencies {
 export class MissedDeletions implements Disposable {
   readonly #dependencies: Dependencies;
   readonly #owned = new DisposableStack();
-  /** Since when each peer's table is continuous. */
-  readonly #since = new WeakMap<PeerLink, number>();
-  /** The keys that no witness has answered for, once the first has been asked. */
-  #unchecked: Set<string> | undefined;
+  readonly #tables = new WeakMap<PeerLink, PeerTable>();
+  readonly #contact: FullNodeContact;
   /** The values that no peer is known to have, by key. */
   readonly #unshared = new Map<string, Spore>();
   /** The wall-clock time at which the last complete delivery began. */
   #deliveredAt = 0;
-  #dropped = 0;
+  #isLoaded = false;
+  /** True until the first exchange of a node that has started without values. */
+  #isNew = false;
+  /** True if this table lacks a value for another reason than its deletion. */
+  #hasRefused = false;
 
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies;
     const { host, spores, peers } = dependencies;
+    this.#contact = new FullNodeContact(dependencies);
     this.#owned.use(host.on(linkUp, (link) => this.#greet(link)));
     this.#owned.use(host.on(exchangeEnded, ({ link, isComplete }) => {
       if (isComplete) this.#inherit(link);
     }));
-    this.#owned.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {
-      if (gone) this.#unshared.delete(spore.key);
-      else this.#noteUnshared(spore);
+    this.#owned.use(host.on(sporeChanged, ({ held, gone }) => {
+      if (gone) this.#unshared.delete(held.spore.key);
+      else this.#noteArrival(held);
     }));
+    this.#owned.use(host.on(sporeRefused, (refusal) => this.#noteRefusal(refusal)));
     this.#owned.use(host.every(periodMs, () => void spores.loaded.then(() => this.#tick())));
     for (const { spore } of spores.table.tier("latent").values()) this.#noteUnshared(spore);
+    void spores.loaded.then(() => {
+      this.#isLoaded = true;
+      this.#isNew = this.#unshared.size === 0;
+    });
     for (const link of peers.links()) this.#greet(link);
   }
 
@@ -99,23 +124,30 @@ export class MissedDeletions implements Disposable {
     this.#confirmDelivered();
   }
 
-  /** True if a spore must not be sent on a link yet. */
+  /** True if a spore must not be sent on a link yet. A witness is then asked about it. */
   withholds(spore: Spore, link: PeerLink): boolean {
     const { continuity, peers } = this.#dependencies;
     if (!continuity.mayBeDeleted(spore)) return false;
-    const since = this.#since.get(link);
-    if (since !== undefined) return continuity.isWitness(since);
-    return (peers.get(link.peer.id)?.release ?? firstRelease) >= firstRelease;
+    const { since, present, unasked } = this.#tableAt(link);
+    if (since === undefined) {
+      return (peers.get(link.peer.id)?.release ?? firstRelease) >= firstRelease;
+    }
+    if (!continuity.isWitness(since) || present.delete(spore.key)) return false;
+    if (unasked.size === 0) queueMicrotask(() => this.#ask(link));
+    unasked.add(spore.key);
+    return true;
   }
 
   handleMessage(link: PeerLink, body: Uint8Array): void {
     const message = tryDecodeAs(messageSchema, body);
     if (message === undefined) return;
-    this.#since.set(link, message.since);
+    const table = this.#tableAt(link);
+    table.since = message.since;
+    table.shared ??= message.shared;
     // Only a table that was read from disk may say what it lacks.
     void this.#dependencies.spores.loaded.then(() => {
       if (message.check !== undefined) this.#answer(link, message.check);
-      else if (this.#mayAsk(link)) this.#takeAnswer(link, message);
+      else this.#takeAnswer(link, message);
     });
   }
 
@@ -123,24 +155,44 @@ export class MissedDeletions implements Disposable {
     this.#owned.dispose();
   }
 
+  #tableAt(link: PeerLink): PeerTable {
+    return this.#tables.getOrInsertComputed(
+      link,
+      () => ({ isGreeted: false, unasked: new Set(), present: new Set() }),
+    );
+  }
+
   #greet(link: PeerLink): void {
-    const { continuity, spores } = this.#dependencies;
+    const { continuity, spores, synchronize } = this.#dependencies;
+    const isLate = !this.#isLoaded;
     continuity.check(false);
-    void spores.loaded.then(() => {
+    spores.loaded.then(async () => {
       continuity.check(this.#countsAsCluster(link));
-      this.#send(link, {});
-    });
+      const { leftAt, reachedAllAt, sharedBefore, sharedWhenLeft } = continuity.times;
+      const shared = leftAt === null
+        ? { reachedAllAt, sharedBefore }
+        : { reachedAllAt: leftAt, sharedBefore: sharedWhenLeft };
+      this.#send(link, { shared });
+      // Until now, the peer may have withheld values.
+      if (isLate) await synchronize(link);
+      this.#tableAt(link).isGreeted = true;
+      if (isLate) this.#inherit(link);
+    }).catch(() => {}); // The next link greets again.
   }
 
   #send(link: PeerLink, fields: Partial<Message>): void {
     const { continuity, send } = this.#dependencies;
-    send(link, encode({ since: continuity.times.continuousSince, ...fields }));
+    const since = this.#hasRefused ? neverContinuous : continuity.times.continuousSince;
+    send(link, encode({ since, ...fields }));
   }
 
-  /** A client's word is not enough to drop values. */
-  #mayAsk(link: PeerLink): boolean {
-    const since = this.#since.get(link) ?? Infinity;
-    return link.peer.type !== "hyphae" && this.#dependencies.continuity.isWitness(since);
+  #ask(link: PeerLink): void {
+    const { unasked } = this.#tableAt(link);
+    const keys = [...unasked];
+    unasked.clear();
+    for (let at = 0; at < keys.length; at += keysPerQuestion) {
+      this.#send(link, { check: keys.slice(at, at + keysPerQuestion) });
+    }
   }
 
   #answer(link: PeerLink, keys: readonly string[]): void {
@@ -148,60 +200,65 @@ export class MissedDeletions implements Disposable {
     this.#send(link, Object.groupBy(keys, (key) => held.has(key) ? "present" : "absent"));
   }
 
-  /** Drops what a witness lacks, and asks it about the next keys. */
-  #takeAnswer(link: PeerLink, { present = [], absent = [] }: Partial<Message>): void {
-    const { spores: { table }, continuity } = this.#dependencies;
+  /** Drops what a witness lacks. The next comparison sends what it has in an older version. */
+  #takeAnswer(link: PeerLink, { since, present = [], absent = [] }: Message): void {
+    const { host, spores: { table }, continuity } = this.#dependencies;
+    if (!continuity.isWitness(since)) return;
     const held = table.tier("latent");
     const mayBeDeleted = (key: string) =>
       held.has(key) && continuity.mayBeDeleted(held.get(key)!.spore);
-    this.#unchecked ??= new Set(held.keys().filter(mayBeDeleted));
-    for (const key of absent.filter(mayBeDeleted)) {
-      table.drop("latent", key);
-      this.#dropped++;
-    }
-    for (const key of [...present, ...absent]) this.#unchecked.delete(key);
-    if (this.#unchecked.size === 0) return this.#endAbsence(link);
-    this.#send(link, { check: this.#unchecked.values().take(keysPerQuestion).toArray() });
-  }
-
-  #endAbsence(witness: PeerLink): void {
-    const { host, continuity, synchronize } = this.#dependencies;
-    const fields = { witness: witness.peer.id, deleted: this.#dropped };
-    host.log.info("Checked the latent values after a long absence.", fields);
-    this.#unchecked = undefined;
-    this.#dropped = 0;
-    continuity.change({ leftAt: null, activeAt: host.wallTime() });
-    synchronize(witness).catch(() => {}); // The periodic comparison does the same.
+    for (const key of present.filter(mayBeDeleted)) this.#tableAt(link).present.add(key);
+    const deleted = absent.filter(mayBeDeleted);
+    // A client's word is not enough to drop values.
+    if (deleted.length === 0 || link.peer.type === "hyphae") return;
+    for (const key of deleted) table.drop("latent", key);
+    const fields = { witness: link.peer.id, deleted: deleted.length };
+    host.log.info("Dropped latent values that were deleted during a long absence.", fields);
   }
 
   /** A table that has all of a peer's spores can stand in for it as a witness. */
   #inherit(link: PeerLink): void {
-    const { continuity } = this.#dependencies;
-    const since = this.#since.get(link) ?? Infinity;
-    if (link.peer.type === "hyphae" || continuity.isWitness(since)) return;
-    if (since < continuity.times.continuousSince) continuity.change({ continuousSince: since });
+    const { continuity, peers } = this.#dependencies;
+    const { since = Infinity, shared, isGreeted } = this.#tableAt(link);
+    if (link.peer.type === "hyphae" || !isGreeted) return;
+    if (this.#isNew && shared !== undefined) {
+      // Its values are the peer's, and so is a separation that has begun before its start.
+      this.#isNew = false;
+      continuity.change(shared);
+      continuity.check(false);
+    }
+    if (this.#hasRefused || since >= continuity.times.continuousSince) return;
+    continuity.change({ continuousSince: since });
+    for (const it of peers.links()) this.#send(it, {});
   }
 
   /** A full node that has been cut off since a write lacks the value, and may become a witness. */
   #confirmDelivered(): void {
-    const { host, spores, continuity } = this.#dependencies;
-    if (continuity.times.sharedBefore >= this.#deliveredAt) return;
-    let before = this.#deliveredAt;
-    for (const { spore } of spores.table.tier("latent").values()) {
-      if (this.#unshared.has(spore.key)) before = Math.min(before, spore.clock / 1000);
-      if (spore.kind !== "node" || spore.type !== "sclerotia") continue;
-      before = Math.min(before, host.wallTime() - this.#silenceMs(spore.origin));
-    }
+    const { continuity } = this.#dependencies;
+    const reachedAllAt = this.#contact.completeRound();
+    if (reachedAllAt === undefined || continuity.isLongAgo(reachedAllAt)) return;
+    continuity.noteReachedAll(reachedAllAt);
+    let before = Math.min(this.#deliveredAt, reachedAllAt);
+    for (const spore of this.#unshared.values()) before = Math.min(before, spore.clock / 1000);
     continuity.noteShared(before);
   }
 
-  /** Returns how long a node may have been out of reach. */
-  #silenceMs(node: string): number {
-    const { host, self, peers, spores } = this.#dependencies;
-    if (node === self) return 0;
-    const link: PingedLink | undefined = peers.link(node);
-    if (link?.heardAtMs !== undefined) return host.now() - link.heardAtMs;
-    return spores.table.ageMs(node, spores.now) + detectionMs;
+  /** An old value may be on its first way into the cluster, and reach only one side of a cut. */
+  #noteArrival({ spore, replaced }: HeldSpore): void {
+    const { continuity } = this.#dependencies;
+    this.#noteUnshared(spore);
+    const isLate = spore.clock / 1000 < continuity.times.sharedBefore;
+    const isValue = outlivesWriter(spore) && spore.body.length > 0;
+    if (!this.#isLoaded || !isLate || !isValue || replaced?.clock === spore.clock) return;
+    continuity.noteWritten(spore);
+    this.#contact.startRound();
+  }
+
+  #noteRefusal({ key, check, isFault }: SporeRefusal): void {
+    const { host, continuity } = this.#dependencies;
+    if (this.#hasRefused || !key.startsWith("store/") || isFault || check === "temporal") return;
+    this.#hasRefused = true;
+    continuity.change({ continuousSince: host.wallTime() });
   }
 
   #noteUnshared(spore: Spore): void {
@@ -219,10 +276,8 @@ export class MissedDeletions implements Disposable {
     const { host, type, peers, continuity } = this.#dependencies;
     const links = peers.links().filter((it) => this.#countsAsCluster(it));
     continuity.check(type === "sclerotia" || links.length > 0);
-    const witness = peers.links().find((it) => this.#mayAsk(it));
-    if (witness !== undefined) return this.#takeAnswer(witness, {});
-    if (links.length === 0) return;
-    if (this.#unshared.size === 0) return this.#confirmDelivered();
+    if (links.length === 0 && type !== "sclerotia") return;
+    if (links.length === 0 || this.#unshared.size === 0) return this.#confirmDelivered();
     const link = links[Math.floor(host.random() * links.length)];
     this.share(link).catch(() => {}); // The next tick tries again.
   }

@@ -115,3 +115,70 @@ scenario("a node that has lost its values is no witness of their deletion", once
   await sim.run(30_000);
   assert.deepEqual(await keysOf(hub), ["kept"]);
 });
+
+/** Starts a second site, whose worker knows only the full node there. */
+async function startSite(sim) {
+  const local = { static: { seeds: ["full:7000"] } };
+  return [await start(sim, "full", "sclerotia"), await start(sim, "w", "rhizomorph", local)];
+}
+
+for (const hasNewWorker of [false, true]) {
+  const name = "two sites that run apart for nine days keep each other's writes and deletions";
+  scenario(hasNewWorker ? `${name}, with a new worker` : name, once, async (sim) => {
+    const hub = await start(sim, "hub", "sclerotia");
+    const [full, worker] = await startSite(sim);
+    for (const key of ["kept", "deleted-here", "deleted-there"]) await flagsOf(hub).set(key, 1);
+    await sim.run(130_000);
+    sim.partition(["hub"], ["full", "w", "new"]);
+    await flagsOf(hub).set("written-here", 1);
+    await flagsOf(worker).set("written-there", 1);
+    await flagsOf(hub).delete("deleted-here");
+    await flagsOf(full).delete("deleted-there");
+    await sim.run(3000);
+    const nodes = [hub, full, worker];
+    if (hasNewWorker) {
+      nodes.push(await start(sim, "new", "rhizomorph", { static: { seeds: ["full:7000"] } }));
+    }
+    await passNineDays(sim, nodes);
+    await full.stop();
+    await full.start();
+    sim.heal();
+    await sim.run(120_000);
+    const expected = ["kept", "written-here", "written-there"];
+    for (const it of nodes) assert.deepEqual(await keysOf(it), expected, it.name);
+  });
+}
+
+scenario("an old write that reaches one site during a long cut is kept", once, async (sim) => {
+  const hub = await start(sim, "hub", "sclerotia");
+  const [full, worker] = await startSite(sim);
+  await sim.run(5000);
+  sim.partition(["hub", "full"], ["w"]);
+  await flagsOf(worker).set("old", 1);
+  await sim.run(5000);
+  await flagsOf(hub).set("kept", 1);
+  await sim.run(60_000);
+  sim.heal();
+  sim.partition(["hub"], ["full", "w"]);
+  await sim.run(60_000);
+  assert.deepEqual(await keysOf(full), ["kept", "old"]);
+  await worker.stop();
+  await passNineDays(sim, [hub, full]);
+  sim.heal();
+  await sim.run(90_000);
+  for (const it of [hub, full]) assert.deepEqual(await keysOf(it), ["kept", "old"]);
+});
+
+scenario("a node without room makes nobody drop values while a host is lost", once, async (sim) => {
+  const hub = await start(sim, "hub", "sclerotia");
+  const lost = await start(sim, "lost", "sclerotia");
+  for (let at = 0; at < 300; at++) await flagsOf(hub).set(`key-${at}`, 1);
+  await sim.run(60_000);
+  lost.crash();
+  const small = await start(sim, "small", "rhizomorph", {
+    spores: { maxSkew: "2d", maxRecords: 200 },
+  });
+  await passNineDays(sim, [hub, small]);
+  assert.ok((await keysOf(small)).length < 300);
+  assert.equal((await keysOf(hub)).length, 300);
+});
