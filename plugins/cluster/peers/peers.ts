@@ -57,6 +57,7 @@ import {
 import { type PathManagers, Paths } from "./paths/paths.ts";
 import { freeSlot, LinkPool, type Peer } from "./peer.ts";
 import { PeerView } from "./peer_view.ts";
+import { relayAdvice, withAdvice } from "./relay_advice.ts";
 import { RemovedSeeds } from "./removed_seeds.ts";
 import { type SelfLink, selfLink } from "./self_link.ts";
 import { PeerTable } from "./table.ts";
@@ -346,6 +347,20 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     return [...this.#setup.transports()].some((it: RelayTransport) => it.hasRelayTo?.(id));
   }
 
+  relayAdvice(id: string): string | undefined {
+    const { self, transports, stateOf, dialsOut } = this.#setup;
+    const wasDirect = this.#table.get(id)?.wasRelayed === false;
+    const peer = this.get(id);
+    const state = stateOf?.(id) ?? peer?.state;
+    const isGone = state === "dead" || state === "left";
+    if (id === self.id || wasDirect || isGone || this.link(id) !== undefined) return undefined;
+    return relayAdvice(id, {
+      dialsOut: dialsOut?.(id) === true,
+      hasPlugin: [...transports()].some((it) => it.detours !== undefined),
+      hasRelay: this.hasRelayTo(id),
+    });
+  }
+
   /** Forgets a node that has left permanently, as soon as it has no link. Its hints stay. */
   forget(id: string): void {
     this.#table.forget(id);
@@ -396,7 +411,9 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       const usable = this.#usable(target, address, options.use);
       if (usable !== undefined) return await this.#apart(usable, options.use);
       if (!address) await this.#known(target, untilMs, AbortSignal.any(signals));
-      await this.#pendingDials.link(target, address, untilMs, options.signal);
+      await this.#pendingDials.link(target, address, untilMs, options.signal).catch((error) => {
+        throw address ? error : withAdvice(error, this.relayAdvice(target));
+      });
       const link = this.#usable(target, address, options.use);
       if (link !== undefined) return await this.#apart(link, options.use);
       // The link broke as soon as it was up. Retry after a pause, within the same deadline.

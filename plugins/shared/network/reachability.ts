@@ -20,7 +20,10 @@ export interface RelayTransport extends Transport {
 }
 
 /** Peers that know whom the relays of their transports reach. */
-export interface RelayedPeers extends Peers, Pick<RelayTransport, "hasRelayTo"> {}
+export interface RelayedPeers extends Peers, Pick<RelayTransport, "hasRelayTo"> {
+  /** Returns advice on relays for a node that could not be reached, if a relay may be the cure. */
+  relayAdvice?(id: string): string | undefined;
+}
 
 /** Emitted with a node's id when a relay has reported a link to it. */
 export const relayFound: Topic<string> = topic("mycnet.relay_found");

@@ -65,3 +65,31 @@ scenario("devices behind NAT answer through new addresses and lost hubs", once, 
   assert.deepEqual(phases.map((it) => it.errors), [[], [], []]);
   assert.deepEqual(fleet.falseFailures, []);
 });
+
+const remedies = {
+  office: /enable plugins\.relay on this node/,
+  hub: /enable plugins\.relay on "device-\w+" and on a node between the two/,
+  device: /plugins\.relay is enabled on "device-\w+"/,
+};
+for (const [missing, remedy] of Object.entries(remedies)) {
+  scenario(`a call names the remedy if the ${missing} lacks the plugin`, once, async (sim) => {
+    const start = async (name: string, node: NodeOptions["node"]) => {
+      const relay = name.startsWith(missing) ? {} : { relay: {} };
+      const plugins = { static: { seeds: ["hub:7000"] }, ...relay };
+      return (await sim.node(name, simulatedNode({ node, plugins }))).value;
+    };
+    await start("hub", {});
+    const office = await start("office", { type: "rhizomorph" });
+    const devices = { "device-nat": {}, "device-portless": { bindAddress: false } } as const;
+    for (const [node, options] of Object.entries(devices)) {
+      sim.nat(node);
+      const device = await start(node, { type: "rhizomorph", ...options });
+      device.serve(meter, { read: () => 21 });
+      await sim.run(1000);
+      // The first timeout ends before the dial, and the second after it.
+      for (const timeout of [1000, 8000]) {
+        await assert.rejects(office.client(meter).read(undefined, { node, timeout }), remedy);
+      }
+    }
+  });
+}

@@ -242,7 +242,11 @@ export function noServerMessage(
   const others = denied.length === 0
     ? ""
     : `; ${denied.join(", ")} denied by policy: plugins.policy.allow can let hyphae serve`;
-  return `no node serves ${service} version ${version} or higher${wanted}; ${who}${others}`;
+  const advice = known
+    .filter((it) => it.version >= version && (only === undefined || it.node === only))
+    .values().map((it) => routing.relayAdvice(it.node)).find((it) => it !== "") ?? "";
+  const missing = `no node serves ${service} version ${version} or higher${wanted}`;
+  return `${missing}; ${who}${others}${advice}`;
 }
 
 const lost = "link_lost";

@@ -589,7 +589,8 @@ export abstract class OutgoingCall implements ExchangeHandlers, NestedCall, Park
       const message = `${last.message}; tried for ${Math.round(timeoutMs)} ms`;
       return this.#reject({ ...last, message });
     }
-    const message = `no answer within ${Math.round(timeoutMs)} ms` +
+    const advice = this.#node === undefined ? "" : this.deps.routing.relayAdvice(this.#node.id);
+    const message = `no answer within ${Math.round(timeoutMs)} ms${advice}` +
       (last === undefined ? "" : `; previous attempt: ${last.message}`);
     this.#blame("deadline_exceeded");
     this.#giveUp(this.#error("deadline_exceeded", message, last?.cause), "deadline_exceeded");

@@ -377,6 +377,12 @@ export class Routing {
     return this.#view.denied(service);
   }
 
+  /** Returns advice on relays for an unreachable node, as the end of a message. It may be empty. */
+  relayAdvice(id: string): string {
+    const advice = this.#peers.relayAdvice?.(id);
+    return advice === undefined ? "" : `; ${advice}`;
+  }
+
   async #dial(node: ServerConnectionState): Promise<PeerLink> {
     this.#dials++;
     try {
