@@ -74,6 +74,68 @@ clusterTest("presence shows who comes, and who goes with a node", async () => {
   assert.deepEqual(await outputOf(child), ["ada joins, reading", "ada is typing", "ada has left"]);
 });
 
+clusterTest("each pair of node types has its profile, and one is overridden", async () => {
+  await using child = startExample("profiles.ts");
+  assert.deepEqual(await outputOf(child), [
+    "sclerotia to sclerotia: high-performance",
+    "  encryption standard, compression low, delivery high",
+    "sclerotia to rhizomorph: adaptive",
+    "  encryption standard, compression low, delivery high",
+    "rhizomorph to rhizomorph: standard",
+    "  encryption standard, compression none, delivery high",
+    "sclerotia to hyphae: lightweight",
+    "  encryption minimal, compression high, delivery best-effort",
+    "rhizomorph to hyphae: lightweight",
+    "  encryption minimal, compression high, delivery best-effort",
+  ]);
+});
+
+clusterTest("calls move to the second network when the first is cut", async () => {
+  await using child = startExample("two_networks.ts");
+  const [before, cut, after, totals] = await outputOf(child);
+  assert.deepEqual([before, cut, after], [
+    "calls use 127.0.0.2, and 127.0.0.3 is on standby",
+    "127.0.0.2 is cut",
+    "calls use 127.0.0.3",
+  ]);
+  assert.match(totals, /^(\d+) orders placed, \1 handled$/);
+});
+
+clusterTest("a seed file joins nodes, and only latent spores work without a quorum", async () => {
+  await using child = startExample("spore_tiers.ts");
+  assert.deepEqual(await outputOf(child), [
+    "seed:    elm has found oak through the seed file",
+    "primary: elm reads the price 3, which oak has committed",
+    'latent:  elm has received the banner "sale" by gossip',
+    "oak stops, so there is no quorum",
+    "primary: a write on elm fails with no_quorum",
+    'latent:  elm still writes, and reads "closed"',
+    "oak starts again, on a new port",
+    'latent:  oak has received the banner "closed" by gossip',
+  ]);
+});
+
+clusterTest("a region's counter goes on after its primary is killed", async () => {
+  await using child = startExample("memory_region.ts");
+  assert.deepEqual(await outputOf(child), [
+    "seat 1 from oak",
+    "seat 2 from oak",
+    "oak is killed",
+    "seat 3 from elm",
+    "seat 4 from elm",
+  ]);
+});
+
+Deno.test("the list of examples links to each of them", () => {
+  const list = Deno.readTextFileSync(`${rootPath}examples/README.md`);
+  const linked = Array.from(list.matchAll(/\]\(([^/)]+)/g), ([, name]) => name);
+  const notExamples = ["README.md", "temporary_keys.ts"];
+  const missing = Array.from(Deno.readDirSync(`${rootPath}examples`), ({ name }) => name)
+    .filter((name) => !name.startsWith(".") && !notExamples.includes(name))
+    .filter((name) => !linked.includes(name));
+  assert.deepEqual(missing, []);
+});
+
 clusterTest("the distributed query gives the same answers after a node has stopped", async () => {
   await using child = startExample("distributed_query/main.ts");
   const report = ["cleo spent 600", "tea earned 1800", "cake earned 2100"];

@@ -1,0 +1,56 @@
+/**
+ * A counter in replicated memory goes on after the node that holds it is killed.
+ *
+ *   deno run examples/memory_region.ts
+ *
+ * Three whole nodes run in the simulator, which can kill one of them within this process.
+ * `mycnet demo --memory` kills real processes.
+ */
+import { defineService, type Node } from "@mycnet/runtime";
+import { simulate, simulatedNode } from "@mycnet/runtime/simulation";
+import { z } from "zod";
+
+const seats = defineService("seats", {
+  version: 1,
+  methods: { next: { input: z.void(), output: z.object({ number: z.int(), from: z.string() }) } },
+});
+
+/** Every node runs this. The callback runs on the region's primary, and then on its successor. */
+function app(node: Node): void {
+  node.hostRegion("seats", { bytes: "4Ki", requireBackup: true }, (region) => {
+    const sold = new Uint32Array(region.bytes.buffer, 0, 1);
+    node.serve(seats, {
+      // `update` resolves once the backup has the change.
+      next: () => region.update(() => ({ number: ++sold[0], from: node.id })),
+    });
+  });
+}
+
+await simulate({ seed: 1, runs: 1 }, async (sim) => {
+  const seeds = ["oak:7000", "elm:7000", "ash:7000"];
+  const start = simulatedNode({ plugins: { raft: true, replication: {}, static: { seeds } } });
+  const nodes: Node[] = [];
+  for (const id of ["oak", "elm", "ash"]) {
+    const { value: node } = await sim.node(id, start);
+    nodes.push(node);
+  }
+  await sim.run(30_000); // Until all three have a vote. This takes no real time.
+  for (const node of nodes) app(node);
+
+  async function buySeat(caller: Node): Promise<string> {
+    const { number, from } = await caller.client(seats).next(undefined, { timeout: "30s" });
+    console.log(`seat ${number} from ${from}`);
+    return from;
+  }
+
+  await buySeat(nodes[0]);
+  const primary = await buySeat(nodes[0]);
+
+  sim.crash(primary);
+  console.log(`${primary} is killed`);
+  await sim.run(1000); // A call that is sent at the moment of the crash would fail.
+
+  const survivor = nodes.find(({ id }) => id !== primary)!;
+  await buySeat(survivor);
+  await buySeat(survivor);
+});
