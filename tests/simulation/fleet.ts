@@ -12,6 +12,8 @@ const meter = defineService("meter", {
 });
 const hubNames = ["hub-1", "hub-2", "hub-3"];
 const handlerMs = 200;
+/** A hub that restarts learns of all devices at once, before its observer can read. */
+const maxUnreadEvents = 10_000;
 
 /** Names a machine after the IP address that it gets. Otherwise the two would count as two networks. */
 function machineAt(index: number): string {
@@ -121,7 +123,7 @@ export class Fleet {
   }
 
   async #watch(observer: Node): Promise<void> {
-    for await (const event of observer.events()) {
+    for await (const event of observer.events({ capacity: maxUnreadEvents })) {
       if (event.type === "lagged") this.#sim.fail(`${observer.id} has dropped events`);
       if (event.type !== "node_failed") continue;
       const { state } = this.#sim.nodes.find((it) => it.name === event.node.id)!;
