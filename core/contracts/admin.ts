@@ -21,6 +21,8 @@ export interface AdminOperation {
   readonly query?: Schema<unknown, unknown>;
   /** For a parameterless JSON GET: the view name under which any token reads it on any node. */
   readonly view?: string;
+  /** The largest request body, in bytes. Default: 1 MiB, or none with `unboundedBodies`. */
+  readonly maxBodyBytes?: number;
 }
 
 /** The sender of an admin request. */

@@ -14,6 +14,7 @@ import { type Context, Hono, type Next } from "hono";
 import { hash } from "node:crypto";
 import { unescape } from "node:querystring";
 import {
+  type AdminOperation,
   type AdminRoutes,
   type AdminScope,
   type AdminVisitor,
@@ -26,7 +27,7 @@ import { isReady } from "../../shared/node/readiness.ts";
 import type { Access, Grant } from "./access.ts";
 import { isMountable, isServed, isUnder } from "./mounts.ts";
 import { Misses } from "./misses.ts";
-import { bytesOf, limitBody, requestError } from "../../shared/http/body.ts";
+import { bytesOf, limitBody, maxBodyBytes, requestError } from "../../shared/http/body.ts";
 import {
   isInternal,
   noRoute,
@@ -122,7 +123,10 @@ function build(
     if (missing !== undefined && !access.grantOf(raw)) return missing;
     context.set("grant", access.check(raw));
     access.count(context.get("grant"), raw);
-    if (raw.body !== null && context.env.isBounded) context.req.raw = await bufferBody(raw, deps);
+    const { owner, isBounded } = context.env;
+    // A token that may not use the route must not have its larger body buffered.
+    if (owner !== undefined && isForOperators(owner, raw)) mustOperate(context.get("grant"));
+    if (raw.body !== null && isBounded) context.req.raw = await bufferBody(raw, deps);
     await next();
   });
   for (const route of routes.filter((it) => it.scope !== "open")) mountBuiltIn(app, route, deps);
@@ -146,12 +150,12 @@ function mustOperate({ name, scope }: Grant): void {
   );
 }
 
-/** Returns the scope that a group declares for a request, or undefined if it lists no such route. */
-function declaredScope(group: AdminRoutes, request: Request): AdminScope | undefined {
+/** Returns the most specific of the operations that a group lists for a request. */
+function operationsFor(group: AdminRoutes, request: Request): readonly AdminOperation[] {
   const router = routerOf(group);
   if (router !== undefined) {
-    const scope = router.requiredScope(request);
-    return scope === "open" ? "read" : scope;
+    const route = router.routeFor(request);
+    return route === undefined ? [] : [route];
   }
   const { method, url } = request;
   const asked = new URL(url).pathname.split("/");
@@ -160,11 +164,17 @@ function declaredScope(group: AdminRoutes, request: Request): AdminScope | undef
     return it.method === method && words.length === asked.length &&
       words.every((word, i) => word.startsWith(":") || word === unescape(asked[i]));
   });
-  if (listed.length === 0) return undefined;
   // The most specific operations decide, so `/:id` does not open `/secret` to readers.
   const parameters = listed.map((it) => it.path.split("/:").length);
-  const specific = listed.filter((_, i) => parameters[i] === Math.min(...parameters));
-  return specific.every((it) => scopeOf(it) === "read") ? "read" : "operate";
+  return listed.filter((_, i) => parameters[i] === Math.min(...parameters));
+}
+
+/** Returns the scope that a group declares for a request, or undefined if it lists no such route. */
+function declaredScope(group: AdminRoutes, request: Request): AdminScope | undefined {
+  const scopes = operationsFor(group, request).map(scopeOf);
+  if (scopes.length === 0) return undefined;
+  const isRouted = routerOf(group) !== undefined;
+  return scopes.every((it) => it === "read" || (it === "open" && isRouted)) ? "read" : "operate";
 }
 
 /** True if a request to a group needs the scope `operate`. */
@@ -322,14 +332,19 @@ export class AdminApp {
     };
   }
 
-  /** Returns the group with unbounded bodies that lists this operation. No other group gets it. */
-  #ownerOf(request: Request): AdminRoutes | undefined {
-    if (request.body === null) return undefined;
-    const { pathname } = new URL(request.url);
-    return this.#groups.find(({ unboundedBodies, operations = [] }) =>
-      unboundedBodies &&
-      operations.some((it) => it.method === request.method && it.path === pathname)
-    );
+  /**
+   * Returns the limit of a request's body. If its route has a limit of its own, only that route's
+   * group gets the request, since another would need a copy of the body.
+   */
+  #bodyLimitOf(request: Request): { maxBytes: number; owner?: AdminRoutes } {
+    if (request.body === null) return { maxBytes: maxBodyBytes };
+    for (const group of this.#groups) {
+      const [operation] = operationsFor(group, request);
+      if (operation === undefined) continue;
+      const maxBytes = operation.maxBodyBytes ?? (group.unboundedBodies ? Infinity : undefined);
+      return maxBytes === undefined ? { maxBytes: maxBodyBytes } : { maxBytes, owner: group };
+    }
+    return { maxBytes: this.#unbounded(request) ? Infinity : maxBodyBytes };
   }
 
   /** True if every group that may get this request accepts unbounded bodies. */
@@ -350,9 +365,9 @@ export class AdminApp {
     try {
       this.#routes ??= this.#deps.createRoutes();
       this.#app ??= build(this.#deps, this.#routes, this.#groups);
-      const owner = this.#ownerOf(request);
-      const isBounded = request.body === null || (owner === undefined && !this.#unbounded(request));
-      response = await this.#app.fetch(isBounded ? limitBody(request) : request, {
+      const { maxBytes, owner } = this.#bodyLimitOf(request);
+      const isBounded = maxBytes !== Infinity;
+      response = await this.#app.fetch(isBounded ? limitBody(request, maxBytes) : request, {
         requestId,
         isBounded,
         owner,

@@ -366,6 +366,24 @@ Deno.test("an operation that takes any length does so below another group's path
   await refused(await ask(app, "/x/state/other", put), 413, "too_large");
 });
 
+Deno.test("a route has its own body limit, also with parameters and beside another group", async () => {
+  await using fixture = new AdminFixture();
+  const handler = async ({ request }) => (await request.bytes()).length;
+  const limit = 2 * 1024 * 1024;
+  const routes = routeGroup("/x", [
+    route("PUT", "/x/:id/large", { summary: "Large.", maxBodyBytes: limit, handler }),
+    route("PUT", "/x/:id/small", { summary: "Small.", handler }),
+  ]);
+  const app = await fixture.runPure([
+    { id: "other", plugin: routesPlugin("other", routeGroup("/x", [])) },
+    { id: "own", plugin: routesPlugin("own", routes) },
+  ]);
+  const put = (path, bytes) => ask(app, path, { method: "PUT", body: new Uint8Array(bytes) });
+  assert.equal(await (await put("/x/1/large", limit)).json(), limit);
+  await refused(await put("/x/1/large", limit + 1), 413, "too_large");
+  await refused(await put("/x/1/small", limit), 413, "too_large");
+});
+
 Deno.test("routes of plugins come and go while the endpoint answers", async () => {
   await using fixture = new AdminFixture();
   const app = await fixture.runPure();

@@ -35,7 +35,7 @@ export interface AdminRouteInput<Body = unknown, Query = unknown> {
 
 /** A route's description, schemas and handler. */
 export interface AdminRouteOptions<Body = unknown, Query = unknown>
-  extends Pick<AdminOperation, "summary" | "scope" | "view"> {
+  extends Pick<AdminOperation, "summary" | "scope" | "view" | "maxBodyBytes"> {
   /** The schema of the JSON body. An invalid body is answered with 400. */
   readonly body?: Schema<unknown, Body>;
   /** The schema of the query parameters, as an object. An invalid query is answered with 400. */
@@ -69,7 +69,11 @@ export function route<Body = undefined, Query = Readonly<Record<string, string |
 const methods: readonly AdminOperation["method"][] = ["GET", "POST", "PUT", "DELETE"];
 
 /** Returns why a route is invalid, or undefined if it is valid. */
-function faultOf({ method, path, scope = "read", view, query }: AdminRoute): string | undefined {
+function faultOf(declared: AdminRoute): string | undefined {
+  const { method, path, scope = "read", view, query, maxBodyBytes = 0 } = declared;
+  if (!Number.isSafeInteger(maxBodyBytes) || maxBodyBytes < 0) {
+    return `maxBodyBytes must be a whole number of bytes, not ${maxBodyBytes}`;
+  }
   if (!methods.includes(method)) return `the method must be one of ${methods.join(", ")}`;
   if (view === undefined) return undefined;
   if (method !== "GET" || /\/[:*]/.test(path) || query !== undefined) {
@@ -103,7 +107,7 @@ export async function runRoute(
   input: Omit<AdminRouteInput, "body">,
 ): Promise<Response> {
   const query = route.query ? await validate(route.query, input.query) : input.query;
-  const given = route.body && await readJson(limitBody(input.request));
+  const given = route.body && await readJson(limitBody(input.request, route.maxBodyBytes));
   const body = route.body && await validate(route.body, given === undefined ? {} : given);
   const result = await route.handler({ ...input, query, body });
   if (result instanceof Response) return result;
@@ -135,10 +139,9 @@ class Router {
     this.#routes = routes;
   }
 
-  /** Returns the scope of the route that handles a request, or undefined if none does. */
-  requiredScope(request: Request): AdminScope | "open" | undefined {
-    const { route } = this.#match(request.method, new URL(request.url));
-    return route && scopeOf(route);
+  /** Returns the route that handles a request, or undefined if none does. */
+  routeFor(request: Request): AdminRoute | undefined {
+    return this.#match(request.method, new URL(request.url)).route;
   }
 
   async fetch(request: Request, visitor: AdminVisitor): Promise<Response> {
@@ -182,7 +185,7 @@ interface Match {
 const routers = new WeakMap<object, Router>();
 
 /** Returns the router of a group that {@linkcode routeGroup} created. */
-export function routerOf({ operations }: AdminRoutes): Pick<Router, "requiredScope"> | undefined {
+export function routerOf({ operations }: AdminRoutes): Pick<Router, "routeFor"> | undefined {
   return operations && routers.get(operations);
 }
 
@@ -230,7 +233,7 @@ export const typedRoute = route as <
 >(
   method: Method,
   path: Path,
-  options: Pick<AdminRouteOptions, "summary" | "scope"> & {
+  options: Pick<AdminRouteOptions, "summary" | "scope" | "maxBodyBytes"> & {
     readonly view?: View;
     readonly body?: Schema<BodyInput, Body>;
     readonly query?: Schema<QueryInput, Query>;

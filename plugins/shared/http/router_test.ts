@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { route, routeGroup, routerOf } from "./router.ts";
+import { route, routeGroup, routerOf, scopeOf } from "./router.ts";
 
 const summary = "A route of a test.";
 const group = routeGroup("/items", [
@@ -49,8 +49,10 @@ Deno.test("the body and the query are validated before the handler runs", async 
 });
 
 Deno.test("a request needs the scope of the route that handles it", async () => {
-  const scope = (method: string, path: string) =>
-    routerOf(group)!.requiredScope(request(method, path));
+  const scope = (method: string, path: string) => {
+    const matched = routerOf(group)!.routeFor(request(method, path));
+    return matched && scopeOf(matched);
+  };
   for (const path of ["/items/secret", "/items/secret/", "/items/%73ecret"]) {
     assert.equal(await read("GET", path), "secret");
     assert.deepEqual([scope("GET", path), scope("HEAD", path)], ["operate", "operate"]);
