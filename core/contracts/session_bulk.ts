@@ -25,6 +25,11 @@ export interface SessionBulkReport {
   readonly failed: number;
   /** The first 1,000 of those, with the reasons. */
   readonly failures: readonly { readonly key: string; readonly reason: string }[];
+  /**
+   * The imported fields that the schema does not know, each with its number of sessions. They are
+   * kept, but may be misspelled. It has at most 100 names, and is absent if there are none.
+   */
+  readonly unknownFields?: Readonly<Record<string, number>>;
 }
 
 /** The options of all bulk operations. */

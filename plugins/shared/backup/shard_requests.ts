@@ -1,6 +1,6 @@
 /** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
 import { type Coordination, type Slot, slot } from "../../../core/mod.ts";
-import type { WriteBatch, WriteOutcome } from "../shards/bulk_requests.ts";
+import type { WriteBatch, WriteResult } from "../shards/bulk_requests.ts";
 import type { HistoryRequests } from "../shards/history_requests.ts";
 import type { MigrationCounts } from "../views/migration_views.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "./blocks.ts";
@@ -125,7 +125,9 @@ export interface ShardRequests extends HistoryRequests {
   /** Has a session's parked timers run again, and returns their names. */
   retryTimers(input: { key: string }): string[];
   /** Changes sessions without a handler. Release 6 adds it. */
-  writeSessions(input: WriteBatch): WriteOutcome[];
+  writeSessions(input: WriteBatch): WriteResult[];
+  /** Returns what `describeState` does, as JSON. Release 7 adds it. */
+  stateSchema(input: null): { stateVersion: number; schema: string };
   lossReport(input: null): LossReport;
   /** Stores the next sessions in this schema, which the primary must have. Release 6 adds it. */
   migrate(

@@ -7,7 +7,7 @@
  * that is moved or copied, and stored items are never matched with new ones by position.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
-import { isPlain } from "../../../core/mod.ts";
+import { type AnySchema, isPlain, parseValue } from "../../../core/mod.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -41,6 +41,20 @@ export function strippedFields(value: unknown, parsed: unknown): StrippedField[]
   const found: StrippedField[] = [];
   compare(value, parsed, [], found);
   return found;
+}
+
+/** Returns the names that a schema strips, or undefined if the value does not match it. */
+export function unknownFieldsOf(
+  schema: AnySchema,
+  value: unknown,
+): string[] | undefined | Promise<string[] | undefined> {
+  const namesOf = (parsed: Awaited<ReturnType<typeof parseValue>>): string[] | undefined => {
+    if (parsed.issues !== undefined) return undefined;
+    if (!hasStrippedFields(value, parsed.value)) return [];
+    return [...new Set(strippedFields(value, parsed.value).map((it) => it.name))];
+  };
+  const parsed = parseValue(schema, value);
+  return parsed instanceof Promise ? parsed.then(namesOf) : namesOf(parsed);
 }
 
 /**

@@ -4,6 +4,7 @@ import type { SessionBulkReport } from "../../../core/mod.ts";
 import type { VersionedState } from "./history_requests.ts";
 
 const maxNamedFailures = 1000;
+const maxUnknownFields = 100;
 
 /** A conditional change of one session. */
 export interface SessionWrite {
@@ -21,12 +22,20 @@ export interface SessionWrite {
 /** `conflict` means that the session was not as expected. */
 export type WriteOutcome = "changed" | "unchanged" | "conflict" | { readonly reason: string };
 
+/** A shard's answer to a write. The second form needs `unknownFields: "report"`. */
+export type WriteResult = WriteOutcome | {
+  readonly outcome: "changed" | "unchanged";
+  readonly unknownFields: readonly string[];
+};
+
 /** What all writes of an operation share. */
 export interface BulkOperation {
   readonly id: string;
   readonly name: "update" | "delete" | "import";
   readonly dryRun: boolean;
   readonly eraseHistory?: boolean | undefined;
+  /** Since release 7. What to do about fields that the schema does not know. Default: keep them. */
+  readonly unknownFields?: "report" | "refuse" | undefined;
 }
 
 /** Writes to one shard. They are numbered like a client's calls, so that a retry repeats none. */
@@ -43,11 +52,18 @@ export interface WriteBatch extends BulkOperation {
 export class BulkTally {
   readonly #counts = { changed: 0, unchanged: 0, failed: 0 };
   readonly #failures: { key: string; reason: string }[] = [];
+  readonly #unknownFields = new Map<string, number>();
 
   add(key: string, outcome: Exclude<WriteOutcome, "conflict">): void {
     if (typeof outcome === "string") return void this.#counts[outcome]++;
     this.#counts.failed++;
     if (this.#failures.length < maxNamedFailures) this.#failures.push({ key, ...outcome });
+  }
+
+  addUnknownField(name: string, sessions = 1): void {
+    const count = this.#unknownFields.get(name);
+    if (count === undefined && this.#unknownFields.size >= maxUnknownFields) return;
+    this.#unknownFields.set(name, (count ?? 0) + sessions);
   }
 
   addAll(report: SessionBulkReport): void {
@@ -58,6 +74,8 @@ export class BulkTally {
   }
 
   report(id: string): SessionBulkReport {
-    return { id, ...this.#counts, failures: [...this.#failures] };
+    const report = { id, ...this.#counts, failures: [...this.#failures] };
+    if (this.#unknownFields.size === 0) return report;
+    return { ...report, unknownFields: Object.fromEntries(this.#unknownFields) };
   }
 }

@@ -68,7 +68,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       if (typeof update !== "function") {
         throw invalidOption("updateMany", "the second argument must be a function");
       }
-      const selection = selectionOf("updateMany", definition, given);
+      const selection = selectionOf("updateMany", definition, given, options);
       const plan: BulkChange["plan"] = (key, state) => planUpdate(definition, update, key, state);
       return runOperation(
         dependencies,
@@ -80,7 +80,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
     },
     deleteMany(given, options = {}) {
       validateStrictly("deleteMany", options, { ...rules, eraseHistory: option.boolean });
-      const selection = selectionOf("deleteMany", definition, given);
+      const selection = selectionOf("deleteMany", definition, given, options);
       return runOperation(dependencies, definition, "delete", options, async (run) => {
         const pages = pagesToDelete(run, selection, options.eraseHistory ?? false);
         for await (const { sessions } of pages) {
@@ -109,6 +109,7 @@ function selectionOf(
   method: string,
   definition: SessionDefinition,
   given: SessionSelection,
+  { dryRun }: SessionBulkOptions,
 ): Selection {
   validateStrictly<{ prefix?: unknown; index?: unknown; where?: unknown }>(
     method,
@@ -127,7 +128,7 @@ function selectionOf(
     }
     return {
       prefix: prefix ?? "",
-      index: { spec, entries: entriesFor(definition.name, spec, where ?? {}) },
+      index: { spec, entries: { ...entriesFor(definition.name, spec, where ?? {}), dryRun } },
     };
   }
   if (prefix !== undefined && where === undefined) return { prefix };
@@ -152,11 +153,17 @@ async function runOperation(
   });
   const id = host.id();
   const tally = new BulkTally();
+  const unknownFields = name === "import" ? "report" : undefined;
   const label = `the ${name} ${id} of ${definition.name}`;
   await work({
     shards,
     tally,
-    writer: new BulkWriter(shards, { id, name, dryRun, eraseHistory }, id, timeoutMs),
+    writer: new BulkWriter(
+      shards,
+      { id, name, dryRun, eraseHistory, unknownFields },
+      id,
+      timeoutMs,
+    ),
     decode: (sessions) => decodeEach(shards, definition, sessions),
     showProgress: () => onProgress?.(tally.report(id)),
   }).catch((cause) => {
@@ -194,7 +201,8 @@ async function importAll(
 ): Promise<void> {
   const dryImport = new DryImport(overwrite);
   for await (const writes of rounds) {
-    for (const [at, outcome] of (await run.writer.create(writes, overwrite)).entries()) {
+    const outcomes = await run.writer.create(writes, overwrite, run.tally);
+    for (const [at, outcome] of outcomes.entries()) {
       const { key, state }: SessionWrite = writes[at];
       const isAccepted = typeof outcome === "string";
       run.tally.add(key, dryRun && isAccepted ? dryImport.add(key, state!, outcome) : outcome);

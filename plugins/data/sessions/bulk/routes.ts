@@ -1,8 +1,13 @@
 /** The admin routes that export, import and delete many sessions. Each request does one part. */
 import { z } from "zod";
-import { forEachConcurrently, type Host, type SessionBulkReport } from "../../../../core/mod.ts";
+import {
+  forEachConcurrently,
+  type Host,
+  type JsonSchema,
+  type SessionBulkReport,
+} from "../../../../core/mod.ts";
 import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
-import { limitBody, readChecked } from "../../../shared/http/body.ts";
+import { readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { BulkTally } from "../../../shared/shards/bulk_requests.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
@@ -38,7 +43,14 @@ const after = () => z.string().default("").describe("The `next` of the previous 
 const exportQuery = z.lazy(() =>
   z.strictObject({ prefix: z.string().default(""), after: after() })
 );
-const importQuery = z.lazy(() => z.strictObject({ ...operation(), overwrite: flag() }));
+const importQuery = z.lazy(() =>
+  z.strictObject({
+    ...operation(),
+    overwrite: flag(),
+    unknownFields: z.enum(["report", "refuse"]).default("report")
+      .describe("Whether a session with a field that the schema does not know is stored."),
+  })
+);
 const importBody = z.lazy(() => z.strictObject({ lines: z.array(z.string()).max(10_000) }));
 const deleteQuery = z.lazy(() =>
   z.strictObject({
@@ -71,20 +83,28 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
       query: exportQuery,
       handler: async (input) => exportSome(await shardsFor(input, open), input.query),
     }),
+    typedRoute("GET", `${path}/:type/state-schema`, {
+      summary: "Returns the schema of a type's state, by which an import reads cells.",
+      scope: "operate",
+      handler: async (input) => oldestSchema(await shardsFor(input, open)),
+    }),
     typedRoute("POST", `${path}/:type/import`, {
       summary: "Creates a session for each line of JSON, and returns the outcome of each.",
       query: importQuery,
       documented: { body: importBody },
+      maxBodyBytes: maxImportBytes,
       async handler(input) {
-        const { id, dryRun, overwrite } = input.query;
-        const { lines } = await readChecked(limitBody(input.request, maxImportBytes), importBody);
+        const { id, dryRun, overwrite, unknownFields } = input.query;
+        const { lines } = await readChecked(input.request, importBody);
         const writer = new BulkWriter(
           await shardsFor(input),
-          { id, name: "import", dryRun },
+          { id, name: "import", dryRun, unknownFields },
           host.id(),
           shardMs,
         );
-        return { outcomes: await writer.create(lines.map(writeOfLine), overwrite) };
+        const tally = new BulkTally();
+        const outcomes = await writer.create(lines.map(writeOfLine), overwrite, tally);
+        return { outcomes, unknownFields: tally.report(id).unknownFields };
       },
     }),
     typedRoute("POST", `${path}/:type/delete-many`, {
@@ -93,6 +113,16 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
       handler: async (input) => deleteSome(host, await shardsFor(input), input.query),
     }),
   ]);
+}
+
+/** During a deploy, every host can store the states of the oldest version. */
+async function oldestSchema(shards: Shards): Promise<{ stateVersion: number; schema: JsonSchema }> {
+  let oldest = { stateVersion: Infinity, schema: "{}" };
+  await forEachConcurrently(shards.all, concurrentShards, async (shard) => {
+    const described = await shards.ask(shard, "stateSchema", null);
+    if (described.stateVersion < oldest.stateVersion) oldest = described;
+  });
+  return { stateVersion: oldest.stateVersion, schema: JSON.parse(oldest.schema) };
 }
 
 async function exportSome(

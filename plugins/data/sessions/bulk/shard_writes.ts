@@ -1,22 +1,31 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
-import { formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
+import { codeOf, formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
 import type {
   SessionWrite,
   WriteBatch,
-  WriteOutcome,
+  WriteResult,
 } from "../../../shared/shards/bulk_requests.ts";
+import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
-import { acceptState, busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
+import { checkState } from "../data/state_acceptance.ts";
+import { busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
 import { isSameState } from "../history/shard_history.ts";
 import type { Primary } from "../host/hosted_shard.ts";
+import { withStoredDefaults } from "./repeats.ts";
+import { describeState } from "./state_schema.ts";
 
 /** How long a receipt outlives its retries, to allow for clock skew, in ms. */
 const graceMs = 60_000;
 const noResult = new Uint8Array();
 
-/** The request of bulk operations. */
-export const shardWrites: ShardHandlers<"writeSessions"> = {
+/** The requests of bulk operations. */
+export const shardWrites: ShardHandlers<"writeSessions" | "stateSchema"> = {
+  stateSchema: ({ type }) => ({
+    stateVersion: type.stateVersion,
+    schema: JSON.stringify(describeState(type.definition.session.state) ?? {}),
+  }),
+
   async writeSessions(primary, batch, _runQuery, by) {
     const { type, term, engine } = primary;
     if (engine !== undefined || type.name.startsWith("mycnet.")) {
@@ -34,7 +43,7 @@ async function apply(
   batch: WriteBatch,
   at: number,
   by: string,
-): Promise<WriteOutcome> {
+): Promise<WriteResult> {
   const { type, term } = primary;
   const { id, name, client, sequence: acknowledged } = batch;
   const { key, state, stateVersion = type.stateVersion, timers, expected } = batch.writes[at];
@@ -47,23 +56,53 @@ async function apply(
   const record = term.recordOf(key);
   if (expected && !isSameState(expected, record)) return "conflict";
   try {
-    const accepted = state && await acceptState(primary, key, { stateVersion, state });
-    const after = accepted && { stateVersion: type.stateVersion, state: accepted };
+    const given = state && { stateVersion, state };
+    const options = { dryRun: batch.dryRun, namesUnknownFields: batch.unknownFields !== undefined };
+    const after = given && await checkState(primary, key, given, options);
+    const unknownFields = after?.unknownFields ?? [];
+    if (batch.unknownFields === "refuse" && unknownFields.length > 0) {
+      const name = JSON.stringify(unknownFields[0]);
+      throw new MycnetError("invalid_argument", `the schema has no field ${name}`);
+    }
+    const resultOf = (outcome: "changed" | "unchanged"): WriteResult =>
+      batch.unknownFields && unknownFields.length > 0 ? { outcome, unknownFields } : outcome;
     const replacesTimers = timers !== undefined && expected !== null;
-    if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) return "unchanged";
-    if (expected === null && record !== undefined) return "conflict";
+    if (isSameState(record, after) && !replacesTimers && !batch.eraseHistory) {
+      return resultOf("unchanged");
+    }
+    if (expected === null && record !== undefined) {
+      const repeat = given && after && withStoredDefaults(given, after, record);
+      return repeat && await leadsTo(primary, key, repeat, record)
+        ? resultOf("unchanged")
+        : "conflict";
+    }
     if (timers !== undefined) await checkTimers(primary, timers);
-    if (batch.dryRun) return "changed";
+    if (batch.dryRun) return resultOf("changed");
     const expires = Math.ceil(type.host.wallTime() + batch.retryMs + graceMs);
     const receipt = { client, sequence, acknowledged, expires, result: noResult };
     const erased = batch.eraseHistory ? [key] : undefined;
-    await writeState(primary, key, accepted, { kind: "operator", name, id, by, erased }, {
+    await writeState(primary, key, after?.state, { kind: "operator", name, id, by, erased }, {
       receipt,
       timers,
     });
-    return "changed";
+    return resultOf("changed");
   } catch (error) {
     return { reason: refusalOf(error) };
+  }
+}
+
+/** True if the type would store a given state as the session has it. */
+async function leadsTo(
+  primary: Primary,
+  key: string,
+  given: VersionedState,
+  stored: VersionedState,
+): Promise<boolean> {
+  try {
+    return isSameState(stored, await checkState(primary, key, given, { dryRun: true }));
+  } catch (error) {
+    if (codeOf(error) === "invalid_argument") return false;
+    throw error;
   }
 }
 

@@ -1,15 +1,8 @@
 /** Runs the callback of `updateMany`, and catches the mistakes of a script that has no type check. */
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encodeShared } from "@mycnet/protocols/codec";
-import {
-  type AnySchema,
-  copyOf,
-  isPlain,
-  parseValue,
-  type SessionBulk,
-  type SessionDefinition,
-} from "../../../../core/mod.ts";
-import { hasStrippedFields, strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { copyOf, isPlain, type SessionBulk, type SessionDefinition } from "../../../../core/mod.ts";
+import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** Returns the bytes of a state. */
@@ -33,9 +26,9 @@ export async function planUpdate(
     if (!isCopyOf(session.state, result)) return undefined;
     return { key, reason: "update returned a copy; change the state in place instead" };
   }
-  const unknown = await unknownFields(schema, session.state);
+  const unknown = await unknownFieldsOf(schema, session.state);
   // Fields of another version stay. Of an invalid state, nobody can tell which those are.
-  const stored = unknown?.length ? await unknownFields(schema, decode(before)) : undefined;
+  const stored = unknown?.length ? await unknownFieldsOf(schema, decode(before)) : undefined;
   const added = stored && unknown?.find((it) => !stored.includes(it));
   if (added !== undefined) return { key, reason: `the schema has no field "${added}"` };
   return { key, stateVersion, state: after };
@@ -44,12 +37,4 @@ export async function planUpdate(
 function isCopyOf(state: unknown, result: unknown): boolean {
   if (result === state || !isPlain(state) || !isPlain(result)) return false;
   return Object.keys(state).every((it) => it in result);
-}
-
-/** Returns the names that a schema strips, or undefined if the state does not match it. */
-async function unknownFields(schema: AnySchema, state: unknown): Promise<string[] | undefined> {
-  const parsed = await parseValue(schema, state);
-  if (parsed.issues !== undefined) return undefined;
-  if (!hasStrippedFields(state, parsed.value)) return [];
-  return strippedFields(state, parsed.value).map((it) => it.name);
 }

@@ -9,8 +9,10 @@ import {
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type {
   BulkOperation,
+  BulkTally,
   SessionWrite,
   WriteOutcome,
+  WriteResult,
 } from "../../../shared/shards/bulk_requests.ts";
 import { concurrentShards } from "../data/client.ts";
 
@@ -33,8 +35,11 @@ export class BulkWriter {
     this.#operation = { ...operation, client, retryMs };
   }
 
-  /** Returns the outcome of each write. Those of one key take effect in order. */
-  async write(planned: readonly PlannedWrite[]): Promise<WriteOutcome[]> {
+  /**
+   * Returns the outcome of each write. Those of one key take effect in order.
+   * @param tally gets the unknown fields that the shards report.
+   */
+  async write(planned: readonly PlannedWrite[], tally?: BulkTally): Promise<WriteOutcome[]> {
     const outcomes = new Array<WriteOutcome>(planned.length);
     const byShard = new Map<number, number[]>();
     for (const [at, write] of planned.entries()) {
@@ -51,7 +56,7 @@ export class BulkWriter {
         };
         this.#sequence += batch.length;
         const results = await this.#shards.ask(shard, "writeSessions", input);
-        batch.forEach((place, at) => outcomes[place] = results[at]);
+        batch.forEach((place, at) => outcomes[place] = outcomeOf(results[at], tally));
       }
     });
     return outcomes;
@@ -61,13 +66,21 @@ export class BulkWriter {
   async create(
     planned: readonly PlannedWrite[],
     overwrite: boolean,
+    tally: BulkTally,
   ): Promise<Exclude<WriteOutcome, "conflict">[]> {
     const outcomes = await this.write(
       overwrite ? planned : planned.map((it) => ({ ...it, expected: null })),
+      tally,
     );
     const reason = "it exists with another state, and overwrite is not set";
     return outcomes.map((it) => it === "conflict" ? { reason } : it);
   }
+}
+
+function outcomeOf(result: WriteResult, tally: BulkTally | undefined): WriteOutcome {
+  if (typeof result === "string" || "reason" in result) return result;
+  for (const name of result.unknownFields) tally?.addUnknownField(name);
+  return result.outcome;
 }
 
 function problemOf({ key, state }: SessionWrite): string | undefined {

@@ -9,6 +9,7 @@ import { entriesOf, haveSamePlaces } from "../indexes/entries.ts";
 import { isSameLevel } from "../indexes/projections.ts";
 import type { ConvertedState, ConvertInput, KeyedState } from "../indexes/requests.ts";
 import { type IndexSpec, specsOf } from "../indexes/spec.ts";
+import { checkHere } from "./state_acceptance.ts";
 
 /** How long `migrate` has for one state, in ms. */
 const migrateMs = 10_000;
@@ -19,7 +20,7 @@ const retryMs = 100;
 /** Converts states with this host's code. Returns null if that is not the wanted one. */
 export async function convertHere(
   type: SessionType,
-  { stateVersion, index, states }: ConvertInput,
+  { stateVersion, index, isSupplied, states }: ConvertInput,
 ): Promise<ConvertedState[] | null> {
   const spec = index &&
     specsOf(type.definition).find((it) =>
@@ -29,7 +30,8 @@ export async function convertHere(
   if (type.stateVersion !== stateVersion || lacksIndex) return null;
   const results: ConvertedState[] = states.map(() => "migrate did not return in time");
   const all = states.map(async (it, at) => {
-    results[at] = await convertOne(type, it, spec).catch(textOf);
+    const converting = isSupplied ? checkHere(type, it.key, it, true) : convertOne(type, it, spec);
+    results[at] = await converting.catch(textOf);
   });
   const trusted = all.filter((_, at) => !states[at].hasFailed);
   await Promise.all([

@@ -5,18 +5,12 @@ import {
   type Row,
   type StoredTimer,
 } from "@mycnet/protocols/sessions";
-import {
-  CallError,
-  codeOf,
-  inCleanContext,
-  MycnetError,
-  raceTimeout,
-  textOf,
-} from "../../../../core/mod.ts";
+import { CallError, codeOf, textOf } from "../../../../core/mod.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import type { Cause } from "../history/causes.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import { checkServing } from "./shard_handlers.ts";
+import { checkState } from "./state_acceptance.ts";
 
 /** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
 export const lockWaitMs = 5000;
@@ -24,8 +18,6 @@ export const lockWaitMs = 5000;
 const maxPendingBytes = 2 * 1024 * 1024;
 /** Calls may keep the log full, so the wait for room has a bound. */
 const maxWaits = 128;
-/** How long `migrate` and the schema have for one state, in ms. */
-const convertMs = 5000;
 const maxReasonLength = 500;
 const refusalCodes: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
 
@@ -53,22 +45,12 @@ export async function lockKey({ term }: Primary, key: string): Promise<Disposabl
 
 /** Returns a state as this host stores it. @throws `invalid_argument` if the type refuses it. */
 export async function acceptState(
-  { type, term }: Primary,
+  primary: Primary,
   key: string,
   given: VersionedState,
+  dryRun = false,
 ): Promise<Uint8Array> {
-  const storedVersion = term.recordOf(key)?.stateVersion ?? 0;
-  const isNewer = Math.max(given.stateVersion, storedVersion) > type.stateVersion;
-  if (isNewer && term.primary.requestNewerHost?.()) throw term.notOwner(false);
-  try {
-    const state = inCleanContext(() => type.accept(key, given));
-    if (!(state instanceof Promise)) return state;
-    return await raceTimeout(type.host, convertMs, state, () => {
-      throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
-    });
-  } catch (error) {
-    throw new MycnetError("invalid_argument", textOf(error));
-  }
+  return (await checkState(primary, key, given, { dryRun })).state;
 }
 
 /**

@@ -144,7 +144,7 @@ async function undoFrom(
   // A restore or a loss changes a session without a trace in its history.
   if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return "skipped";
   if (isSameState(term.recordOf(key), before)) return "unchanged";
-  const state = before && await acceptState(primary, key, before);
+  const state = before && await acceptState(primary, key, before, dryRun);
   if (!dryRun) await writeState(primary, key, state, cause);
   return "undone";
 }

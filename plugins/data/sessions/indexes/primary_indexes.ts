@@ -31,6 +31,7 @@ export class PrimaryIndexes {
   readonly unique: UniqueTerms;
   readonly admission: Admission;
   readonly builder: Builder;
+  readonly openHosts: OpenHosts;
   readonly #shared: IndexDependencies;
 
   constructor(
@@ -40,6 +41,7 @@ export class PrimaryIndexes {
     transactions: TermTransactions,
   ) {
     this.#shared = shared;
+    this.openHosts = shared.open;
     this.own = new ShardIndexes(type, term, shared, {
       isClaimed: (spec, term, key) => {
         const attempt = this.unique.attemptAt({ spec, term });

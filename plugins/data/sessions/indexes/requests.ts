@@ -24,6 +24,8 @@ export interface EntriesInput extends StateLevel {
   readonly range: PositionRange;
   /** Set if only the sessions of one partition are wanted. */
   readonly partition?: string | undefined;
+  /** Since release 7. True if no shard may move to newer code for this query. */
+  readonly dryRun?: boolean | undefined;
 }
 
 /** A request for a page. */
@@ -159,12 +161,16 @@ export interface ConvertInput {
   readonly index?: Pick<IndexSpec, "signature" | "defaulted"> | undefined;
   /** Set if only a host with this `ProjectionSource.code` will do. */
   readonly code?: string | undefined;
+  /** Since release 7. True for the states of a dry run, which are checked like those of a write. */
+  readonly isSupplied?: boolean | undefined;
   readonly states: readonly KeyedState[];
 }
 
 /** A converted state, or why there is none. */
 export type ConvertedState = string | {
   readonly state: Uint8Array;
+  /** Of a supplied state, the fields that the schema does not know. */
+  readonly unknownFields?: readonly string[] | undefined;
   /** True if the index has a default that differs each time, such as a random id. */
   readonly isComputed?: boolean;
   /** True if `migrate` gives other values for the index each time. */

@@ -98,7 +98,7 @@ function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe
   if (needsNewerCaller) {
     throw needsNewerCode(`${labelOf(type.name, index.spec)} ${reason}`, remedy!);
   }
-  if (needsNewerHost) term.primary.requestNewerHost?.();
+  if (needsNewerHost && !input.dryRun) term.primary.requestNewerHost?.();
   throw new MycnetError(code, `${labelOf(type.name, index.spec)} ${reason}`, {
     remedy: remedy ?? `\`mycnet sessions indexes ${type.name}\` shows the progress.`,
   });

@@ -1,0 +1,37 @@
+/** Recognizes a repeated import, although a default such as the time differs on each run. */
+import { isPlain } from "../../../../core/mod.ts";
+import type { VersionedState } from "../../../shared/shards/history_requests.ts";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { encodeState } from "./update.ts";
+
+/**
+ * Returns the given state with the stored value of each field that the type has added to it. If the
+ * type turns that into the stored state, the import has nothing new.
+ */
+export function withStoredDefaults(
+  given: VersionedState,
+  accepted: VersionedState,
+  stored: VersionedState,
+): VersionedState {
+  const state = decodeState(given.state);
+  copyAddedFields(state, decodeState(accepted.state), decodeState(stored.state));
+  return { stateVersion: given.stateVersion, state: encodeState(state) };
+}
+
+function copyAddedFields(given: unknown, accepted: unknown, stored: unknown): void {
+  if (isPlain(given) && isPlain(accepted) && isPlain(stored)) {
+    for (const name of Object.keys(accepted)) {
+      if (given[name] !== undefined) copyAddedFields(given[name], accepted[name], stored[name]);
+      else if (accepted[name] !== undefined) given[name] = stored[name];
+    }
+    return;
+  }
+  const acceptedItems = itemsOf(accepted);
+  const storedItems = itemsOf(stored);
+  itemsOf(given).forEach((it, at) => copyAddedFields(it, acceptedItems[at], storedItems[at]));
+}
+
+function itemsOf(value: unknown): readonly unknown[] {
+  if (Array.isArray(value)) return value;
+  return value instanceof Set || value instanceof Map ? [...value.values()] : [];
+}
