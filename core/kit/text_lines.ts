@@ -45,7 +45,8 @@ export async function* readLines(
   yield* finish();
 }
 
-async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+/** Converts a stream that starts as UTF-16, and passes any other on unchecked. */
+export async function* asUtf8(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let decoder: TextDecoder | undefined;
   let isFirst = true;
   const convert = (chunk?: Uint8Array): Uint8Array => {

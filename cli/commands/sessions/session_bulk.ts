@@ -1,12 +1,7 @@
 /** The subcommands of `mycnet sessions` that export, import and delete many sessions. */
+import { Buffer } from "node:buffer";
 import { resolve } from "node:path";
-import {
-  MycnetError,
-  readLines,
-  type SessionBulkReport,
-  type TextLine,
-  textOf,
-} from "../../../core/mod.ts";
+import { MycnetError, type SessionBulkReport, type TextLine, textOf } from "../../../core/mod.ts";
 import { BulkTally, type WriteOutcome } from "../../../plugins/shared/shards/bulk_requests.ts";
 import { DryImport } from "../../../plugins/shared/shards/dry_import.ts";
 import { eachPage } from "../../../plugins/shared/shards/paging.ts";
@@ -14,6 +9,7 @@ import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { printable, printableJson } from "../../output.ts";
 import { countOf } from "../jobs/bulk_change.ts";
+import { maxLineBytes, openSource, sourceOptions } from "./import_source.ts";
 import { parseCondition, whereOf } from "./index_conditions.ts";
 import { ask, showKey } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
@@ -22,13 +18,13 @@ import { Steps } from "./steps.ts";
 /** The options of these subcommands. */
 export const bulkOptions = {
   ...migrationOptions,
+  ...sourceOptions,
   overwrite: { type: "boolean", description: "With import: replace the sessions that exist." },
 } as const;
 
 type Context = CommandContext<typeof bulkOptions>;
 type Outcome = Exclude<WriteOutcome, "conflict">;
 
-const maxLineBytes = 12 * 1024 * 1024;
 /** A request has at most so many lines, and ends with the one that passes this length. */
 const batchLines = 4096;
 const batchLength = 1024 * 1024;
@@ -39,7 +35,20 @@ const dateHint = 'write a date as {"$date": "2026-01-31T09:30:00Z"}';
 /** The subcommands, by name. */
 export const bulkCommands = {
   "export": { options: ["prefix"], run: exportSessions },
-  "import": { options: ["overwrite", "dry-run"], operand: "a file", run: importSessions },
+  "import": {
+    options: [
+      "overwrite",
+      "dry-run",
+      "key",
+      "rename",
+      "skip",
+      "time-zone",
+      "decimal",
+      "source-type",
+    ],
+    operand: "a file",
+    run: importSessions,
+  },
   "delete-many": {
     options: ["prefix", "erase-history", "dry-run", "yes"],
     takesConditions: true,
@@ -74,19 +83,36 @@ async function exportSessions(context: Context, type: string): Promise<void> {
 
 async function importSessions(context: Context, type: string, file: string): Promise<void> {
   const { "dry-run": dryRun, overwrite } = context.options;
-  const query = { id: startOperation(context), dryRun, overwrite };
+  const params = { type };
+  const { lines, unit, unknownFields } = await openSource({
+    type,
+    file,
+    chunks: chunksOf(context, file),
+    options: context.options,
+    readSchema: () => ask(context, "GET /api/v1/sessions/:type/state-schema", { params }),
+  });
+  const query = {
+    id: startOperation(context),
+    dryRun,
+    overwrite,
+    // Release 6 knows no such parameter, and reads only the form that needs none.
+    unknownFields: unknownFields === "refuse" ? unknownFields : undefined,
+  };
   const steps = new Steps(context);
   const tally = new BulkTally();
   const dryImport = dryRun ? new DryImport(overwrite) : undefined;
-  for await (const batch of batchesOf(readLines(chunksOf(context, file), maxLineBytes))) {
+  for await (const batch of batchesOf(lines)) {
     const body = { lines: batch.map((it) => "text" in it ? it.text : "") };
-    const { outcomes } = await steps.run(() =>
-      ask(context, "POST /api/v1/sessions/:type/import", { params: { type }, query, body })
+    const answer = await steps.run(() =>
+      ask(context, "POST /api/v1/sessions/:type/import", { params, query, body })
     );
     for (const [at, line] of batch.entries()) {
-      tally.add(`line ${line.number}`, outcomeOfLine(line, outcomes[at], dryImport));
+      tally.add(`${unit} ${line.number}`, outcomeOfLine(line, answer.outcomes[at], dryImport));
     }
-    steps.showProgress(countOf(batch.at(-1)!.number, "lines"));
+    for (const [name, count] of Object.entries(answer.unknownFields ?? {})) {
+      tally.addUnknownField(name, count);
+    }
+    steps.showProgress(countOf(batch.at(-1)!.number, `${unit}s`));
   }
   finish(context, dryRun ? "to import" : "imported", tally.report(query.id));
 }
@@ -116,8 +142,13 @@ async function* batchesOf(lines: AsyncIterable<TextLine>): AsyncGenerator<TextLi
   let batch: TextLine[] = [];
   let length = 0;
   for await (const line of lines) {
-    batch.push(line);
-    if ("text" in line) length += line.text.length;
+    const bytes = "text" in line ? Buffer.byteLength(line.text) : 0;
+    if (bytes > maxLineBytes) {
+      batch.push({ number: line.number, problem: `it is longer than ${maxLineBytes} bytes` });
+    } else {
+      batch.push(line);
+      length += bytes;
+    }
     if (batch.length < batchLines && length < batchLength) continue;
     yield batch;
     batch = [];
@@ -178,11 +209,17 @@ function startOperation({ out, options, runtime }: Context): string {
 
 /** @throws `conflict` if any session has failed. */
 function finish({ out, options }: Context, verb: string, report: SessionBulkReport): void {
-  const { changed, unchanged, failed, failures } = report;
+  const { changed, unchanged, failed, failures, unknownFields = {} } = report;
   const dryRun = options["dry-run"];
   if (out.json) out.value({ dryRun, ...report });
   else {
     for (const { key, reason } of failures) out.line(`${showKey(key)}: ${printable(reason)}`);
+    for (const [name, count] of Object.entries(unknownFields)) {
+      const sessions = countOf(count, "sessions");
+      out.line(
+        `The schema has no field ${printableJson(name)}. It is kept, unused, in ${sessions}.`,
+      );
+    }
     out.line(
       `${
         dryRun ? "Dry run" : "Done"

@@ -55,6 +55,12 @@ const subcommandOptions = [
   "erase-history",
   "to",
   "overwrite",
+  "key",
+  "rename",
+  "skip",
+  "time-zone",
+  "decimal",
+  "source-type",
   "before",
 ] as const;
 
@@ -251,8 +257,10 @@ function checkUsage(context: CommandContext<typeof options>): void {
   if (surplus !== undefined && !command?.takesConditions) {
     throw new MycnetError("usage", `sessions ${verb}: expected only ${expected}`);
   }
+  const isGiven = (value: unknown): boolean =>
+    Array.isArray(value) ? value.length > 0 : (value ?? false) !== false;
   const stray = subcommandOptions
-    .find((it) => (context.options[it] ?? false) !== false && !command?.options.includes(it));
+    .find((it) => isGiven(context.options[it]) && !command?.options.includes(it));
   if (stray === undefined) return;
   throw new MycnetError("usage", `--${stray}: does not apply to sessions ${verb ?? "alone"}`);
 }
@@ -270,7 +278,7 @@ export const sessions: Command = defineCommand({
     "sessions delete <type> <key> [--erase-history] --yes",
     "sessions delete-many <type> [--prefix P] [<index> field=value ...]",
     "sessions export <type> [--prefix P]",
-    "sessions import <type> <file> [--overwrite] [--dry-run]",
+    "sessions import <type> <file> [--key COLUMN] [--overwrite] [--dry-run]",
     "sessions history <type> <key>",
     "sessions undo <type> <id> --yes",
     "sessions revert <type> <key> --to POSITION",
@@ -291,6 +299,7 @@ export const sessions: Command = defineCommand({
     "Other replication logs are listed too. Lag is the number of entries that a copy is behind its owner.\n" +
     "`timers` lists the timers that are due, failing or parked, and `retry` runs a session's parked ones again.\n" +
     "`export` prints JSON Lines, and `import` reads them without running a handler. The file - is standard input.\n" +
+    "`import` also reads `backup export`, and with --key the rows of CSV, JSON Lines or a JSON array.\n" +
     "`undo` takes back a bulk operation or request by the id that `history` shows. `revert` sets one session back.\n" +
     "`drop` deletes a type that no node hosts any more.\n" +
     "`migrate` stores all states in the hosts' stateVersion, which older code cannot read, and counts each version.\n" +

@@ -1,0 +1,148 @@
+/** Matches the columns of a table with the fields of a state, and makes a session of each row. */
+import { didYouMean, printableJson, textOf } from "../../../core/mod.ts";
+import { toJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { checkNotRounded, type Conventions } from "./import_scalars.ts";
+import type { Shape } from "./import_shapes.ts";
+import { adaptJson, badValue, readCell } from "./import_values.ts";
+
+/** How to read the rows of a file. */
+export interface RowRules {
+  readonly shape: Shape;
+  readonly stateVersion: number;
+  readonly keyColumn: string;
+  /** The columns to leave out. */
+  readonly skipped: readonly string[];
+  readonly renamed: readonly (readonly [column: string, field: string])[];
+  readonly conventions: Conventions;
+}
+
+interface Column {
+  readonly name: string;
+  /** Undefined if it is not stored in the state. */
+  readonly field: string | undefined;
+  readonly isRequired: boolean;
+}
+
+/** Names match whatever their case and word separators: `is_banned` is `isBanned`. */
+function folded(name: string): string {
+  return name.normalize().toLowerCase().replace(/[\s_-]/g, "");
+}
+
+/** Returns the name that is meant, if any. @throws if several are as close. */
+function findName(wanted: string, names: readonly string[]): string | undefined {
+  if (names.includes(wanted)) return wanted;
+  const [match, other] = names.filter((it) => folded(it) === folded(wanted));
+  if (other === undefined) return match;
+  const [a, b, c] = [wanted, match, other].map((it) => printableJson(it));
+  throw new Error(`${a} may mean ${b} or ${c}; spell it exactly, or use --rename`);
+}
+
+/** The columns of a header, or the names in a row of JSON. */
+export class Columns {
+  readonly #rules: RowRules;
+  readonly #columns: readonly Column[];
+  readonly #keyAt: number;
+
+  /** @throws if the key's column is missing, or a column has no field of its own. */
+  constructor(names: readonly string[], rules: RowRules) {
+    const keyName = findName(rules.keyColumn, names);
+    if (keyName === undefined) {
+      const found = names.slice(0, 20).map((it) => printableJson(it.slice(0, 40))).join(", ");
+      throw new Error(
+        `there is no column ${printableJson(rules.keyColumn)} among ${found}; ` +
+          "name the keys' column with --key, and remove any title above the header",
+      );
+    }
+    this.#rules = rules;
+    this.#keyAt = names.indexOf(keyName);
+    this.#columns = names.map((name, at) => {
+      const field = this.#fieldOf(name, at === this.#keyAt);
+      return { name, field, isRequired: field !== undefined && rules.shape.requires(field) };
+    });
+    const sources = new Map<string, string>();
+    for (const [at, { name, field }] of this.#columns.entries()) {
+      if (name === keyName && at !== this.#keyAt) throw new Error(`${labelOf(name)} comes twice`);
+      if (field === undefined) continue;
+      const earlier = sources.get(field);
+      if (earlier !== undefined) {
+        throw new Error(`${labelOf(earlier)} and ${labelOf(name)} are both the field "${field}"`);
+      }
+      sources.set(field, name);
+    }
+  }
+
+  /** Returns the line for a row of CSV. @throws with the column of a bad cell. */
+  lineOfCells(cells: readonly (string | null)[]): string {
+    const { conventions } = this.#rules;
+    const named = this.#columns.findLastIndex((it) => it.name !== "") + 1;
+    const stray = cells.findIndex((it, at) => it && !this.#columns[at]?.name);
+    if (cells.length < named) {
+      throw new Error(`it has ${cells.length} cells, but the header has ${named}`);
+    }
+    if (stray >= 0) throw new Error(`column ${stray + 1} has a value, but no name in the header`);
+    return this.#lineOf(
+      cells,
+      (cell, shape, isRequired) => readCell(cell, shape, isRequired, conventions),
+    );
+  }
+
+  /** Returns the line for the values of a row of JSON. */
+  lineOfValues(values: readonly unknown[]): string {
+    return this.#lineOf(values, (value, shape, isRequired) => {
+      const isAbsent = value === null && !isRequired && !shape.allows("null");
+      return isAbsent ? undefined : adaptJson(value, shape, this.#rules.conventions);
+    });
+  }
+
+  #lineOf<T>(
+    row: readonly T[],
+    read: (value: T, shape: Shape, isRequired: boolean) => unknown,
+  ): string {
+    const { shape, stateVersion } = this.#rules;
+    const state: Record<string, unknown> = {};
+    let key = "";
+    for (const [at, { name, field, isRequired }] of this.#columns.entries()) {
+      try {
+        if (at === this.#keyAt) key = keyOf(row[at]);
+        const value = field === undefined
+          ? undefined
+          : read(row[at], shape.field(field), isRequired);
+        if (value !== undefined) state[field!] = value;
+      } catch (error) {
+        throw new Error(`${labelOf(name)}: ${textOf(error)}`);
+      }
+    }
+    return JSON.stringify({ key, stateVersion, state: toJsonValue(state, 2) });
+  }
+
+  #fieldOf(name: string, isKey: boolean): string | undefined {
+    const { shape, skipped, renamed } = this.#rules;
+    const isThis = (column: string): boolean => folded(column) === folded(name);
+    if (name === "" || skipped.some(isThis)) return undefined;
+    const newName = renamed.find(([column]) => isThis(column))?.[1];
+    const wanted = newName ?? name;
+    const field = findName(wanted, [...shape.fields]);
+    if (field !== undefined || (isKey && newName === undefined)) return field;
+    if (shape.isOpen && wanted !== "__proto__") return wanted;
+    throw new Error(
+      `${labelOf(name)}: the schema has no field ${printableJson(wanted)}` +
+        `${didYouMean(wanted, [...shape.fields])}; use --rename COLUMN=FIELD or --skip COLUMN`,
+    );
+  }
+}
+
+function labelOf(column: string): string {
+  return `column ${printableJson(column)}`;
+}
+
+function keyOf(value: unknown): string {
+  if (typeof value === "bigint" || Number.isInteger(value)) return String(value);
+  if (value === null || value === "") throw new Error("the key is empty");
+  if (typeof value !== "string") throw new Error("a key must be a text or a whole number");
+  try {
+    checkNotRounded(value);
+  } catch (error) {
+    throw badValue(value, textOf(error));
+  }
+  return value;
+}

@@ -1,0 +1,120 @@
+/** Reads JSON as the lines of an import: exports, rows with a key column, and `backup export`. */
+import { Buffer } from "node:buffer";
+import {
+  decodeText,
+  isPlain,
+  MycnetError,
+  printableJson,
+  type TextLine,
+  textOf,
+} from "../../../core/mod.ts";
+import type { SessionJson, TimerJson } from "../../../plugins/shared/backup/json.ts";
+import { fromJsonValue, parseJson, toJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { Columns, type RowRules } from "./import_columns.ts";
+
+/** The rows of a file nearly always share a few sets of names. */
+const maxRememberedColumns = 256;
+/** When a parked timer is due in an export. */
+const never = "9999-12-31T00:00:00.000Z";
+
+/** Converts the text of each line. One for which `convert` returns nothing is left out. */
+async function* converted(
+  lines: AsyncIterable<TextLine>,
+  convert: (json: Record<string, unknown>) => string | undefined,
+): AsyncGenerator<TextLine> {
+  for await (const line of lines) {
+    const { number } = line;
+    try {
+      if ("problem" in line) throw new Error(line.problem);
+      const json = parseJson(line.text);
+      if (!isPlain(json)) throw new Error("expected a JSON object");
+      const text = convert(json);
+      if (text !== undefined) yield { number, text };
+    } catch (error) {
+      yield { number, problem: textOf(error) };
+    }
+  }
+}
+
+/** Converts objects whose members are a key and the fields of a state. */
+export function rowLines(lines: AsyncIterable<TextLine>, rules: RowRules): AsyncIterable<TextLine> {
+  const known = new Map<string, Columns>();
+  return converted(lines, (json) => {
+    const names = Object.keys(json);
+    if (names.includes("")) throw new Error("a column has no name");
+    if (known.size >= maxRememberedColumns) known.clear();
+    const columns = known.getOrInsertComputed(
+      JSON.stringify(names),
+      () => new Columns(names, rules),
+    );
+    return columns.lineOfValues(names.map((it) => fromJsonValue(json[it], it, 2)));
+  });
+}
+
+/**
+ * Converts the sessions of one type in the output of `mycnet backup export`.
+ * @param skipped the fields to leave out of each state.
+ * @throws `not_found` if it has none.
+ */
+export async function* backupLines(
+  lines: AsyncIterable<TextLine>,
+  type: string,
+  skipped: readonly string[],
+): AsyncGenerator<TextLine> {
+  const types = new Set<unknown>();
+  yield* converted(lines, (json) => {
+    if (typeof json.kind !== "string") throw new Error("expected a line of `backup export`");
+    if (json.kind !== "session") return undefined;
+    types.add(json.type);
+    if (json.type !== type) return undefined;
+    const { key, stateVersion, state, timers = [] } = json as unknown as SessionJson;
+    if (isPlain(state)) { for (const name of skipped) delete state[name]; }
+    return JSON.stringify({
+      key,
+      stateVersion,
+      state: recoded(state, "state"),
+      timers: timers.length > 0 ? timers.map(timerOf) : undefined,
+    });
+  });
+  if (types.has(type)) return;
+  const found = [...types].map((it) => printableJson(it)).join(", ") || "none";
+  throw new MycnetError("not_found", `the file has no sessions of "${type}"; its types: ${found}`, {
+    remedy: "Name the type in the file with --source-type.",
+  });
+}
+
+function timerOf({ name, method, dueAt, parked, input, everyMs, attempts }: TimerJson): object {
+  const due = parked || dueAt?.startsWith("+") ? never : dueAt;
+  return { name, method, dueAt: due, input: recoded(input, "input"), everyMs, attempts };
+}
+
+/** A backup's JSON has no wrapper for undefined, and an import's has. */
+function recoded(json: unknown, field: string): unknown {
+  return toJsonValue(fromJsonValue(json, field, 1), 2);
+}
+
+/** Yields the items of a JSON array, numbered from 1. @throws `invalid_argument`. */
+export async function* arrayItems(
+  chunks: AsyncIterable<Uint8Array>,
+  maxBytes: number,
+): AsyncGenerator<TextLine> {
+  const pieces: Uint8Array[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    bytes += chunk.length;
+    if (bytes > maxBytes) {
+      throw new MycnetError("too_large", `a JSON array may have at most ${maxBytes} bytes`, {
+        remedy: "Convert it to JSON Lines, which may have any size: jq -c '.[]'",
+      });
+    }
+    pieces.push(chunk);
+  }
+  const text = decodeText(Buffer.concat(pieces), "the JSON array", { code: "invalid_argument" });
+  let items: unknown[];
+  try {
+    items = parseJson(text) as unknown[];
+  } catch (error) {
+    throw new MycnetError("invalid_argument", `the JSON array cannot be read: ${textOf(error)}`);
+  }
+  for (const [at, item] of items.entries()) yield { number: at + 1, text: JSON.stringify(item) };
+}

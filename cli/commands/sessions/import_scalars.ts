@@ -1,0 +1,131 @@
+/** Reads numbers, truth values, times and bytes as PostgreSQL and spreadsheets write them. */
+import { textOf } from "../../../core/mod.ts";
+
+/** What a file does not say about its own text. */
+export interface Conventions {
+  /** The decimal separator, if the user has named it. */
+  readonly decimal?: "." | "," | undefined;
+  /** True for a file with semicolons, whose spreadsheet may group thousands with a point. */
+  readonly mayGroupWithPoint?: boolean | undefined;
+  /** The zone of times without an offset. */
+  readonly timeZone?: string | undefined;
+}
+
+/** Thrown for text that looks like a value, but has no single exact reading. */
+export class UnclearValue extends Error {}
+
+const withPoint = /^[+-]?(?:(?:\d+|[1-9]\d{0,2}(?:,\d{3})+)(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
+const withComma = /^[+-]?(?:\d+|[1-9]\d{0,2}(?:\.\d{3})+)(?:,\d+)?(?:e[+-]?\d+)?$/i;
+/** How a spreadsheet shows a long number, after rounding it. */
+const roundedInteger = /^-?\d[.,]\d+E\+\d\d$/;
+const isoTime = /^\d{4}-\d\d-\d\d(?<time>[T ]\d\d:\d\d[\d:.]*(?<offset> ?(?:Z|[+-][\d:]+))?)?$/i;
+const truths = new Map([
+  ...["t", "true", "y", "yes", "1"].map((it) => [it, true] as const),
+  ...["f", "false", "n", "no", "0"].map((it) => [it, false] as const),
+]);
+
+/** Returns a number's text with a decimal point and without grouping. */
+function plainNumber(text: string, conventions: Conventions): string | undefined {
+  const { decimal, mayGroupWithPoint } = conventions;
+  const byPoint = withPoint.test(text) ? text.replaceAll(",", "") : undefined;
+  if (decimal === ".") return byPoint;
+  const byComma = withComma.test(text) ? text.replaceAll(".", "").replace(",", ".") : undefined;
+  if (decimal === ",") return byComma;
+  if (byPoint === undefined || byComma === undefined) return byPoint ?? byComma;
+  if (byPoint === byComma || !(mayGroupWithPoint || text.includes(","))) return byPoint;
+  throw new UnclearValue(`may be ${byPoint} or ${byComma}; set --decimal to "." or ","`);
+}
+
+function significantDigits(number: string): string {
+  return number.replace(/e.*|\D/gi, "").replace(/^0+/, "").replace(/(?<=[1-9])0+$/, "");
+}
+
+/** @throws {UnclearValue} for a long number that a spreadsheet has rounded. */
+export function checkNotRounded(text: string): void {
+  if (!roundedInteger.test(text)) return;
+  throw new UnclearValue("was rounded by a spreadsheet; format the column as text, and save again");
+}
+
+/** Returns undefined if the text is no number. */
+export function readNumber(text: string, conventions: Conventions): number | undefined {
+  const plain = plainNumber(text, conventions);
+  if (plain === undefined) return undefined;
+  const number = Number(plain);
+  const digits = significantDigits(plain);
+  // A fraction with 17 digits is how other programs print a double.
+  const isExact = digits === significantDigits(number.toExponential()) ||
+    (!Number.isInteger(number) && digits === significantDigits(number.toExponential(16)));
+  if (isExact && Number.isFinite(number)) return number;
+  throw new UnclearValue("has more digits than a number holds; round it, or use a text field");
+}
+
+/** Returns undefined if the text is no whole number. */
+export function readBigint(text: string, conventions: Conventions): bigint | undefined {
+  const [, digits] = /^([+-]?\d+)(?:\.0*)?$/.exec(plainNumber(text, conventions) ?? "") ?? [];
+  return digits === undefined ? undefined : BigInt(digits);
+}
+
+/** Returns undefined if the text is no truth value. */
+export function readBoolean(text: string): boolean | undefined {
+  return truths.get(text.toLowerCase());
+}
+
+/** Returns undefined if the text is not in ISO 8601. A day alone starts in UTC by default. */
+export function readDate(text: string, { timeZone }: Conventions): Date | undefined {
+  const match = isoTime.exec(text);
+  if (match === null) return undefined;
+  const { time, offset } = match.groups!;
+  if (time !== undefined && offset === undefined && timeZone === undefined) {
+    throw new UnclearValue("has no offset; name its zone, as in --time-zone UTC");
+  }
+  try {
+    const exact = offset !== undefined
+      ? Temporal.Instant.from(text.replace(offset, offset.trim()))
+      : time === undefined
+      ? Temporal.PlainDate.from(text).toZonedDateTime(timeZone ?? "UTC")
+      : Temporal.PlainDateTime.from(text).toZonedDateTime(timeZone!, { disambiguation: "reject" });
+    return new Date(exact.epochMilliseconds);
+  } catch (error) {
+    throw new UnclearValue(`is not one moment in time: ${textOf(error)}`);
+  }
+}
+
+/** Returns undefined if the text is not in the hex format of `bytea`. */
+export function readBytes(text: string): Uint8Array | undefined {
+  const isHex = text.length % 2 === 0 && /^\\x[\da-f]*$/i.test(text);
+  return isHex ? Uint8Array.fromHex(text.slice(2)) : undefined;
+}
+
+/** The items of an array of PostgreSQL. Null is NULL. */
+export type TextArray = (string | null | TextArray)[];
+
+const maxDimensions = 6;
+
+/** Returns undefined if the text is not an array such as `{a,"b c",NULL}`. */
+export function readTextArray(text: string): TextArray | undefined {
+  const token = /\s*(?:([{},])|"((?:[^"\\]|\\.)*)"|([^{},"\\]+))/sy;
+  const open: TextArray[] = [[]];
+  let previous = ",";
+  while (token.lastIndex < text.length) {
+    const match = token.exec(text);
+    if (match === null) return undefined;
+    const [, mark = "item", quoted, bare] = match;
+    const expectsItem = previous === "," || previous === "{";
+    const isItem = mark === "item" || mark === "{";
+    if (isItem !== expectsItem && !(previous === "{" && mark === "}")) return undefined;
+    if (open.length === 1 && mark !== "{") return undefined;
+    const items = open.at(-1)!;
+    if (mark === "{") {
+      const inner: TextArray = [];
+      items.push(inner);
+      open.push(inner);
+      if (open.length > maxDimensions + 1) return undefined;
+    } else if (mark === "}") open.pop();
+    else if (quoted !== undefined) items.push(quoted.replace(/\\(.)/gs, "$1"));
+    else if (bare !== undefined) {
+      items.push(bare.trim().toUpperCase() === "NULL" ? null : bare.trim());
+    }
+    previous = mark;
+  }
+  return open.length === 1 ? open[0][0] as TextArray | undefined : undefined;
+}

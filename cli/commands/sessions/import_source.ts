@@ -1,0 +1,181 @@
+/** Recognizes the form of an import's file, and yields its sessions as the lines of an export. */
+import { Buffer } from "node:buffer";
+import {
+  asUtf8,
+  type JsonSchema,
+  MycnetError,
+  readLines,
+  type TextLine,
+} from "../../../core/mod.ts";
+import type { RowRules } from "./import_columns.ts";
+import { csvLines } from "./import_csv.ts";
+import { arrayItems, backupLines, rowLines } from "./import_json.ts";
+import type { Conventions } from "./import_scalars.ts";
+import { Shape } from "./import_shapes.ts";
+
+/** The options that say how to read a file. */
+export const sourceOptions = {
+  "key": {
+    type: "string",
+    value: "COLUMN",
+    description: "With import: the column that holds the keys, in CSV or plain JSON.",
+  },
+  "rename": {
+    type: "string",
+    multiple: true,
+    value: "COLUMN=FIELD",
+    description: "With import: store a column in a field of another name.",
+  },
+  "skip": {
+    type: "string",
+    multiple: true,
+    value: "COLUMN",
+    description: "With import: leave a column out.",
+  },
+  "time-zone": {
+    type: "string",
+    value: "ZONE",
+    description: "With import: the zone of times without an offset, such as UTC.",
+  },
+  "decimal": {
+    type: "string",
+    value: "MARK",
+    description: 'With import: the decimal separator in CSV, "." or ",".',
+  },
+  "source-type": {
+    type: "string",
+    value: "TYPE",
+    description: "With import: the type to take from `backup export`.",
+  },
+} as const;
+
+/** The values of {@linkcode sourceOptions}. */
+export interface SourceOptions {
+  readonly "key"?: string | undefined;
+  readonly "rename"?: readonly string[] | undefined;
+  readonly "skip"?: readonly string[] | undefined;
+  readonly "time-zone"?: string | undefined;
+  readonly "decimal"?: string | undefined;
+  readonly "source-type"?: string | undefined;
+}
+
+/** A file, and the type that it is for. */
+export interface ImportInput {
+  readonly type: string;
+  readonly file: string;
+  readonly chunks: AsyncIterable<Uint8Array>;
+  readonly options: SourceOptions;
+  readSchema(): Promise<{ stateVersion: number; schema: JsonSchema }>;
+}
+
+/** The sessions of a file. */
+export interface ImportSource {
+  readonly lines: AsyncIterable<TextLine>;
+  /** What the number of each counts. */
+  readonly unit: "line" | "item";
+  readonly unknownFields: "report" | "refuse";
+}
+
+/** The longest line or row, in bytes. */
+export const maxLineBytes = 12 * 1024 * 1024;
+const maxArrayBytes = 64 * 1024 * 1024;
+/** How much of a file is read to recognize its form. */
+const headBytes = 64 * 1024;
+const byteOrderMark = Buffer.from("\ufeff");
+
+/** @throws `usage` for an option that is wrong, or does not apply to the file's form. */
+export async function openSource(input: ImportInput): Promise<ImportSource> {
+  const { options } = input;
+  const { head, chunks } = await peek(asUtf8(input.chunks));
+  const start = head.trimStart();
+  const isJson = /^(\{|\[\s*[{\]])/.test(start);
+  if (start.startsWith("PK\x03\x04")) {
+    throw new MycnetError("usage", `${input.file} is a workbook or a ZIP archive`, {
+      remedy: "Save it as CSV in UTF-8.",
+    });
+  }
+  if (!isJson && (options.key !== undefined || /\.[ct]sv$/i.test(input.file))) {
+    checkOptions(options, "CSV", ["key", "rename", "skip", "time-zone", "decimal"]);
+    const lines = csvLines(chunks, head, await rulesOf(input), maxLineBytes);
+    return { lines, unit: "line", unknownFields: "refuse" };
+  }
+  const unit = isJson && start.startsWith("[") ? "item" : "line";
+  const lines = unit === "item"
+    ? arrayItems(chunks, maxArrayBytes)
+    : readLines(chunks, maxLineBytes);
+  if (options.key !== undefined) {
+    checkOptions(options, "JSON", ["key", "rename", "skip", "time-zone"]);
+    return { lines: rowLines(lines, await rulesOf(input)), unit, unknownFields: "refuse" };
+  }
+  if (/^[[\s]*\{\s*"kind"\s*:\s*"(header|session)"/.test(start) || options["source-type"]) {
+    checkOptions(options, "`backup export`", ["source-type", "skip"]);
+    const { "source-type": type = input.type, skip = [] } = options;
+    return { lines: backupLines(lines, type, skip), unit, unknownFields: "refuse" };
+  }
+  checkOptions(options, "an export; rows of CSV or JSON need --key", []);
+  return { lines, unit, unknownFields: unit === "item" ? "refuse" : "report" };
+}
+
+/** Returns the start of a text as Latin-1, and all of it, without a byte order mark. */
+async function peek(
+  stream: AsyncGenerator<Uint8Array>,
+): Promise<{ head: string; chunks: AsyncIterable<Uint8Array> }> {
+  const pieces: Uint8Array[] = [];
+  let bytes = 0;
+  while (bytes < headBytes) {
+    const { done, value } = await stream.next();
+    if (done) break;
+    pieces.push(value);
+    bytes += value.length;
+  }
+  const marked = Buffer.concat(pieces);
+  const hasMark = byteOrderMark.equals(marked.subarray(0, byteOrderMark.length));
+  const start = marked.subarray(hasMark ? byteOrderMark.length : 0);
+  async function* all(): AsyncGenerator<Uint8Array> {
+    try {
+      yield start;
+      yield* stream;
+    } finally {
+      await stream.return(undefined);
+    }
+  }
+  return { head: start.toString("latin1", 0, headBytes), chunks: all() };
+}
+
+function checkOptions(options: SourceOptions, form: string, allowed: readonly string[]): void {
+  for (const name of Object.keys(sourceOptions) as (keyof SourceOptions)[]) {
+    if (!options[name]?.length || allowed.includes(name)) continue;
+    throw new MycnetError("usage", `--${name}: does not apply to ${form}`);
+  }
+}
+
+async function rulesOf({ type, options, readSchema }: ImportInput): Promise<RowRules> {
+  const { key: keyColumn = "key", skip: skipped = [], rename = [] } = options;
+  const conventions = conventionsOf(options);
+  const renamed = rename.map((it) => {
+    const [, column, field] = /^(.+)=(.+)$/s.exec(it) ?? [];
+    if (field !== undefined) return [column, field] as const;
+    throw new MycnetError("usage", `--rename: expected COLUMN=FIELD, not "${it}"`);
+  });
+  const { schema, stateVersion } = await readSchema();
+  const shape = new Shape(schema);
+  if (shape.allows("object")) {
+    return { shape, stateVersion, keyColumn, skipped, renamed, conventions };
+  }
+  throw new MycnetError("invalid_argument", `the state of "${type}" has no fields for columns`, {
+    remedy: 'Import lines of the form {"key": …, "state": …}.',
+  });
+}
+
+function conventionsOf({ decimal, "time-zone": timeZone }: SourceOptions): Conventions {
+  if (decimal !== undefined && decimal !== "." && decimal !== ",") {
+    throw new MycnetError("usage", `--decimal: expected "." or ",", not "${decimal}"`);
+  }
+  try {
+    if (timeZone !== undefined) new Temporal.ZonedDateTime(0n, timeZone);
+  } catch {
+    const expected = "expected a zone such as UTC or Europe/Berlin";
+    throw new MycnetError("usage", `--time-zone: ${expected}, not "${timeZone}"`);
+  }
+  return { decimal, timeZone };
+}
