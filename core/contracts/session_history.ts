@@ -25,6 +25,14 @@ export interface HistoryEntry<State> {
   readonly before: State | undefined;
   /** The new state. Undefined if the session was deleted. */
   readonly after: State | undefined;
+  /**
+   * Set if `migrate` cannot convert `before` or `after`. That state is then as it was stored, and
+   * this gives its `stateVersion`.
+   */
+  readonly unconverted?: {
+    readonly before?: number | undefined;
+    readonly after?: number | undefined;
+  };
 }
 
 /** The result of an undo. Its lists name the first 1,000 sessions. */
@@ -39,10 +47,16 @@ export interface UndoReport {
   readonly skipped: number;
   /** The keys of those sessions. */
   readonly skippedKeys: readonly string[];
-  /** The number of sessions whose earlier state was refused. */
+  /** The number of sessions that were busy, or whose earlier state was refused. */
   readonly failed: number;
   /** The keys of those sessions, with the reasons. */
   readonly failures: readonly { readonly key: string; readonly reason: string }[];
+  /** The number of timers that deleted sessions have got back. */
+  readonly restoredTimers: number;
+  /** How many of those timers were overdue. They run at once. */
+  readonly overdueTimers: number;
+  /** The number of sessions that may lack timers, because release 6 has not recorded them. */
+  readonly unknownTimers: number;
   /** True if the operation is so old that some of its changes may have expired. Those stay. */
   readonly mayBeIncomplete: boolean;
 }

@@ -14,7 +14,10 @@ const expected = {
 
 async function assertOpens(runtime: Runtime, variant: Variant, folder: string): Promise<void> {
   const child = await runtime.run("read_history.ts", [folder], optionsFor(variant));
-  assert.deepEqual((await child.event<{ contents: unknown }>("contents")).contents, expected);
+  const { contents, unknownTimers } = await child.event("contents");
+  assert.deepEqual(contents, expected);
+  // Each of these deletions was made at format 6.
+  if (runtime === Runtime.current) assert.equal(unknownTimers, 1);
 }
 
 for (const release of releases.filter(hasHistory)) {

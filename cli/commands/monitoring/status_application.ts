@@ -5,6 +5,7 @@ import type {
 } from "../../../plugins/shared/views/application_status.ts";
 import { type Output, printable, type Style } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
+import { formatBytes } from "../cp/progress.ts";
 
 /** The most queues or workflows that get a row of one kind. */
 const maxRows = 5;
@@ -30,6 +31,7 @@ export function applicationRows(
   return [
     ...titled("jobs", [...jobLines(out, status), ...unknown("queues")]),
     ...titled("runs", [...runLines(out, status), ...unknown("workflows")]),
+    ...titled("history", historyLines(status)),
     ...titled("feeds", [...consumerLines(out, status), ...unknown("sessions")]),
     ...titled("backup", [...backupLines(status, now), ...unknown("backups")]),
   ];
@@ -64,6 +66,15 @@ function runLines(out: Output, { troubledRuns }: ApplicationStatus): string[] {
     )
   );
   return capped(lines, "mycnet workflows");
+}
+
+function historyLines({ histories = [] }: ApplicationStatus): string[] {
+  const lines = histories.toSorted((a, b) => b.bytes - a.bytes).map((
+    { type, retentionMs, bytes },
+  ) =>
+    printable(`${type} keeps ${formatTimeSpan(retentionMs)}, in about ${formatBytes(bytes)} a copy`)
+  );
+  return capped(lines, "mycnet sessions consumers <type>");
 }
 
 function consumerLines(out: Output, { consumers = [] }: ApplicationStatus): string[] {

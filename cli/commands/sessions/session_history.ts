@@ -5,6 +5,7 @@ import { runUndo, type UndoStep } from "../../../plugins/shared/views/undo_views
 import type { CommandContext } from "../../command.ts";
 import { type Cell, type Output, printable, printableJson } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
+import { formatBytes } from "../cp/progress.ts";
 import { ask, deleteConfirmed, limitOf, showKey } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
 import { Steps } from "./steps.ts";
@@ -22,6 +23,11 @@ export const historyOptions = {
     value: "POSITION",
     description: "With revert: the state before this entry.",
   },
+  keep: {
+    type: "string",
+    value: "DURATION",
+    description: "With trim-history: how much of the history stays, such as 1d.",
+  },
 } as const;
 
 type Context = CommandContext<typeof historyOptions>;
@@ -29,6 +35,7 @@ type Page = ResultOf<"GET /api/v1/sessions/:type/session/history">;
 
 const pageEntries = 256;
 const shownCharacters = 200;
+const unknownAdvice = "unknown, because release 6 has not recorded them. Set them again.";
 
 interface HistoryCommand {
   readonly options: readonly string[];
@@ -44,6 +51,7 @@ export const historyCommands: Readonly<Record<string, HistoryCommand>> = {
   "revert": { options: ["to", "before"], operand: "a key", run: revert },
   "consumers": { options: [], run: consumers },
   "drop-consumer": { options: ["yes"], operand: "a consumer", run: dropConsumer },
+  "trim-history": { options: ["keep", "yes", "dry-run"], run: trimHistory },
   "drop-history": { options: ["yes"], run: dropHistory },
 };
 
@@ -115,6 +123,7 @@ async function undo(context: Context, type: string, id: string): Promise<void> {
     out.line(
       dryRun ? `Dry run: ${summaryOf(report)}.` : `Done: ${summaryOf(report)} (id ${report.id}).`,
     );
+    showTimers(out, report, dryRun);
     if (report.mayBeIncomplete) {
       out.line("Earlier changes with this id may have expired. Those cannot be undone.");
     }
@@ -127,11 +136,20 @@ async function undo(context: Context, type: string, id: string): Promise<void> {
   if (report.failed === 0) return;
   throw new MycnetError(
     "conflict",
-    `the earlier states of ${report.failed} sessions were refused`,
+    `${report.failed} sessions could not be undone`,
     {
       remedy: "Remove the named causes, and run the command again.",
     },
   );
+}
+
+function showTimers(out: Output, report: UndoReport, dryRun: boolean): void {
+  const { restoredTimers, overdueTimers, unknownTimers } = report;
+  if (restoredTimers > 0) {
+    const title = dryRun ? "Timers to restore" : "Timers restored";
+    out.line(`${title}: ${restoredTimers}. Overdue, and so run at once: ${overdueTimers}.`);
+  }
+  if (unknownTimers > 0) out.line(`The timers of ${unknownTimers} sessions are ${unknownAdvice}`);
 }
 
 async function revert(context: Context, type: string, key: string): Promise<void> {
@@ -143,12 +161,13 @@ async function revert(context: Context, type: string, key: string): Promise<void
     });
   }
   const query = { key, position, before: before !== undefined };
-  const { id } = await ask(context, "POST /api/v1/sessions/:type/session/revert", {
+  const { id, unknownTimers } = await ask(context, "POST /api/v1/sessions/:type/session/revert", {
     params: { type },
     query,
   });
-  if (out.json) out.value({ type, key, id });
-  else out.note(`Reverted ${showKey(key)} (id ${id}).`);
+  if (out.json) return out.value({ type, key, id, unknownTimers });
+  out.note(`Reverted ${showKey(key)} (id ${id}).`);
+  if (unknownTimers) out.note(`Its timers are ${unknownAdvice}`);
 }
 
 async function consumers(context: Context, type: string): Promise<void> {
@@ -161,13 +180,41 @@ async function consumers(context: Context, type: string): Promise<void> {
   ): Cell[] => [it.name, it.node, it.state, formatTimeSpan(it.lagMs), ["red", it.failure ?? ""]]);
   if (rows.length > 0) out.table(["CONSUMER", "NODE", "STATE", "LAG", "FAILURE"], rows);
   else out.note("There are no consumers.");
-  out.note(`Changes are kept for ${formatTimeSpan(status.retentionMs)}.`);
+  const size = status.bytes === undefined ? "" : `, in about ${formatBytes(status.bytes)} a copy`;
+  out.note(`Changes are kept for ${formatTimeSpan(status.retentionMs)}${size}.`);
 }
 
 function dropConsumer(context: Context, type: string, name: string): Promise<void> {
   const remove = () =>
     ask(context, "DELETE /api/v1/sessions/:type/consumer", { params: { type }, query: { name } });
   return deleteConfirmed(context, `the positions of the consumer "${name}"`, remove);
+}
+
+async function trimHistory(context: Context, type: string): Promise<void> {
+  const { out, options } = context;
+  const { keep } = options;
+  if (keep === undefined) {
+    throw new MycnetError("usage", "sessions trim-history: expected --keep", {
+      remedy: "Say how much of the history stays, such as --keep 1d. With 0s, nothing does.",
+    });
+  }
+  const dryRun = options["dry-run"] || !options.yes;
+  const trim = await ask(context, "POST /api/v1/sessions/:type/history/trim", {
+    params: { type },
+    query: { keep, dryRun },
+  });
+  if (out.json) out.value({ type, dryRun, ...trim });
+  else {
+    const size = `about ${formatBytes(trim.bytes)} of each copy`;
+    out.line(dryRun ? `Dry run: ${size} would be deleted.` : `Deleting ${size} in the background.`);
+    for (const name of trim.consumers) {
+      out.line(printable(`The consumer "${name}" is behind, so it starts again with a listing.`));
+    }
+  }
+  if (options.yes || options["dry-run"]) return;
+  throw new MycnetError("usage", "confirmation required; nothing was changed", {
+    remedy: "The deleted changes can no longer be read or undone. To proceed, add --yes.",
+  });
 }
 
 function dropHistory(context: Context, type: string): Promise<void> {

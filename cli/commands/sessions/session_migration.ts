@@ -15,7 +15,7 @@ export const migrationOptions = {
   ...dataOptions,
   "dry-run": {
     type: "boolean",
-    description: "With import, delete-many, undo, migrate: check and count, but store nothing.",
+    description: "With import, delete-many, undo, migrate, trim-history: only check.",
   },
 } as const;
 

@@ -62,6 +62,7 @@ const subcommandOptions = [
   "decimal",
   "source-type",
   "before",
+  "keep",
 ] as const;
 
 function lagOf(shards: readonly ShardStatus[]): string {
@@ -284,6 +285,7 @@ export const sessions: Command = defineCommand({
     "sessions revert <type> <key> --to POSITION",
     "sessions consumers <type>",
     "sessions drop-consumer <type> <name> --yes",
+    "sessions trim-history <type> --keep DURATION --yes",
     "sessions drop-history <type> --yes",
     "sessions drop <type> --yes",
     "sessions migrate <type> [--dry-run]",

@@ -19,6 +19,7 @@ import {
   type Sessions,
   sessions,
   settings,
+  store,
   transactions,
 } from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
@@ -48,6 +49,7 @@ const needs = {
   settings: maybe(settings),
   control: maybe(nodeControl),
   engines: live(coordination),
+  stores: live(store),
   audits: live(auditLogs),
   commitParts: live(commitParts),
   receivers: live(outboxReceivers),

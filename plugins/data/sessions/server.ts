@@ -21,7 +21,7 @@ import { answer } from "./data/server.ts";
 import { dataHandler, dataRoutes } from "./data_access.ts";
 import { dropRoutes } from "./drop.ts";
 import { historyRoutes } from "./history/routes.ts";
-import { consumersSource } from "./history/status.ts";
+import { historySource } from "./history/status.ts";
 import { lagMetric } from "./history/type_history.ts";
 import { SessionHost } from "./host/session_host.ts";
 import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
@@ -51,6 +51,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
       services,
       log,
       databases,
+      stores: needs.stores,
       self,
       queries,
       suspects: needs.suspects,
@@ -72,7 +73,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
   contribute(adminRoutes, migrationRoutes(host, log, open));
   contribute(adminRoutes, historyRoutes(host, log, open));
   contribute(metricFamilies, lagMetric(() => hosting.histories));
-  contribute(applicationSources, consumersSource(log, open));
+  contribute(applicationSources, historySource(log, open));
   contribute(adminRoutes, sessionBulkRoutes({ host, log, open }));
   contribute(adminRoutes, lossRoutes(open));
   contribute(adminRoutes, dropRoutes(access));

@@ -222,6 +222,15 @@ export class ShardCopy implements Disposable {
     if (!this.#storedIsStale) yield* this.#stored.totals(of, range);
   }
 
+  /** Estimates the size of a range, without reading its stored rows. */
+  estimateBytes(range: RowRange): number {
+    let bytes = this.#storedIsStale ? 0 : this.#stored.estimateBytes(range);
+    for (const { key, value } of this.#withUnwritten([], range, false)) {
+      bytes += key.length + value.length;
+    }
+    return bytes;
+  }
+
   /** Applies a committed change. @throws `unavailable` if far too much is unwritten. */
   apply(change: Change, sequence: number): void {
     this.applyAll([change], sequence);

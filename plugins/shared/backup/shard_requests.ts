@@ -187,6 +187,8 @@ export interface TypeShards {
   ): Promise<ResultOf<R>>;
   /** Asks one host, once. @throws `unavailable`. */
   inspect(node: string): Promise<HostFacts>;
+  /** Has one host delete the file that holds room for shortening a history. @throws `unavailable`. */
+  releaseBallast(node: string): Promise<void>;
   /** Like `ask`, for every shard. */
   askAll<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
   /** Asks all shards at the same moment, without retries. */

@@ -1,8 +1,11 @@
 /** What the primary of a shard does for its history. Each request can be repeated. */
+import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { ChangeCause, UndoReport } from "../../../core/mod.ts";
 
 /** The cluster's format from which shards keep histories. */
 export const historyFormat = 6;
+/** The format from which a deletion records the timers of its session. */
+export const deletedTimersFormat = 7;
 
 /** An encoded state with the version of its layout. */
 export interface VersionedState {
@@ -23,6 +26,8 @@ export interface RecordedChange {
   readonly after: VersionedState | undefined;
   /** True if it has erased the earlier changes of its key. */
   readonly erases: boolean;
+  /** The timers that a deletion has removed. Undefined for other changes, and before format 7. */
+  readonly timers?: readonly StoredTimer[] | undefined;
 }
 
 /** How far a consumer has come in one shard. */
@@ -75,7 +80,17 @@ export interface ConsumerStatus {
 export interface HistoryStatus {
   /** 0 if no history is kept. */
   readonly retentionMs: number;
+  /** The estimated size of one copy of the changes. Release 6 reports none. */
+  readonly bytes?: number | undefined;
   readonly consumers: readonly ConsumerStatus[];
+}
+
+/** What shortening a history removes. */
+export interface HistoryTrim {
+  /** The estimated size of one copy of the removed changes. */
+  readonly bytes: number;
+  /** The consumers that have not handled them, and so start again with a listing. */
+  readonly consumers: readonly string[];
 }
 
 /** The outcome of a part of an undo. */
@@ -90,6 +105,8 @@ export type UndoCounts = Omit<UndoReport, "id" | "mayBeIncomplete"> & {
 export interface HistoryRequests {
   keepHistory(input: { retentionMs: number }): void;
   dropHistory(input: null): void;
+  /** Removes the changes that were made before a time, in ms since the epoch. */
+  trimHistory(input: { before: number; dryRun: boolean }): HistoryTrim;
   historyStatus(input: null): HistoryStatus;
   /** Returns the newest changes of a key that are below a position. */
   history(
@@ -103,7 +120,10 @@ export interface HistoryRequests {
   undo(
     input: { id: string; target: string; after: number; dryRun: boolean },
   ): UndoCounts & { next?: number | undefined };
-  revert(input: { id: string; key: string; position: number; before: boolean }): void;
+  /** Release 6 gives no result. */
+  revert(
+    input: { id: string; key: string; position: number; before: boolean },
+  ): Pick<UndoReport, "unknownTimers"> | undefined;
 
   /** Takes a consumer over. With `listing`, it starts from the beginning. */
   claimConsumer(input: ConsumerClaim & { listing?: string | undefined }): ConsumerProgress | null;

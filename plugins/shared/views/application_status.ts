@@ -22,6 +22,12 @@ export interface ApplicationStatus {
   }[];
   /** The last complete backup, with its time in ms since the epoch. Null if none is recorded. */
   readonly lastBackup?: { readonly takenAt: number; readonly isScheduled: boolean } | null;
+  /** The types that keep a history, each with the estimated size of one copy. */
+  readonly histories?: readonly {
+    readonly type: string;
+    readonly retentionMs: number;
+    readonly bytes: number;
+  }[];
   readonly consumers?: readonly TypeConsumer[];
   /** What could not be read. */
   readonly unavailable: readonly {

@@ -13,6 +13,9 @@ export const noUndoCounts: UndoCounts = {
   skippedKeys: [],
   failed: 0,
   failures: [],
+  restoredTimers: 0,
+  overdueTimers: 0,
+  unknownTimers: 0,
   firstPosition: Number.MAX_SAFE_INTEGER,
   completeFrom: 0,
 };
@@ -25,7 +28,8 @@ export interface UndoStep extends UndoCounts {
 }
 
 /** Returns the sum of two counts. */
-export function addUndoCounts(a: UndoCounts, b: UndoCounts): UndoCounts {
+export function addUndoCounts(a: UndoCounts, added: Partial<UndoCounts>): UndoCounts {
+  const b = { ...noUndoCounts, ...added };
   return {
     undone: a.undone + b.undone,
     unchanged: a.unchanged + b.unchanged,
@@ -33,6 +37,9 @@ export function addUndoCounts(a: UndoCounts, b: UndoCounts): UndoCounts {
     skippedKeys: [...a.skippedKeys, ...b.skippedKeys].slice(0, maxNamed),
     failed: a.failed + b.failed,
     failures: [...a.failures, ...b.failures].slice(0, maxNamed),
+    restoredTimers: a.restoredTimers + b.restoredTimers,
+    overdueTimers: a.overdueTimers + b.overdueTimers,
+    unknownTimers: a.unknownTimers + b.unknownTimers,
     firstPosition: Math.min(a.firstPosition, b.firstPosition),
     completeFrom: Math.max(a.completeFrom, b.completeFrom),
   };

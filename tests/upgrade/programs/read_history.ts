@@ -18,11 +18,12 @@ const causes = Object.fromEntries(followed);
 
 const titles = await Array.fromAsync(tickets.history("acme/1"), (it) => it.after?.title);
 const [deletion] = await Array.fromAsync(tickets.history("acme/3"));
-await tickets.undo(deletion.cause.id!);
+const { unknownTimers } = await tickets.undo(deletion.cause.id!);
 const { items } = await tickets.partition("acme").index("byTitle", { title: "Printer" }).page();
 const printers = items.map((it) => it.key).sort();
 
 await node.loadRegion("loaded", `${folder}/saved.region`);
 await using region = await node.memory("loaded", { bytes: regionBytes });
 const ends = [region.bytes[0], region.bytes[regionBytes - 1]];
-console.log(JSON.stringify({ event: "contents", contents: { causes, titles, printers, ends } }));
+const contents = { causes, titles, printers, ends };
+console.log(JSON.stringify({ event: "contents", contents, unknownTimers }));

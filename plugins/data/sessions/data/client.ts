@@ -46,7 +46,7 @@ import type {
   IndexRequests,
   IndexResult,
 } from "../indexes/requests.ts";
-import type { DataRequest, DataResponse } from "./server.ts";
+import type { DataRequest, DataResponse, HostRequest } from "./server.ts";
 import { needsNewerCode } from "./state_conversion.ts";
 
 /** How long a request is retried by default, in ms. */
@@ -267,15 +267,23 @@ class ShardClient implements TypeShards, IndexHosts {
   }
 
   async inspect(node: string): Promise<HostFacts> {
+    return await this.#askHost(node, "inspect") as HostFacts;
+  }
+
+  async releaseBallast(node: string): Promise<void> {
+    await this.#askHost(node, "releaseBallast");
+  }
+
+  async #askHost(node: string, request: HostRequest): Promise<unknown> {
     const { signal } = this.#dependencies;
     const body = encode(
-      { type: this.type, shards: [], request: "inspect", input: null } satisfies DataRequest,
+      { type: this.type, shards: [], request, input: null } satisfies DataRequest,
     );
     const options = { timeout: inspectMs, signal: anySignal(signal, this.#options.signal) };
     const response = decodeViews(
       await withoutCallContext(() => this.#deliver(node, body, options)),
     ) as DataResponse;
-    if ("results" in response) return response.results[0] as HostFacts;
+    if ("results" in response) return response.results[0];
     throw new MycnetError(response.code, `on "${node}": ${response.message}`, {
       remedy: response.remedy,
       details: response.reason && { reason: response.reason },

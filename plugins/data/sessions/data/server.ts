@@ -34,7 +34,7 @@ import { shardRestore } from "./shard_restore.ts";
 
 /** The dependencies of {@linkcode answer}. */
 export interface ServerDependencies {
-  readonly hosting: Pick<SessionHost, "find" | "isSettled">;
+  readonly hosting: Pick<SessionHost, "find" | "isSettled" | "historyDisk">;
   readonly log: ReplicationLog;
   readonly databases: Databases;
   readonly policy: Policy;
@@ -53,11 +53,20 @@ const handlers: ShardHandlers<keyof ShardRequests> = {
   lossReport: ({ term, repair }) => term.answer(repair.report()),
 };
 
+/** The requests that are for the host, and name no shard. */
+const hostRequests = ["inspect", "releaseBallast"] as const;
+/** One of {@linkcode hostRequests}. */
+export type HostRequest = typeof hostRequests[number];
+
 const requestSchema = z.lazy(() =>
   z.object({
     type: z.string().max(100),
     shards: z.array(z.int()).max(logLimits.shards),
-    request: z.enum([...Object.keys(handlers) as (keyof ShardRequests)[], "inspect", "index"]),
+    request: z.enum([
+      ...Object.keys(handlers) as (keyof ShardRequests)[],
+      ...hostRequests,
+      "index",
+    ]),
     operation: z.enum(Object.keys({ ...indexReads, ...indexWrites }) as (keyof IndexRequests)[])
       .optional(),
     input: z.record(z.string(), z.unknown()).nullable(),
@@ -69,13 +78,13 @@ const requestSchema = z.lazy(() =>
 );
 
 /**
- * The same request for some shards of a type. `inspect` is for the host, and names no shard. `index`
- * has one result for all its shards.
+ * The same request for some shards of a type, or one for their host. `index` has one result for all
+ * its shards.
  */
 export interface DataRequest {
   readonly type: string;
   readonly shards: readonly number[];
-  readonly request: keyof ShardRequests | "inspect" | "index";
+  readonly request: keyof ShardRequests | HostRequest | "index";
   /** The name of a request about indexes. */
   readonly operation?: keyof IndexRequests | undefined;
   readonly input: unknown;
@@ -122,6 +131,7 @@ const audited: Partial<
   writeSessions: ["write", "changed sessions in bulk"],
   undo: ["write", "undid changes"],
   revert: ["write", "reverted a session"],
+  trimHistory: ["write", "shortened a history"],
   dropHistory: ["write", "dropped a history"],
   dropConsumer: ["write", "dropped a consumer"],
   page: ["read", "queried an index"],
@@ -172,8 +182,12 @@ async function resultsOf(
     const reserveBytes = dependencies.databases.reserveBytes?.();
     return [{ ...hosted.facts, freeBytes, reserveBytes } satisfies HostFacts];
   }
+  if (request === "releaseBallast") {
+    return [await dependencies.hosting.historyDisk.releaseBallast()];
+  }
   const primaries = shards.map((it) => hosted.primaryAt(it));
-  const isDryRun = ["migrate", "undo", "writeSessions"].includes(request) && input?.dryRun === true;
+  const isDryRun = ["migrate", "undo", "writeSessions", "trimHistory"].includes(request) &&
+    input?.dryRun === true;
   const noted = isDryRun ? audited.list : audited[request === "index" ? operation : request];
   if (noted !== undefined && !isOfHost) {
     const [act, reason] = noted;

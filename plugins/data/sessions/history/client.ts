@@ -16,10 +16,10 @@ import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
 import { finalizedOpener } from "../data/finalized.ts";
 import type { SessionsScope } from "../plugin.ts";
+import { historyEntryOf } from "./entries.ts";
 import { Follower } from "./follower.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";
-import { decodeStates } from "./states.ts";
 
 const pageChanges = 64;
 const queryRules = { timeout: option.duration, signal: option.signal };
@@ -51,10 +51,7 @@ function historyOf(host: Host, open: OpenClient, definition: SessionDefinition):
       for (let below = endPosition; below > 0;) {
         const page = await shards.ask(shard, "history", { key, below, limit: pageChanges });
         for (const change of page.changes.map(decodeChange)) {
-          const { position, time, cause } = change;
-          const states = [change.before, change.after].map((stored) => ({ key, stored }));
-          const [before, after] = await decodeStates(shards, definition, states);
-          yield { position, time: new Date(time), cause, before, after };
+          yield await historyEntryOf(shards, definition, change);
         }
         below = page.next ?? 0;
       }

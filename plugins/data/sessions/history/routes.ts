@@ -4,12 +4,13 @@ import {
   type HistoryEntry,
   type Host,
   MycnetError,
+  parseDuration,
   type ReplicationLog,
 } from "../../../../core/mod.ts";
 import { storedJson } from "../../../shared/backup/json.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import type { HistoryRow } from "../../../shared/shards/history_requests.ts";
+import type { HistoryRow, HistoryTrim } from "../../../shared/shards/history_requests.ts";
 import { changedFields, type FieldChange } from "../../../shared/views/state_differences.ts";
 import type { OpenClient } from "../data/client.ts";
 import { finalizedOpener } from "../data/finalized.ts";
@@ -41,6 +42,12 @@ const undoQuery = z.lazy(() =>
 const revertQuery = z.lazy(() =>
   z.strictObject({ key: z.string(), position: position(), before: flag() })
 );
+const trimQuery = z.lazy(() =>
+  z.strictObject({
+    keep: z.string().describe('The age of the oldest change that stays, such as "1d".'),
+    dryRun: flag(),
+  })
+);
 const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 
 /** Returns the routes that show, undo and drop the history of a type. */
@@ -71,8 +78,8 @@ export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClie
       async handler(input) {
         const request = { ...input.query, id: host.id(), before: input.query.before === "true" };
         const shards = await shardsFor(input);
-        await shards.ask(shardOfValidKey(shards, request.key), "revert", request);
-        return { id: request.id };
+        const result = await shards.ask(shardOfValidKey(shards, request.key), "revert", request);
+        return { id: request.id, unknownTimers: result?.unknownTimers };
       },
     }),
     typedRoute("POST", `${path}/:type/undo`, {
@@ -90,6 +97,19 @@ export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClie
     typedRoute("GET", `${path}/:type/history`, {
       summary: "Shows how long a type keeps its changes, and how far its consumers have come.",
       handler: async (input) => statusOf(await shardsFor(input), input.visitor.administers),
+    }),
+    typedRoute("POST", `${path}/:type/history/trim`, {
+      summary: "Deletes the older changes of a history before they expire.",
+      query: trimQuery,
+      async handler(input) {
+        const before = host.wallTime() - parseDuration(input.query.keep, "keep");
+        return await trimHistory(
+          log,
+          await shardsFor(input),
+          before,
+          input.query.dryRun === "true",
+        );
+      },
     }),
     typedRoute("DELETE", `${path}/:type/history`, {
       summary: "Deletes a history that no running host declares, with its consumers.",
@@ -131,7 +151,28 @@ async function dropHistory(log: ReplicationLog, shards: TypeShards): Promise<voi
       },
     );
   }
+  await releaseBallast(log, shards);
   await shards.askAll("dropHistory", null);
+}
+
+async function trimHistory(
+  log: ReplicationLog,
+  shards: TypeShards,
+  before: number,
+  dryRun: boolean,
+): Promise<HistoryTrim> {
+  if (!dryRun) await releaseBallast(log, shards);
+  const all = await shards.askAll("trimHistory", { before, dryRun });
+  return {
+    bytes: all.reduce((sum, it) => sum + it.bytes, 0),
+    consumers: [...new Set(all.flatMap((it) => it.consumers))],
+  };
+}
+
+/** Makes room on the hosts whose disks are full. A shard that still has none reports that. */
+async function releaseBallast(log: ReplicationLog, shards: TypeShards): Promise<void> {
+  const { hosts = [] } = log.routes(shards.type);
+  await Promise.allSettled(hosts.map((it) => shards.releaseBallast(it.node)));
 }
 
 async function dropConsumer(shards: TypeShards, name: string): Promise<void> {

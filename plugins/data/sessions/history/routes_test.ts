@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { historyRoutes } from "./routes.ts";
-import { consumersSource } from "./status.ts";
+import { historySource } from "./status.ts";
 
 Deno.test("only a token that may read states gets a consumer's error", async () => {
   const consumer = { name: "search", state: "following", lagMs: 0, failure: "bad card 4242" };
@@ -14,6 +14,6 @@ Deno.test("only a token that may read states gets a consumer's error", async () 
   };
   assert.match(await failureFor(true), /4242/);
   assert.doesNotMatch(await failureFor(false), /4242/);
-  const { consumers } = await consumersSource(log, open).read({ timeout: 1000 });
+  const { consumers } = await historySource(log, open).read({ timeout: 1000 });
   assert.doesNotMatch(consumers[0].failure, /4242/);
 });

@@ -1,6 +1,6 @@
 /** The keys and values of a history's rows. The folder's README has their table. */
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
-import { type ReadRow, recordRow, type Row } from "@mycnet/protocols/sessions";
+import { type ReadRow, recordRow, type Row, type StoredTimer } from "@mycnet/protocols/sessions";
 import { type ChangeCause, copyOf } from "../../../../core/mod.ts";
 import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
 import { joinParts, type Part, partsOf } from "../../shard_store/replication/differences.ts";
@@ -51,6 +51,7 @@ type StoredChange = [
   before: Part[],
   /** The position of the session's previous change, or 0 at the start of a chain. */
   previous: number,
+  timers?: readonly StoredTimer[],
 ];
 
 /** Converting a large number is slow, and most changes share their millisecond with the previous. */
@@ -77,6 +78,11 @@ export function changeRow(position: number): string {
 /** Returns the rows of the changes after a position. */
 export function changeRows(after: number): RowRange {
   return [changeRow(after), "h;"];
+}
+
+/** Returns the rows of the changes after one position, up to another. */
+export function changeRowsUpTo(after: number, last: number): RowRange {
+  return [changeRow(after), changeRow(last + 1)];
 }
 
 /** Returns the key of the row that points to a chain of changes for which there is no record. */
@@ -131,7 +137,7 @@ export function writeErasure(key: string, position: number): Row {
 
 /** Returns the write that stores a change. */
 export function writeChange(change: RecordedChange, previous: number): Row {
-  const { position, time, key, cause, before, after, erases } = change;
+  const { position, time, key, cause, before, after, erases, timers } = change;
   const state = after?.state ?? noBytes;
   const stored: StoredChange = [
     time,
@@ -147,6 +153,7 @@ export function writeChange(change: RecordedChange, previous: number): Row {
     before === undefined ? [] : partsOf(state, before.state),
     previous,
   ];
+  if (timers !== undefined) stored.push(timers);
   return { key: changeRow(position), value: copyOf(encodeShared(stored)), due: 0 };
 }
 
@@ -171,11 +178,11 @@ export function previousOf([, value]: HistoryRow): number {
   return previous;
 }
 
-/** Decodes a change with both states. */
+/** Decodes a change with both states and its timers. */
 export function decodeChange(row: HistoryRow): RecordedChange {
-  const { 8: after, 9: stateVersion, 10: parts } = decodeViews(row[1]) as StoredChange;
+  const { 8: after, 9: stateVersion, 10: parts, 12: timers } = decodeViews(row[1]) as StoredChange;
   const before = stateVersion === 0 ? undefined : { stateVersion, state: joinParts(after, parts) };
-  return { ...viewChange(row), before };
+  return { ...viewChange(row), before, timers };
 }
 
 /** Bounds what further writes of a transaction add to its history. @param staged its earlier writes. */

@@ -106,6 +106,12 @@ export class ShardConsumers {
     this.#known.delete(name);
   }
 
+  /** Names the consumers that have not handled the change at a position. */
+  behind(position: number): string[] {
+    return Array.from(this.#known.values(), (it) => it.latest)
+      .filter((it) => it.cursor.position < position).map((it) => it.name);
+  }
+
   status(): ConsumerStatus[] {
     const history = this.#history;
     return Array.from(this.#known.values(), ({ latest }) => {

@@ -5,6 +5,8 @@ import {
   lastChangeOf,
   type Row,
   sessionOfRow,
+  type SessionRecord,
+  type StoredTimer,
   viewRecord,
   withLastChange,
 } from "@mycnet/protocols/sessions";
@@ -16,6 +18,7 @@ import {
   parseDuration,
 } from "../../../../core/mod.ts";
 import {
+  deletedTimersFormat,
   historyFormat,
   type HistoryRow,
   type VersionedState,
@@ -24,6 +27,7 @@ import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts"
 import { entryBytesOf, type PendingChange } from "../../shard_store/replication/change_batch.ts";
 import type { SessionType } from "../host/session_type.ts";
 import type { Term } from "../host/term.ts";
+import { afterSuccess, firstTimer } from "../host/timers/timers.ts";
 import type { Cause } from "./causes.ts";
 import {
   changeRow,
@@ -61,6 +65,12 @@ export function declaredRetentionMs({ definition }: SessionType): number {
 export function isSameState(a: VersionedState | undefined, b: VersionedState | undefined): boolean {
   if (a === undefined || b === undefined) return a === b;
   return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
+}
+
+/** Returns the timers that end with a session. A timer that deletes it has had its run. */
+function removedTimers(record: SessionRecord, cause: Cause, time: number): readonly StoredTimer[] {
+  const fired = cause.kind === "timer" ? firstTimer(record) : undefined;
+  return record.timers.flatMap((it) => it === fired ? afterSuccess(it, time) : [it]);
 }
 
 /** The history of one term. Writes throw as `Term.append`. */
@@ -127,6 +137,12 @@ export class ShardHistory {
     if (this.isKept) this.update({ retentionMs });
     else this.update({ retentionMs, id: this.type.host.id(), dropped: this.committed });
     this.term.keepsHistory = this.isKept;
+    this.onGarbage?.();
+  }
+
+  /** Drops the changes up to a committed position. */
+  dropUpTo(position: number): void {
+    if (position > this.start) this.update({ dropped: position });
     this.onGarbage?.();
   }
 
@@ -221,7 +237,9 @@ export class ShardHistory {
     const position = Math.max(this.#appended + 1, Math.floor(time) * positionsPerMs);
     this.#appended = position;
     this.#addRecord(rows, row, key, position);
-    rows.push(writeChange({ position, time, key, cause, before, after, erases }, previous));
+    const recordsTimers = after === undefined && this.type.format() >= deletedTimersFormat;
+    const timers = recordsTimers ? before && removedTimers(before, cause, time) : undefined;
+    rows.push(writeChange({ position, time, key, cause, before, after, erases, timers }, previous));
     if (erases) rows.push(writeErasure(key, position));
   }
 

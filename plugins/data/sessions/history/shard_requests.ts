@@ -8,7 +8,15 @@ import type { ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import { changesOf } from "./chains.ts";
-import { decodeChange, nextDeletedKey, viewChange } from "./rows.ts";
+import {
+  changeRows,
+  changeRowsUpTo,
+  decodeChange,
+  nextDeletedKey,
+  positionOf,
+  positionsPerMs,
+  viewChange,
+} from "./rows.ts";
 import { shardFeed } from "./shard_feed.ts";
 import { shardUndo } from "./shard_undo.ts";
 
@@ -34,15 +42,16 @@ export const historyReads: ShardHandlers<
       return await step(() => deletedKeys(primary, input));
     }),
 
-  historyStatus: ({ history, consumers }) => ({
+  historyStatus: ({ term, history, consumers }) => ({
     retentionMs: history.settings.retentionMs,
+    bytes: history.exists ? term.copy.estimateBytes(changeRows(history.start)) : 0,
     consumers: consumers.status(),
   }),
 };
 
 /** The other requests. */
 export const historyWrites: ShardHandlers<
-  keyof typeof shardUndo | "keepHistory" | "dropHistory" | "dropConsumer"
+  keyof typeof shardUndo | "keepHistory" | "trimHistory" | "dropHistory" | "dropConsumer"
 > = {
   ...shardUndo,
 
@@ -52,6 +61,20 @@ export const historyWrites: ShardHandlers<
     }
     history.keep(z.number().positive().parse(retentionMs));
     return term.answer(undefined);
+  },
+
+  async trimHistory(primary, { before, dryRun }) {
+    const { term, history, consumers } = primary;
+    history.checkKept();
+    const limit = Math.floor(z.number().parse(before)) * positionsPerMs;
+    const range = changeRowsUpTo(history.start, Math.max(history.start, limit));
+    const [last] = term.copy.scanBackward(range);
+    if (last === undefined) return { bytes: 0, consumers: [] };
+    const position = positionOf(last);
+    const trim = { bytes: term.copy.estimateBytes(range), consumers: consumers.behind(position) };
+    if (dryRun) return trim;
+    history.dropUpTo(position);
+    return await term.answer(trim);
   },
 
   dropHistory({ term, history, consumers }) {

@@ -1,12 +1,19 @@
 /** Sets sessions back to earlier states, on a shard's primary. */
-import { forEachConcurrently, MycnetError } from "../../../../core/mod.ts";
-import type { HistoryRow, RecordedChange } from "../../../shared/shards/history_requests.ts";
+import type { StoredTimer } from "@mycnet/protocols/sessions";
+import { MycnetError } from "../../../../core/mod.ts";
+import type {
+  HistoryRow,
+  RecordedChange,
+  UndoCounts,
+} from "../../../shared/shards/history_requests.ts";
+import { addUndoCounts, noUndoCounts } from "../../../shared/views/undo_views.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { untilCurrent } from "../data/shard_reads.ts";
-import { acceptState, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
+import { busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
 import type { Primary } from "../host/hosted_shard.ts";
 import type { Cause } from "./causes.ts";
 import { changesOf } from "./chains.ts";
+import { acceptEarlierState } from "./earlier_state.ts";
 import {
   changeRow,
   decodeChange,
@@ -18,7 +25,6 @@ import {
 import { isSameState } from "./shard_history.ts";
 
 const page = { changes: 2048, bytes: 1024 * 1024, sessions: 128 };
-const concurrentSessions = 32;
 /** How many changes of a session are searched for an earlier change of the same request. */
 const earlierChanges = 4096;
 /** The same for an update, a deletion or an undo. Only an import may change a key repeatedly. */
@@ -43,26 +49,20 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
       (step) => step(() => findChanges(primary, target, from)),
     );
     const cause = { kind: "undo", name: target, id, by } as const;
-    const skippedKeys: string[] = [];
-    const failures: { key: string; reason: string }[] = [];
-    const counts = { undone: 0, unchanged: 0, skipped: 0 };
-    await forEachConcurrently(found.map(decodeChange), concurrentSessions, async (change) => {
-      try {
-        const outcome = await undoFrom(primary, change, cause, dryRun);
-        counts[outcome]++;
-        if (outcome === "skipped") skippedKeys.push(change.key);
-      } catch (error) {
-        failures.push({ key: change.key, reason: refusalOf(error) });
-      }
-    });
-    const { expired, retentionMs } = history.settings;
+    // All at once, so that busy sessions share one wait.
+    const outcomes = await Promise.all(
+      found.map(decodeChange).map((change) =>
+        undoFrom(primary, change, cause, dryRun).catch((error) =>
+          failed(change.key, refusalOf(error))
+        )
+      ),
+    );
+    const counts = outcomes.reduce<UndoCounts>(addUndoCounts, noUndoCounts);
+    const { start, settings: { retentionMs } } = history;
     return await term.answer({
       ...counts,
-      skippedKeys,
-      failed: failures.length,
-      failures,
       firstPosition: found[0]?.[0] ?? endPosition,
-      completeFrom: expired && expired + Math.min(maxPauseMs, retentionMs / 2) * positionsPerMs,
+      completeFrom: start && start + Math.min(maxPauseMs, retentionMs / 2) * positionsPerMs,
       next,
     });
   },
@@ -76,7 +76,7 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
     const isRetry = changesBelow(primary, key, endPosition).take(laterChanges).some((it) =>
       it.cause.id === id
     );
-    if (isRetry) return;
+    if (isRetry) return { unknownTimers: 0 };
     const row = history.changeAt(position);
     const change = row && decodeChange(row);
     const isErased = term.copy.scan(erasuresAfter(key, position)).some(() => true) ||
@@ -91,9 +91,11 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
       );
     }
     const wanted = before ? change.before : change.after;
-    const state = wanted && await acceptState(primary, key, wanted);
-    await writeState(primary, key, state, { kind: "operator", name: "revert", id, by });
-    await term.answer(null);
+    const state = wanted && await acceptEarlierState(primary, key, wanted);
+    const isRevived = state !== undefined && term.recordOf(key) === undefined;
+    const timers = isRevived ? deletedTimers(primary, key) : undefined;
+    await writeState(primary, key, state, { kind: "operator", name: "revert", id, by }, { timers });
+    return await term.answer({ unknownTimers: isRevived && timers === undefined ? 1 : 0 });
   },
 };
 
@@ -128,25 +130,41 @@ async function undoFrom(
   first: RecordedChange,
   cause: Cause,
   dryRun: boolean,
-): Promise<"undone" | "unchanged" | "skipped"> {
-  const { term } = primary;
+): Promise<Partial<UndoCounts>> {
+  const { type, term } = primary;
   const { key, position, before } = first;
   if (first.erases) throw new MycnetError("invalid_argument", "its history was erased");
-  using _lock = await lockKey(primary, key);
+  using lock = await lockKey(primary, key).catch(() => undefined);
   await term.prefetch(key);
   checkServing(primary);
+  if (lock === undefined) return failed(key, busy("the session").message);
+  const skipped = { skipped: 1, skippedKeys: [key] };
   const later = changesAbove(primary, key, position).take(laterChanges).toArray().reverse();
   const standing = withoutUndone([first, ...later]);
   const isRetry = later.some((it) => it.cause.id === cause.id);
-  if (!standing.includes(first)) return isRetry ? "undone" : "unchanged";
+  if (!standing.includes(first)) return isRetry ? { undone: 1 } : { unchanged: 1 };
   const isOwn = (it: Change): boolean => it.cause.id === first.cause.id && !it.erases;
-  if (later.length === laterChanges || !standing.every(isOwn)) return "skipped";
+  if (later.length === laterChanges || !standing.every(isOwn)) return skipped;
   // A restore or a loss changes a session without a trace in its history.
-  if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return "skipped";
-  if (isSameState(term.recordOf(key), before)) return "unchanged";
-  const state = before && await acceptState(primary, key, before, dryRun);
-  if (!dryRun) await writeState(primary, key, state, cause);
-  return "undone";
+  if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return skipped;
+  if (isSameState(term.recordOf(key), before)) return { unchanged: 1 };
+  const state = before && await acceptEarlierState(primary, key, before, dryRun);
+  const isRevived = term.recordOf(key) === undefined;
+  const timers = isRevived ? deletedTimers(primary, key) : undefined;
+  if (!dryRun) await writeState(primary, key, state, cause, { timers });
+  if (timers === undefined) return { undone: 1, unknownTimers: isRevived ? 1 : 0 };
+  const overdue = timers.filter(([, due]) => due <= type.host.wallTime());
+  return { undone: 1, restoredTimers: timers.length, overdueTimers: overdue.length };
+}
+
+function failed(key: string, reason: string): Partial<UndoCounts> {
+  return { failed: 1, failures: [{ key, reason }] };
+}
+
+/** Returns the timers that an absent session had, or undefined if its deletion has not recorded them. */
+function deletedTimers({ history }: Primary, key: string): readonly StoredTimer[] | undefined {
+  const [last]: Iterable<HistoryRow | undefined> = changesOf(history, key);
+  return last && decodeChange(last).timers;
 }
 
 /** Leaves out migrations, and each undo together with the changes that it has taken back. */

@@ -1,4 +1,4 @@
-/** Combines what the shards know of their consumers. */
+/** Combines what the shards know of their histories and consumers. */
 import type { ReplicationLog } from "../../../../core/mod.ts";
 import type {
   OpenShards,
@@ -6,7 +6,7 @@ import type {
   TypeShards,
 } from "../../../shared/backup/shard_requests.ts";
 import type { ConsumerStatus, HistoryStatus } from "../../../shared/shards/history_requests.ts";
-import type { ApplicationSource, TypeConsumer } from "../../../shared/views/application_status.ts";
+import type { ApplicationSource } from "../../../shared/views/application_status.ts";
 
 /** The worst first. */
 const states: readonly ConsumerStatus["state"][] = ["outdated", "listing", "following"];
@@ -29,29 +29,37 @@ export async function statusOf(shards: TypeShards, showsErrors = false): Promise
     `is failing; \`mycnet sessions consumers ${shards.type}\` shows why, with the operate scope`;
   return {
     retentionMs: Math.max(...all.map((it) => it.retentionMs)),
+    bytes: all.reduce((sum, it) => sum + (it.bytes ?? 0), 0),
     consumers: consumers.map((it) =>
       showsErrors || it.failure === undefined ? it : { ...it, failure: hint }
     ),
   };
 }
 
-/** Returns the consumers' part of `mycnet status`. */
-export function consumersSource(log: ReplicationLog, open: OpenShards): ApplicationSource {
-  const consumersOf = async (type: string, options: ShardsOptions): Promise<TypeConsumer[]> => {
+/** Returns the part of `mycnet status` about histories and their consumers. */
+export function historySource(log: ReplicationLog, open: OpenShards): ApplicationSource {
+  const historyOf = async (type: string, options: ShardsOptions) => {
     const shards = await open(type, options);
-    // It fails for a plain log, an older release or a shard that the status reports as down.
+    // It fails for a plain log, or a shard that the status reports as down.
     const first = await shards.ask(0, "historyStatus", null).catch(() => undefined);
-    if (!first?.consumers.length) return [];
-    return (await statusOf(shards)).consumers.map((it) => ({ type, ...it }));
+    return first?.retentionMs ? [{ type, ...await statusOf(shards) }] : [];
   };
   return {
     part: "sessions",
     async read({ signal, timeout }) {
       const types = (await log.status()).filter((it) => !it.name.startsWith("mycnet."));
       const options = { signal, timeoutMs: timeout / 2 };
-      const consumers = (await Promise.all(types.map((it) => consumersOf(it.name, options))))
-        .flat();
-      return consumers.length === 0 ? {} : { consumers };
+      const all = (await Promise.all(types.map((it) => historyOf(it.name, options)))).flat();
+      if (all.length === 0) return {};
+      const histories = all.map(({ type, retentionMs, bytes = 0 }) => ({
+        type,
+        retentionMs,
+        bytes,
+      }));
+      const consumers = all.flatMap(({ type, consumers }) =>
+        consumers.map((it) => ({ type, ...it }))
+      );
+      return consumers.length === 0 ? { histories } : { histories, consumers };
     },
   };
 }

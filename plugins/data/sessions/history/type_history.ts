@@ -8,7 +8,9 @@ import {
 import type { OpenShards } from "../../../shared/backup/shard_requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { type ConsumerStatus, historyFormat } from "../../../shared/shards/history_requests.ts";
+import type { ShardCopy } from "../../shard_store/shard_copy.ts";
 import type { SessionType } from "../host/session_type.ts";
+import { changeRows } from "./rows.ts";
 import type { ShardConsumers } from "./shard_consumers.ts";
 import { declaredRetentionMs } from "./shard_history.ts";
 import { mergeConsumers } from "./status.ts";
@@ -17,25 +19,46 @@ const concurrentShards = 16;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
 /** The lag from which health names a consumer, in ms. */
 const maxLagMs = 5 * 60_000;
+/** How long an estimate of the size is used, in ms. */
+const estimateMs = 5000;
 
 /** Exists for each hosted type, since the shards may keep a history that this code does not declare. */
 export class TypeHistory implements Disposable {
   readonly type: SessionType;
   readonly #open: OpenShards;
   readonly #ledShards: () => readonly ShardConsumers[];
+  readonly #copies: () => readonly ShardCopy[];
   readonly #stopped = new AbortController();
   #isWaiting: boolean;
+  #estimate = { bytes: 0, atMs: -Infinity };
 
-  constructor(type: SessionType, open: OpenShards, ledShards: () => readonly ShardConsumers[]) {
+  constructor(
+    type: SessionType,
+    open: OpenShards,
+    ledShards: () => readonly ShardConsumers[],
+    copies: () => readonly ShardCopy[],
+  ) {
     this.type = type;
     this.#open = open;
     this.#ledShards = ledShards;
+    this.#copies = copies;
     this.#isWaiting = declaredRetentionMs(type) > 0;
   }
 
   /** The consumers, as the shards that this node leads see them. */
   get consumers(): ConsumerStatus[] {
     return mergeConsumers(this.#ledShards().flatMap((it) => it.status()));
+  }
+
+  /** The estimated size of the changes in this node's copies on disk. */
+  get diskBytes(): number {
+    const { host, definition } = this.type;
+    if (definition.session.durability === "memory") return 0;
+    if (host.now() - this.#estimate.atMs >= estimateMs) {
+      const bytes = this.#copies().reduce((sum, it) => sum + estimateOf(it), 0);
+      this.#estimate = { bytes, atMs: host.now() };
+    }
+    return this.#estimate.bytes;
   }
 
   /** Says that the history waits for an upgrade, or that a consumer is far behind. */
@@ -82,6 +105,14 @@ export class TypeHistory implements Disposable {
       );
       if (told.size >= shards.all.length) return;
     }
+  }
+}
+
+function estimateOf(copy: ShardCopy): number {
+  try {
+    return copy.estimateBytes(changeRows(0));
+  } catch {
+    return 0; // The copy reports its damage itself.
   }
 }
 

@@ -39,6 +39,11 @@ export class GrowthLimit {
     if (this.#currentAccount() !== undefined) throw this.#refusal();
   }
 
+  /** Refuses a deletion that would copy its session into the history, and so free nothing. */
+  checkDeletion(erasesHistory: boolean): void {
+    if (this.#keepsHistory() && !erasesHistory) this.checkRoom();
+  }
+
   /** Refuses a handler before it runs, if its method has overdrawn the credit. */
   checkHandler({ method, call }: Invocation): void {
     if (!this.#account?.overdrawn.has(method) || call.priority === "critical") return;
@@ -49,11 +54,8 @@ export class GrowthLimit {
   charge(invocation: Invocation, rows: readonly Row[], read: ReadRow): void {
     const account = this.#currentAccount();
     if (account === undefined) return;
-    const { key, method, call, effects, transaction } = invocation;
-    const freedBytes = (row: string): number => this.#keepsHistory() ? 0 : sizeOf(row, read(row));
-    const bytes = effects.deleted
-      ? -freedBytes(recordRow(key))
-      : rows.reduce((sum, it) => sum + sizeOf(it.key, it.value) - freedBytes(it.key), 0);
+    const { method, call, transaction } = invocation;
+    const bytes = this.#addedBytes(invocation, rows, read);
     // A transaction may still abort, and then it has freed nothing.
     if (bytes < 0 && transaction !== undefined) return;
     if (bytes > Math.max(0, account.creditBytes) && call.priority !== "critical") {
@@ -63,6 +65,15 @@ export class GrowthLimit {
     account.creditBytes = Math.min(maxCreditBytes, account.creditBytes - bytes);
   }
 
+  /** Returns how much a handler's writes add, or free if negative. A history keeps what they replace. */
+  #addedBytes({ key, effects }: Invocation, rows: readonly Row[], read: ReadRow): number {
+    const storedBytes = (row: string): number => sizeOf(row, read(row));
+    const isKept = this.#keepsHistory() && !effects.erasesHistory;
+    if (effects.deleted) return storedBytes(recordRow(key)) * (isKept ? 1 : -1);
+    const freedBytes = (row: string): number => isKept ? 0 : storedBytes(row);
+    return rows.reduce((sum, it) => sum + sizeOf(it.key, it.value) - freedBytes(it.key), 0);
+  }
+
   #currentAccount(): Account | undefined {
     if (this.#primary.diskShortage?.() === undefined) this.#account = undefined;
     else this.#account ??= { creditBytes: initialCreditBytes, overdrawn: new Set() };
@@ -70,7 +81,12 @@ export class GrowthLimit {
   }
 
   #refusal(): CallError {
-    return diskRefusal(`"${this.#type}" takes no more data: ${this.#primary.diskShortage?.()}`);
+    const message = `"${this.#type}" takes no more data: ${this.#primary.diskShortage?.()}`;
+    if (!this.#keepsHistory()) return diskRefusal(message);
+    return diskRefusal(
+      `${message}; its history keeps even what is deleted, so run \`mycnet sessions trim-history ` +
+        `${this.#type} --keep <duration>\`, or delete with --erase-history`,
+    );
   }
 }
 

@@ -118,6 +118,7 @@ export class HostedType implements AsyncDisposable {
       type,
       node.openShards,
       () => this.#shards.flatMap((it) => it?.primary?.consumers ?? []),
+      () => this.#shards.flatMap((it) => it?.copy ?? []),
     );
     this.#dependencies = {
       type,

@@ -12,6 +12,7 @@ import {
   type ReplicationLog,
   type Services,
   type SessionDefinition,
+  type Store,
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import type { Suspects } from "../../../shared/calls/suspects.ts";
@@ -29,6 +30,7 @@ import { MemoryFile } from "../../shard_store/database/memory_file.ts";
 import { Shrinker } from "../../shard_store/database/shrinker.ts";
 import { StoredRows } from "../../shard_store/database/stored_rows.ts";
 import { RowBudget } from "../../shard_store/memory/row_budget.ts";
+import { HistoryDiskUse } from "../history/disk_use.ts";
 import type { TypeHistory } from "../history/type_history.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { checkEncryptable } from "../indexes/type_indexes.ts";
@@ -47,6 +49,7 @@ export interface SessionHostDependencies extends TransactionDependencies, Deploy
   readonly services: Services;
   readonly log: ReplicationLog;
   readonly databases: Databases;
+  readonly stores: Iterable<Store>;
   readonly receivers: Iterable<OutboxReceiver>;
   readonly suspects: Suspects;
   readonly queries: QueryScheduler;
@@ -62,6 +65,7 @@ export interface SessionHostDependencies extends TransactionDependencies, Deploy
 
 /** Hosts session types. It opens no database until the first one is hosted. */
 export class SessionHost implements AsyncDisposable {
+  readonly historyDisk: HistoryDiskUse;
   readonly #node: SessionHostDependencies;
   readonly #hosted = new Map<HostedType, { readonly type: SessionType } & AsyncDisposable>();
   readonly #budget: RowBudget;
@@ -79,6 +83,8 @@ export class SessionHost implements AsyncDisposable {
   constructor(node: SessionHostDependencies) {
     this.#node = node;
     this.#settlesAtMs = node.host.now() + settleMs;
+    const { host, stores, databases: disk } = node;
+    this.historyDisk = new HistoryDiskUse({ host, stores, disk, histories: () => this.histories });
     this.#budget = RowBudget.within(node.memoryLimitBytes);
     this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
     this.#memoryShrinker = new Shrinker(node.host, (isIdle) => this.#shrinkMemory(isIdle));
@@ -153,6 +159,7 @@ export class SessionHost implements AsyncDisposable {
       throw error;
     }
     if (own !== undefined) this.#memoryFiles.set(hosted, own);
+    else if (definition.session.history !== undefined) this.historyDisk.start();
     const stop = async (): Promise<void> => {
       await using _database = own;
       this.#memoryFiles.delete(hosted);
@@ -202,11 +209,19 @@ export class SessionHost implements AsyncDisposable {
 
   /** Reports states that do not match a changed schema, and the first other problem. */
   health(): HealthReport {
-    const report = this.#storageHealth();
+    const report = this.#withHistorySize(this.#storageHealth());
     const mismatch = this.#hosted.keys().map((it) => it.schemaCheck?.problem).find(Boolean);
     if (mismatch === undefined) return report;
     const reason = report.reason === undefined ? mismatch : `${mismatch}; ${report.reason}`;
     return { status: "degraded", reason, blocksDeploy: true };
+  }
+
+  /** A history may be the cause of a disk's problem, so both are reported. */
+  #withHistorySize(report: HealthReport): HealthReport {
+    const { warning } = this.historyDisk;
+    if (warning === undefined) return report;
+    if (report.reason !== undefined) return { ...report, reason: `${report.reason}; ${warning}` };
+    return { status: "degraded", reason: warning, allowsDeploy: true };
   }
 
   /** Reports durable sessions that have no disk, or whose disk cannot be written. */
@@ -231,6 +246,7 @@ export class SessionHost implements AsyncDisposable {
     this.#closed = true;
     this.#shrinker[Symbol.dispose]();
     this.#memoryShrinker[Symbol.dispose]();
+    await using _historyDisk = this.historyDisk;
     await using _database = this.#file ?? this.#standIn?.database;
     const stopping = [...this.#hosted.values()].map((it) => it[Symbol.asyncDispose]());
     await Promise.allSettled(stopping);

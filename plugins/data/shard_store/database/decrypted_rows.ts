@@ -107,6 +107,11 @@ export class DecryptedRows {
     return this.#rows.totals(of, range);
   }
 
+  /** As `LsmTree.estimateBytes`. It is 0 until the shard is converted to a tree. */
+  estimateBytes(range: RowRange): number {
+    return this.#rows.tree?.version.estimateBytes(range) ?? 0;
+  }
+
   /** As {@linkcode StoredRows.earliest}. */
   earliest(limit: number): readonly DueRow[] {
     return this.#rows.earliest(limit);

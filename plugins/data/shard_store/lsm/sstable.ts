@@ -6,7 +6,8 @@
  * damaged, missing or outdated is noticed.
  */
 import { crc32 } from "node:zlib";
-import { sortable } from "../row_order.ts";
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
+import { type RowRange, sortable } from "../row_order.ts";
 import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
 import type { CacheEntry } from "./block_cache.ts";
 import { blockFor, checksumAt, filterStartOf, mayContain } from "./block_index.ts";
@@ -177,6 +178,15 @@ export class Sstable {
     const earlier = this.#pinned;
     this.#pinned = blocks;
     return { [Symbol.dispose]: () => void (this.#pinned = earlier) };
+  }
+
+  /** Estimates the size of its rows in a range, by the share of its blocks. */
+  estimateBytes([after, before]: RowRange): number {
+    const { rowBlocks, bytes } = this.summary;
+    const blockAt = (key: string): number => blockFor(this.index(), rowBlocks, encodeUtf8(key));
+    const first = this.firstOrder > sortable(after) ? 0 : blockAt(after);
+    const end = this.lastOrder < sortable(before) ? rowBlocks : blockAt(before);
+    return Math.round(bytes * (end - first) / rowBlocks);
   }
 
   /** Finds its largest row, unless that is known. It should be pinned. */

@@ -119,6 +119,15 @@ export class LsmTree {
     );
   }
 
+  /** Estimates the size of a range, with the replaced rows that no merge has removed yet. */
+  estimateBytes(range: RowRange): number {
+    let bytes = 0;
+    for (let at = this.partitionAt(range[0]); at <= this.partitionAt(range[1]); at++) {
+      for (const sstable of this.sstablesIn(at, range)) bytes += sstable.estimateBytes(range);
+    }
+    return bytes;
+  }
+
   /** Caches the blocks at which a scan starts, in the background. Returns no promise if they are. */
   prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
     const start = range[isBackward ? 1 : 0];

@@ -40,6 +40,7 @@ import { TimerLosses } from "./timer_losses.ts";
 import {
   afterFailure,
   afterSuccess,
+  firstTimer,
   isRepeating,
   lossesOf,
   mustPark,
@@ -246,6 +247,7 @@ export class Scheduler {
 
   #expire(key: string, record: SessionRecord, time: number): void {
     const { term, subscriptions, counters } = this.#dependencies;
+    term.growth.checkDeletion(false);
     const rows: Row[] = [];
     deleteSession(key, record.events, term.read, rows);
     term.append({ time, rows, onCommit: () => subscriptions.end(key) }, { kind: "expiry" });
@@ -376,9 +378,4 @@ export class Scheduler {
     const fields = { type: type.name, ...errorFields(error) };
     log.say("warn", "Session timers and expiry are delayed", fields, type.name);
   }
-}
-
-/** Returns the timer that is due first. */
-function firstTimer(record: SessionRecord | undefined): StoredTimer | undefined {
-  return record?.timers.toSorted((a, b) => a[1] - b[1])[0];
 }

@@ -1,5 +1,5 @@
 /** The rules of stored timers: when they are first due, and what follows a run. */
-import type { StoredTimer, TimerPolicy } from "@mycnet/protocols/sessions";
+import type { SessionRecord, StoredTimer, TimerPolicy } from "@mycnet/protocols/sessions";
 import {
   option,
   type OptionRules,
@@ -60,6 +60,11 @@ function delayMs(delay: number | string): number {
   return isPast
     ? -parseDuration(delay.slice(1), "setTimer: after")
     : parseDuration(delay, "setTimer: after");
+}
+
+/** Returns the timer that is due first. */
+export function firstTimer(record: SessionRecord | undefined): StoredTimer | undefined {
+  return record?.timers.toSorted((a, b) => a[1] - b[1])[0];
 }
 
 /** True for a timer that was set with `every`. */

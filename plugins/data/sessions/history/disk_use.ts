@@ -1,0 +1,87 @@
+/**
+ * What histories mean for a node's disk.
+ *
+ * Shortening a history is itself a write, which a full disk refuses. So a node with large histories
+ * keeps a ballast file, and deletes it for the operator's command. If it went as soon as the disk
+ * filled, whatever fills the disk would take its room too.
+ */
+import { errorFields, type Host, type Store, type Timer } from "../../../../core/mod.ts";
+import {
+  type Disk,
+  isNearReserve,
+  megabytes,
+  spareBytes,
+} from "../../../shared/storage/disk_reserve.ts";
+import type { TypeHistory } from "./type_history.ts";
+
+const ballastFile = "history.ballast";
+/** Holds a journal segment, and the rows that have waited in memory. */
+const ballastBytes = 32 * 1024 * 1024;
+const checkEveryMs = 15_000;
+/** A smaller history is not worth naming in health. */
+const minReportedBytes = 1e6;
+
+/** The dependencies of {@linkcode HistoryDiskUse}. */
+export interface DiskUseDependencies {
+  readonly host: Host;
+  readonly stores: Iterable<Store>;
+  readonly disk: Disk;
+  readonly histories: () => readonly TypeHistory[];
+}
+
+/** Reports the histories on a filling disk, and keeps the ballast. */
+export class HistoryDiskUse implements AsyncDisposable {
+  readonly #dependencies: DiskUseDependencies;
+  #timer: Timer | undefined;
+  /** The check of the ballast that is running. */
+  #checking: Promise<void> | undefined;
+  #hasBallast = false;
+
+  constructor(dependencies: DiskUseDependencies) {
+    this.#dependencies = dependencies;
+  }
+
+  /** Starts the regular checks, once a hosted type declares a history. */
+  start(): void {
+    const { host } = this.#dependencies;
+    this.#timer ??= host.every(checkEveryMs, () => {
+      this.#checking ??= this.#addBallastIfDue()
+        .catch((error) => host.log.warn("Failed to create the ballast file.", errorFields(error)))
+        .finally(() => this.#checking = undefined);
+    });
+  }
+
+  /** Names the largest history while the disk is close to its reserve. */
+  get warning(): string | undefined {
+    const { disk, histories } = this.#dependencies;
+    const candidates = isNearReserve(disk) ? histories() : [];
+    const [largest] = candidates.toSorted((a, b) => b.diskBytes - a.diskBytes);
+    if (largest === undefined || largest.diskBytes < minReportedBytes) return undefined;
+    const { name } = largest.type;
+    return `the history of "${name}" takes about ${megabytes(largest.diskBytes)} of this ` +
+      `node's disk; \`mycnet sessions trim-history ${name} --keep <duration>\` shortens it`;
+  }
+
+  /** Deletes the ballast. It returns once it is needed, and fits beside the reserve. */
+  async releaseBallast(): Promise<void> {
+    await this.#checking;
+    const [store] = this.#dependencies.stores;
+    await store?.remove(ballastFile);
+    this.#hasBallast = false;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#timer?.[Symbol.dispose]();
+    await this.#checking;
+  }
+
+  async #addBallastIfDue(): Promise<void> {
+    const { stores: [store], disk, histories } = this.#dependencies;
+    if (this.#hasBallast || store === undefined) return;
+    const spare = spareBytes(disk);
+    if (spare === Infinity || spare < ballastBytes || !disk.reserveBytes?.()) return;
+    if (histories().reduce((sum, it) => sum + it.diskBytes, 0) < ballastBytes) return;
+    await using _file = await store.reserve(ballastFile, ballastBytes);
+    this.#hasBallast = true;
+  }
+}

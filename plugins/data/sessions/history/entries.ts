@@ -1,0 +1,43 @@
+/** Turns recorded changes into the entries that a program reads. */
+import type { HistoryEntry, SessionDefinition } from "../../../../core/mod.ts";
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import type { RecordedChange, VersionedState } from "../../../shared/shards/history_requests.ts";
+import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { entryOf } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
+import type { IndexHosts } from "../indexes/requests.ts";
+
+/** A decoded state, with its version if that is still an older one. */
+interface ReadState {
+  readonly state: unknown;
+  readonly unconverted?: number;
+}
+
+/** Returns an entry. A state that `migrate` fails for stays as it was stored. @throws as `inVersion`. */
+export async function historyEntryOf(
+  hosts: IndexHosts,
+  definition: SessionDefinition,
+  change: RecordedChange,
+): Promise<HistoryEntry<unknown>> {
+  const { key, position, time, cause } = change;
+  const before = await readState(hosts, definition, key, change.before);
+  const after = await readState(hosts, definition, key, change.after);
+  const entry = { position, time: new Date(time), cause, before: before.state, after: after.state };
+  if (before.unconverted === undefined && after.unconverted === undefined) return entry;
+  return { ...entry, unconverted: { before: before.unconverted, after: after.unconverted } };
+}
+
+async function readState(
+  hosts: IndexHosts,
+  definition: SessionDefinition,
+  key: string,
+  stored: VersionedState | undefined,
+): Promise<ReadState> {
+  if (stored === undefined) return { state: undefined };
+  const listed: ListedSession = [key, 0, 0, [], stored.stateVersion, stored.state];
+  let hasFailed = false;
+  const version = definition.session.stateVersion ?? 1;
+  const [converted] = await inVersion(hosts, version, [listed], () => hasFailed = true);
+  if (hasFailed) return { state: decodeState(stored.state), unconverted: stored.stateVersion };
+  return { state: entryOf(definition, converted).state };
+}
