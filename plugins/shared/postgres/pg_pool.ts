@@ -30,6 +30,7 @@ const ignore = () => {};
 
 /** Adapts a pool. */
 export function pgPool(pool: PgPool, host: Host): Pool {
+  listenToErrors(pool);
   let waiting = 0;
   const checkOut = async (wait: (client: Promise<Client>) => Promise<Client>) => {
     if (waiting >= maxWaiting) {
@@ -68,6 +69,16 @@ export function pgPool(pool: PgPool, host: Host): Pool {
       return connection;
     },
   };
+}
+
+/**
+ * A pool emits an error when the server closes an idle connection, which without a listener ends the
+ * process. The pool has dropped that connection already.
+ */
+function listenToErrors(pool: PgPool & Partial<Pick<Client, "on" | "off">>): void {
+  // Mirrors and participants may share a pool, and need only one listener.
+  pool.off?.("error", ignore);
+  pool.on?.("error", ignore);
 }
 
 function release(client: Client, isClean: boolean): void {

@@ -54,7 +54,6 @@ export function connect(
   { max = 4, prefix = "", ...options }: ConnectOptions = {},
 ): [Database, Database] {
   const pool = new pg.Pool({ connectionString: urls[0], max });
-  pool.on("error", () => {});
   stack.defer(() => pool.end());
   const sql = postgres(urls[1], { max, backoff: () => 0.05, onnotice: () => {} });
   stack.defer(() => sql.end());
