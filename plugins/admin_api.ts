@@ -18,6 +18,7 @@ import type { sessionBulkRoutes } from "./data/sessions/bulk/routes.ts";
 import type { lossRoutes } from "./data/sessions/data/losses.ts";
 import type { dataRoutes } from "./data/sessions/data_access.ts";
 import type { dropRoutes } from "./data/sessions/drop.ts";
+import type { consumerRoutes } from "./data/sessions/history/consumer_routes.ts";
 import type { historyRoutes } from "./data/sessions/history/routes.ts";
 import type { sessionRoutes } from "./data/sessions/host/telemetry.ts";
 import type { indexRoutes } from "./data/sessions/indexes/routes.ts";
@@ -55,6 +56,7 @@ type PluginRoute =
     | typeof authorizeRoutes
     | typeof backupRoutes
     | typeof clusterRoutes
+    | typeof consumerRoutes
     | typeof coordinationRoutes
     | typeof dataRoutes
     | typeof dropRoutes

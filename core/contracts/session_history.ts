@@ -99,7 +99,7 @@ export interface SessionChange<State> {
   readonly state: State | undefined;
   /** When it was changed. */
   readonly time: Date;
-  /** What has changed it. Undefined for an existing session that was listed. */
+  /** What has changed it. Undefined for a session that is listed, or delivered again as it is now. */
   readonly cause: ChangeCause | undefined;
   /** The number of its shard. */
   readonly shard: number;
@@ -120,6 +120,18 @@ export interface FollowContext {
   /** Starts again with a new listing, for a consumer that has lost its copy. */
   restart(): void;
   /**
+   * Lets the feed go past a key of this batch that the handler cannot take. Health reports the key,
+   * and the handler gets its current state again later, until it succeeds.
+   * @param cause the error or text that operators see.
+   * @throws `too_large` beyond 100 keys of a shard; `not_finalized` during an upgrade from release 6.
+   */
+  setAside(key: string, cause: unknown): void;
+  /**
+   * Returns an id that no other cluster has, not even one that was restored from this one's backup.
+   * @internal
+   */
+  clusterId(): Promise<string>;
+  /**
    * Returns what a copy must hold of this listing: the number of handled changes of each shard that
    * has answered, and whether `onListed` has returned.
    * @internal
@@ -127,7 +139,7 @@ export interface FollowContext {
   handled(): { readonly counts: readonly number[]; readonly isListed: boolean };
 }
 
-/** Handles a batch of changes. If it throws, it gets them again. */
+/** Handles a batch of changes. If it throws, it gets them again in smaller batches. */
 export type ChangeHandler<State> = (
   changes: readonly SessionChange<State>[],
   context: FollowContext,

@@ -6,6 +6,7 @@ import { AdminClient } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { type Cell, exitCodes, type Output, printable, printableJson } from "../../output.ts";
 import { bulkCommands, bulkOptions } from "./session_bulk.ts";
+import { consumerCommands, consumerOptions } from "./session_consumers.ts";
 import { dataCommands } from "./session_data.ts";
 import { historyCommands, historyOptions } from "./session_history.ts";
 import {
@@ -22,6 +23,7 @@ const options = {
   ...indexOptions,
   ...migrationOptions,
   ...historyOptions,
+  ...consumerOptions,
   ...bulkOptions,
   shard: {
     type: "string",
@@ -38,6 +40,7 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
   ...dataCommands,
   ...indexCommands,
   ...historyCommands,
+  ...consumerCommands,
   ...bulkCommands,
 };
 
@@ -50,6 +53,7 @@ const subcommandOptions = [
   "order",
   "count",
   "shard",
+  "add",
   "yes",
   "dry-run",
   "erase-history",
@@ -284,6 +288,7 @@ export const sessions: Command = defineCommand({
     "sessions undo <type> <id> --yes",
     "sessions revert <type> <key> --to POSITION",
     "sessions consumers <type>",
+    "sessions set-aside <type> <consumer> [--add KEY]",
     "sessions drop-consumer <type> <name> --yes",
     "sessions trim-history <type> --keep DURATION --yes",
     "sessions drop-history <type> --yes",

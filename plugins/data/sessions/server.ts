@@ -20,6 +20,7 @@ import { lossRoutes } from "./data/losses.ts";
 import { answer } from "./data/server.ts";
 import { dataHandler, dataRoutes } from "./data_access.ts";
 import { dropRoutes } from "./drop.ts";
+import { consumerRoutes } from "./history/consumer_routes.ts";
 import { historyRoutes } from "./history/routes.ts";
 import { historySource } from "./history/status.ts";
 import { lagMetric } from "./history/type_history.ts";
@@ -71,6 +72,7 @@ export function startServer(scope: SessionsScope, open: OpenClient): SessionServ
   contribute(adminRoutes, dataRoutes(open, () => host.id()));
   contribute(adminRoutes, indexRoutes({ host, log, open }));
   contribute(adminRoutes, migrationRoutes(host, log, open));
+  contribute(adminRoutes, consumerRoutes(log, open));
   contribute(adminRoutes, historyRoutes(host, log, open));
   contribute(metricFamilies, lagMetric(() => hosting.histories));
   contribute(applicationSources, historySource(log, open));

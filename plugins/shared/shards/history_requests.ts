@@ -1,6 +1,7 @@
 /** What the primary of a shard does for its history. Each request can be repeated. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { ChangeCause, UndoReport } from "../../../core/mod.ts";
+import type { ConsumerRequests, CurrentSession, SetAsideKey } from "./consumer_requests.ts";
 
 /** The cluster's format from which shards keep histories. */
 export const historyFormat = 6;
@@ -55,12 +56,30 @@ export interface ConsumerProgress {
   readonly isListed: boolean;
   /** Why it fails at the moment. */
   readonly failure?: string | undefined;
+  readonly setAside?: readonly SetAsideKey[] | undefined;
+  /** The id of the last redelivery that it has handled. */
+  readonly redelivered?: string | undefined;
+  /** The size of its batches. The next node starts with it, and so avoids the same timeout. */
+  readonly batchChanges?: number | undefined;
+}
+
+/** What a consumer wants of its next page. */
+export interface PageRequest {
+  readonly maxBytes: number;
+  /** The keys that are set aside, and whose current states it wants. */
+  readonly retry?: readonly string[] | undefined;
+  /** Shortens the wait for a change, in ms. */
+  readonly waitMs?: number | undefined;
 }
 
 /** Changes, followed by sessions as of the last of them. */
 export interface FeedPage {
   readonly changes: readonly HistoryRow[];
   readonly records: readonly (readonly [key: string, record: Uint8Array])[];
+  /** The sessions that are delivered again. */
+  readonly current?: readonly CurrentSession[] | undefined;
+  /** A key that an operator wants set aside. */
+  readonly toSetAside?: string | undefined;
   readonly cursor: FeedCursor;
 }
 
@@ -102,7 +121,7 @@ export type UndoCounts = Omit<UndoReport, "id" | "mayBeIncomplete"> & {
 };
 
 /** The requests, by name. For those of a consumer, null means that it must start again. */
-export interface HistoryRequests {
+export interface HistoryRequests extends ConsumerRequests {
   keepHistory(input: { retentionMs: number }): void;
   dropHistory(input: null): void;
   /** Removes the changes that were made before a time, in ms since the epoch. */
@@ -130,6 +149,8 @@ export interface HistoryRequests {
   /** Stores a consumer's progress. Returns false if it must start again. */
   acknowledge(input: ConsumerClaim & ConsumerProgress): boolean;
   /** Like `acknowledge`, and returns the next page. It waits a few seconds for one. */
-  readChanges(input: ConsumerClaim & ConsumerProgress & { maxBytes: number }): FeedPage | null;
+  readChanges(
+    input: ConsumerClaim & ConsumerProgress & PageRequest,
+  ): FeedPage | null;
   dropConsumer(input: { name: string }): void;
 }

@@ -6,6 +6,7 @@ import postgres from "postgres";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { mirrorToPostgres } from "../../../postgres.ts";
+import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { postgresTest } from "../transactions/postgres_fixture.ts";
 
@@ -20,9 +21,15 @@ const item = defineSession("item", {
   },
 });
 
+const hostItems = (node) =>
+  node.host(item, {
+    create: () => 0,
+    put: (state, context) => void (context.state = state),
+    remove: (_, context) => context.delete(),
+  }).whenReady();
+
 function clientsOf({ server, stack }) {
   const pool = new pg.Pool({ connectionString: server.url("one") });
-  pool.on("error", () => {});
   stack.defer(() => pool.end());
   const sql = postgres(server.url("two"), { backoff: () => 0.05 });
   stack.defer(() => sql.end());
@@ -40,11 +47,7 @@ postgresTest(
     const { server, stack, nodes, admin } = fixture;
     const [node] = nodes;
     const clients = clientsOf(fixture);
-    await node.host(item, {
-      create: () => 0,
-      put: (state, context) => void (context.state = state),
-      remove: (_, context) => context.delete(),
-    }).whenReady();
+    await hostItems(node);
     const change = async (round) => {
       for (let at = 0; at < 10; at++) await node.session(item, `k${5 * round + at}`).put({ round });
       await node.session(item, `k${5 * round}`).remove();
@@ -115,6 +118,7 @@ postgresTest(
         listing: "l",
         isFromStart: true,
         handled,
+        clusterId: () => "c",
         signal: new AbortController().signal,
       };
       const write = (key, state, position, epoch = 2) =>
@@ -143,3 +147,98 @@ postgresTest(
     }
   },
 );
+
+postgresTest("a mirror goes past refused rows, and has one cluster", async (fixture) => {
+  const { stack, nodes: [node], admin } = fixture;
+  const clients = Object.entries(clientsOf(fixture));
+  const put = (key, state) => node.session(item, key).put(state);
+  const inBoth = (text) => Promise.all(clients.map(([name]) => admin(text, name)));
+  const untilRows = (rows) =>
+    Promise.all(clients.map(([name]) =>
+      waitFor(
+        `${name} to have ${JSON.stringify(rows)}`,
+        async () => isDeepStrictEqual(await rowsOf(fixture, name).catch(() => {}), rows),
+      )
+    ));
+  const healthOf = async (it) => JSON.stringify(await it.health());
+  const mirror = (it, options = {}) =>
+    clients.map(([name, client]) =>
+      stack.use(mirrorToPostgres(it, item, client, { name, ...options }))
+    );
+  await hostItems(node);
+  await put("a", 1);
+  await put("b", 2);
+  mirror(node);
+  await untilRows({ a: 1, b: 2 });
+  await inBoth(`CREATE UNIQUE INDEX ON item (state);
+    ALTER TABLE item ADD CONSTRAINT lucky CHECK (state <> '13')`);
+  const long = crypto.getRandomValues(new Uint8Array(3000)).toBase64();
+  const states = { a: 2, b: 1, long, unlucky: 13, c: 3, d: 4 };
+  await node.sessions(item).importMany(
+    Object.entries(states).map(([key, state]) => ({ key, state })),
+    { overwrite: true },
+  );
+  await untilRows({ a: 2, b: 1, c: 3, d: 4 });
+  await waitFor("a report", async () => /2 keys are set aside/.test(await healthOf(node)));
+  await inBoth("ALTER TABLE item DROP CONSTRAINT lucky");
+  await put("long", 5);
+  await untilRows({ ...states, long: 5 });
+  await waitFor("good health", async () => !/consumer/.test(await healthOf(node)));
+
+  const [other] = stack.use(await createTestCluster(1)).nodes;
+  await hostItems(other);
+  await other.session(item, "z").put(26);
+  const refused = mirror(other);
+  await waitFor("a refusal", async () => /fails/.test(await healthOf(other)));
+  await put("long", 6);
+  await untilRows({ ...states, long: 6 });
+  await Promise.all(refused.map((it) => it[Symbol.asyncDispose]()));
+  const [{ progress }] = await admin("SELECT progress FROM mycnet_mirrors", "one");
+  mirror(other, { takeOverFrom: JSON.parse(progress).cluster });
+  await untilRows({ z: 26 });
+  await put("late", 7);
+  await waitFor("the former owner's refusal", async () => /fails/.test(await healthOf(node)));
+  await untilRows({ z: 26 });
+});
+
+postgresTest("a mirror tells a refused row from an outage, also in a repeat", async (fixture) => {
+  for (const [database, client] of Object.entries(clientsOf(fixture))) {
+    let handle;
+    mirrorToPostgres({ follow: (_type, _name, handler) => handle = handler }, item, client);
+    const write = async (states, firstPosition, cluster = "c") => {
+      const keys = [];
+      const changes = Object.entries(states).map(([key, state], at) => (
+        { key, state, position: firstPosition + at, shard: 0, time: new Date() }
+      ));
+      await handle(changes, {
+        listing: "l",
+        isFromStart: true,
+        epoch: 1,
+        signal: new AbortController().signal,
+        handled: () => ({ counts: [0], isListed: false }),
+        clusterId: () => cluster,
+        setAside: (key) => keys.push(key),
+      });
+      return keys;
+    };
+    await write({ a: 1 }, 1, "unknown to release 6");
+    await fixture.admin(
+      `UPDATE mycnet_mirrors SET progress = (progress::jsonb - 'cluster' - 'refused')::text;
+       ALTER TABLE item ADD UNIQUE (state) DEFERRABLE INITIALLY DEFERRED;
+       CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS
+         $$ BEGIN RAISE USING ERRCODE = NEW.state #>> '{}'; END $$;
+       CREATE TRIGGER fail BEFORE INSERT ON item FOR EACH ROW WHEN (NEW.key = 'error')
+         EXECUTE FUNCTION fail()`,
+      database,
+    );
+    assert.deepEqual(await write({ b: 1, c: 3 }, 2), ["b"]);
+    assert.deepEqual(await write({ b: 1, c: 3 }, 2), ["b"]);
+    // A lock timeout, a deadlock, a full disk, and too many connections.
+    for (const code of ["55P03", "40P01", "53100", "53300"]) {
+      await assert.rejects(write({ error: code }, 4), { code });
+    }
+    assert.deepEqual(await write({ error: "P0001" }, 4), ["error"]);
+    await assert.rejects(write({ d: 4 }, 5, "other"), /another cluster.*takeOverFrom: "c"/);
+    assert.deepEqual(await rowsOf(fixture, database), { a: 1, c: 3 });
+  }
+});

@@ -80,6 +80,10 @@ clusterTest(
     assert.deepEqual(await trail("k13"), [undefined]);
     assert.match(await sessions("consumers"), /search +a +listing .*no index/);
     assert.match(await mycnet("status"), /search of user is failing/);
+    assert.match(await sessions("consumers"), /at the key "k\d+": no index/);
+    assert.match(await sessions("set-aside", "serch"), /has no consumer "serch"/);
+    assert.match(await sessions("set-aside", "search", "--add", "k2"), /exit 0/);
+    await waitFor("the key", async () => /k2 +\w/.test(await sessions("set-aside", "search")));
     assert.match(await sessions("drop-consumer", "search", "--yes"), /exit 0/);
     assert.match(await sessions("drop-history", "--yes"), /"a" declares a history/);
   },

@@ -4,7 +4,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
-import { alone, Copy, entriesOf, healthOf, hosting, note, typeWith } from "./history_fixture.ts";
+import { alone, Copy, healthOf, hosting, note, typeWith } from "./history_fixture.ts";
 import { ProgramCluster, sleep } from "./program.ts";
 
 const hang = () => new Promise(() => {});
@@ -106,26 +106,6 @@ scenario(
     assert.deepEqual([Math.max(...listed), sizes.reduce((sum, it) => sum + it)], [5, 20]);
   },
 );
-
-scenario("the remedy for a state that cannot be migrated frees the feed", once, async (sim) => {
-  const cluster = await ProgramCluster.start(sim, "a", hosting(note));
-  const copy = new Copy();
-  {
-    await using _following = copy.follow(cluster.node("a"));
-    await sim.run(1000);
-  }
-  await cluster.node("a").session(note, "k").set(Number.MAX_SAFE_INTEGER);
-  const newer = typeWith({ history: "10m", stateVersion: 2 });
-  await cluster.deploy("a", hosting(newer));
-  const node = cluster.node("a");
-  copy.follow(node, newer);
-  await node.session(newer, "k").remove(false);
-  await sim.run(2000);
-  await assert.rejects(entriesOf(node, "k", newer), { remedy: /--erase-history/ });
-  await node.session(newer, "k").remove(true);
-  await sim.run(5000);
-  assert.deepEqual(copy.seen, ["k=undefined"]);
-});
 
 scenario(
   "a consumer follows a type that is created again, or loses its memory",

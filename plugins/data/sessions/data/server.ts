@@ -133,6 +133,7 @@ const audited: Partial<
   revert: ["write", "reverted a session"],
   trimHistory: ["write", "shortened a history"],
   dropHistory: ["write", "dropped a history"],
+  setAside: ["write", "set a consumer's key aside"],
   dropConsumer: ["write", "dropped a consumer"],
   page: ["read", "queried an index"],
   count: ["read", "queried an index"],

@@ -1,5 +1,9 @@
-/** Reads all shards for one listing of a consumer, and hands their changes over one batch at a time. */
-import { viewRecord } from "@mycnet/protocols/sessions";
+/**
+ * Reads all shards for one listing of a consumer, and hands their changes over one batch at a time.
+ *
+ * A failed batch is halved until a part succeeds, or one change fails alone. Only that change's shard
+ * waits then, until the change succeeds or its key is set aside.
+ */
 import {
   backOff,
   codeOf,
@@ -10,32 +14,31 @@ import {
   MycnetError,
   parseDuration,
   raceTimeout,
-  type SessionChange,
   type SessionDefinition,
   statedReason,
   textOf,
 } from "../../../../core/mod.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type {
-  ConsumerClaim,
-  ConsumerProgress,
-  FeedCursor,
-  FeedPage,
-} from "../../../shared/shards/history_requests.ts";
+import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 import type { ShardClaims } from "./claims.ts";
-import { viewChange } from "./rows.ts";
-import { decodeStates } from "./states.ts";
+import { type FeedItem, itemsOf } from "./feed_items.ts";
+import { FeedShard } from "./feed_shard.ts";
 
 /** The pauses of a consumer that fails. */
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
 /** After so many retries, which take about a minute, a node lets another run the consumer. */
 export const maxRetries = 12;
+/** The same for a change that fails alone, in ms. */
+const maxBlockedMs = 60_000;
+/** The pauses after a failed batch. They are short, because all shards wait for them. */
+const batchRetries = { ...retries, cap: 1000 };
 const defaultTimeout = "30m";
-/** The size of the pages of all shards together, in bytes. */
+/** The size of the pages of all shards together, and of a batch, in bytes. */
 const roundBytes = 4 * 1024 * 1024;
-/** A batch ends with the page that takes it to this many changes, or to `roundBytes`. */
-const batchChanges = 1000;
+const maxBatchChanges = 1000;
+/** After a failure, each successful batch lets the next be larger by this factor. */
+const batchGrowth = 1.25;
 const maxFailureLength = 500;
 
 /** The dependencies of {@linkcode Feed}. */
@@ -49,20 +52,19 @@ export interface FeedDependencies {
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;
   readonly isFromStart: boolean;
+  readonly clusterId: FollowContext["clusterId"];
+  /** Returns the cluster's format. */
+  format(): number;
   /** Aborts the signal, and has a new listing start. */
   restart(): void;
   /** Aborts the signal, and lets the next candidate run the consumer. */
   resign(): void;
-  onFailure(error: unknown): void;
+  onFailure(error: unknown, key?: string): void;
+  onSetAside(key: string, cause: unknown): void;
 }
 
-/** A page whose shard waits until it is handled. */
-interface PendingPage {
-  readonly shard: number;
-  readonly cursor: FeedCursor;
-  readonly changes: readonly SessionChange<unknown>[];
-  readonly bytes: number;
-}
+/** A shard that cannot be read, one whose next change fails alone, the handler, or `onListed`. */
+type Subject = number | FeedShard | "handler" | "announcement";
 
 /** True if a request has failed for this node's rights or code, so that another node may succeed. */
 export function isFaultOfNode(error: unknown): boolean {
@@ -71,176 +73,265 @@ export function isFaultOfNode(error: unknown): boolean {
 
 /** One listing of a consumer on one node. A shard that is down delays no other. */
 export class Feed {
+  readonly shards: readonly FeedShard[];
+  /** Settles when the last callback has, which may be long after its timeout. */
+  lastCallback: Promise<unknown> = Promise.resolve();
   readonly #dependencies: FeedDependencies;
-  readonly #context: FollowContext;
-  /** Of the shards that have answered their claim. */
-  readonly #cursors = new Map<number, FeedCursor>();
-  /** See `ConsumerProgress.handled`. */
-  readonly #handled: number[];
-  readonly #pending = new Set<PendingPage>();
+  /** The shards whose pages wait for the handler, the oldest first. */
+  readonly #pending = new Set<FeedShard>();
   readonly #arrivals = new Condition();
   readonly #releases = new Condition();
   /** The shards whose last page was full. They share a round's bytes without the quiet ones. */
-  readonly #backlogged = new Set<number>();
-  /** The last error of each shard that cannot be read, and of the callbacks. */
-  readonly #failures = new Map<number | "callback", string>();
-  /** The shards whose last page the handler has been given, but has not completed. */
-  readonly #unhandled = new Set<number>();
+  readonly #backlogged = new Set<FeedShard>();
+  readonly #failures = new Map<Subject, string>();
+  #batchChanges = maxBatchChanges;
+  /** The number of batches that have failed in a row. */
+  #failedBatches = 0;
   #isListed = false;
-  /** True once this node has called `onListed` or `onResumed`. */
-  #isAnnounced = false;
+  /** The state of this node's call of `onListed` or `onResumed`. */
+  #announcement: "wanted" | "postponed" | "done" = "wanted";
+  #failedAnnouncements = 0;
 
   constructor(dependencies: FeedDependencies) {
-    const { claim: { epoch }, claims: { listing }, signal, isFromStart, restart } = dependencies;
     this.#dependencies = dependencies;
-    this.#handled = dependencies.shards.all.map(() => 0);
-    const handled: FollowContext["handled"] = () => ({
-      counts: [...this.#handled],
-      isListed: this.#isListed,
-    });
-    this.#context = { listing, isFromStart, epoch, signal, restart, handled };
+    this.shards = dependencies.shards.all.map((it) => new FeedShard(dependencies.host, it));
   }
 
-  get claimedShards(): number[] {
-    return [...this.#cursors.keys()];
-  }
-
-  /** Why it is held up at the moment. */
+  /** Why it is held up or incomplete at the moment. */
   get failure(): string | undefined {
-    return this.#failures.values().next().value;
+    const [first] = this.#failures.values();
+    const count = this.shards.reduce((sum, it) => sum + it.setAside.size, 0);
+    if (first !== undefined || count === 0) return first;
+    const { definition, consumer } = this.#dependencies;
+    return `${count === 1 ? "1 key is" : `${count} keys are`} set aside; ` +
+      `see \`mycnet sessions set-aside ${definition.name} ${consumer.name}\``;
+  }
+
+  /** True if it has no failure besides keys that are set aside. */
+  get isFlowing(): boolean {
+    return this.#failures.size === 0;
   }
 
   /** Runs until the signal has aborted and the handler has returned or timed out. It never rejects. */
   async run(): Promise<void> {
-    const readers = this.#dependencies.shards.all.map((it) =>
-      this.#repeat(it, () => this.#cursors.has(it) ? this.#read(it) : this.#claim(it))
+    const readers = this.shards.map((it) =>
+      this.#repeat(it.number, () => it.cursor === undefined ? this.#claim(it) : this.#read(it))
     );
-    await Promise.allSettled([this.#repeat("callback", () => this.#deliver()), ...readers]);
+    await Promise.allSettled([this.#repeat("handler", () => this.#deliver()), ...readers]);
   }
 
   /** Returns what a claimed shard should store. The first also holds the failure, for operators. */
-  progressOf(shard: number): ConsumerClaim & ConsumerProgress {
+  progressOf(shard: FeedShard): ConsumerClaim & ConsumerProgress {
     return {
       ...this.#dependencies.claim,
-      listing: this.#context.listing,
-      cursor: this.#cursors.get(shard)!,
-      handled: this.#handled[shard],
+      listing: this.#dependencies.claims.listing,
+      cursor: shard.cursor!,
+      handled: shard.handled,
       isListed: this.#isListed,
-      failure: shard === 0 ? this.failure : undefined,
+      failure: shard.number === 0 ? this.failure : undefined,
+      setAside: shard.setAside.stored,
+      redelivered: shard.redelivered,
+      batchChanges: this.#batchChanges,
     };
   }
 
-  async #claim(shard: number): Promise<void> {
+  async #claim(shard: FeedShard): Promise<void> {
     const { claims, restart } = this.#dependencies;
-    const progress = await claims.progressIn(shard);
+    const progress = await claims.progressIn(shard.number);
     if (progress?.listing !== claims.listing) return restart();
-    this.#cursors.set(shard, progress.cursor);
-    this.#handled[shard] = progress.handled;
+    shard.resume(progress);
+    this.#batchChanges = Math.min(this.#batchChanges, progress.batchChanges ?? Infinity);
     this.#isListed ||= progress.isListed;
-    this.#clearFailure(shard);
+    this.#clearFailure(shard.number);
     this.#arrivals.changed();
   }
 
   /** Reads a page, and waits until it is handled or has to be read again. */
-  async #read(shard: number): Promise<void> {
-    const { shards, signal, restart } = this.#dependencies;
+  async #read(shard: FeedShard): Promise<void> {
+    const { host, shards, signal, restart } = this.#dependencies;
+    if (shard.blocked !== undefined) await backOff(host, retries, shard.blocked.failures, signal);
     const shareOf = (readers: number): number => Math.ceil(roundBytes / Math.max(8, readers));
     const evenShare = shareOf(shards.all.length);
     const maxBytes = this.#backlogged.has(shard) ? shareOf(this.#backlogged.size) : evenShare;
-    const stored = await shards.ask(shard, "readChanges", { ...this.progressOf(shard), maxBytes });
-    if (stored === null) return restart();
-    const page = await this.#decode(shard, stored);
-    this.#clearFailure(shard);
-    if (page.bytes >= evenShare) this.#backlogged.add(shard);
+    const { due: retry, nextDueInMs: waitMs } = shard.setAside;
+    const input = { ...this.progressOf(shard), maxBytes, retry, waitMs };
+    const page = await shards.ask(shard.number, "readChanges", input);
+    if (page === null) return restart();
+    shard.unconfirmed.clear();
+    const items = await itemsOf(this.#dependencies, shard.number, input.cursor, page);
+    this.#clearFailure(shard.number);
+    const bytes = items.reduce((sum, it) => sum + it.bytes, 0);
+    if (bytes >= evenShare) this.#backlogged.add(shard);
     else this.#backlogged.delete(shard);
-    const isIdle = page.changes.length === 0 && this.#cursors.get(shard)!.listedKey === undefined;
-    if (isIdle) {
-      this.#cursors.set(shard, page.cursor);
-      return;
+    if (page.toSetAside !== undefined) {
+      this.#setAside(shard, page.toSetAside, "an operator has set it aside");
     }
-    this.#pending.add(page);
+    shard.startPage(items, page.cursor);
+    if (shard.blocked === undefined) this.#clearFailure(shard);
+    if (shard.items.length > 0) this.#pending.add(shard);
     this.#arrivals.changed();
-    await this.#releases.until(() => !this.#pending.has(page), signal);
-  }
-
-  async #decode(shard: number, page: FeedPage): Promise<PendingPage> {
-    const { host, shards, definition } = this.#dependencies;
-    const { cursor } = page;
-    const listed = page.records.map(([key, value]) => {
-      const after = viewRecord(value);
-      const time = after.changedAt ?? host.wallTime();
-      return { key, after, time, position: cursor.position, cause: undefined };
-    });
-    const all = [...page.changes.map(viewChange), ...listed];
-    const stored = all.map(({ key, after }) => ({ key, stored: after }));
-    const states = await decodeStates(shards, definition, stored);
-    const changes = all.map(({ key, time, cause, position }, at) => ({
-      key,
-      state: states[at],
-      time: new Date(time),
-      cause,
-      shard,
-      position,
-    }));
-    const bytes = [...page.changes, ...page.records].reduce((sum, [, row]) => sum + row.length, 0);
-    return { shard, cursor, changes, bytes };
+    await this.#releases.until(() => !this.#pending.has(shard), signal);
   }
 
   get #isAnnouncementDue(): boolean {
-    return !this.#isAnnounced && this.#cursors.size === this.#handled.length &&
-      this.#cursors.values().every((it) => it.listedKey === undefined);
+    return this.#announcement === "wanted" &&
+      this.shards.every(({ cursor }) => cursor !== undefined && cursor.listedKey === undefined);
   }
 
-  /** Tells the consumer that every shard is listed. */
+  /** Tells the consumer that every shard is listed. If that fails, changes go on until its retry. */
   async #announce(): Promise<void> {
-    const { onListed, onResumed } = this.#dependencies.consumer;
+    const { host, consumer: { onListed, onResumed }, signal, resign } = this.#dependencies;
     const callback = this.#isListed ? onResumed : onListed;
-    await this.#runCallback(() => callback?.(this.#context));
+    try {
+      await this.#runCallback(
+        () => callback?.(this.#contextOf([], new Map())),
+        (error) => this.#noteFailure("announcement", error),
+      );
+    } catch (error) {
+      if (signal.aborted) return;
+      this.#noteFailure("announcement", error);
+      if (this.#failedAnnouncements >= maxRetries) resign();
+      this.#announcement = "postponed";
+      void backOff(host, retries, this.#failedAnnouncements++, signal).then(() => {
+        this.#announcement = "wanted";
+        this.#arrivals.changed();
+      });
+      return;
+    }
     this.#isListed = true;
-    this.#isAnnounced = true;
-    if (this.#unhandled.size === 0) this.#failures.delete("callback");
+    this.#announcement = "done";
+    this.#failures.delete("announcement");
     this.#report();
   }
 
   /** Hands the next batch over. */
   async #deliver(): Promise<void> {
-    const { consumer: { handler }, signal } = this.#dependencies;
+    const { host, signal } = this.#dependencies;
     await this.#arrivals.until(() => this.#pending.size > 0 || this.#isAnnouncementDue, signal);
     if (this.#isAnnouncementDue) return await this.#announce();
-    const pages = this.#nextBatch();
-    const changes = pages.flatMap((it) => it.changes);
-    for (const { shard } of pages) this.#unhandled.add(shard);
-    if (changes.length > 0) await this.#runCallback(() => handler(changes, this.#context));
-    for (const page of pages) {
-      this.#cursors.set(page.shard, page.cursor);
-      this.#handled[page.shard] += page.changes.length;
-      this.#unhandled.delete(page.shard);
-      this.#pending.delete(page);
+    const batch = this.#nextBatch();
+    try {
+      await this.#handle(batch);
+      this.#failedBatches = 0;
+      this.#batchChanges = Math.min(maxBatchChanges, Math.ceil(this.#batchChanges * batchGrowth));
+    } catch (error) {
+      if (signal.aborted) return;
+      this.#noteFailedBatch(batch, error);
+      await backOff(host, batchRetries, this.#failedBatches++, signal);
     }
-    if (this.#unhandled.size === 0) this.#clearFailure("callback");
+    for (const shard of this.#pending) if (shard.items.length === 0) this.#pending.delete(shard);
     this.#releases.changed();
   }
 
-  #nextBatch(): PendingPage[] {
-    const pages: PendingPage[] = [];
-    let changes = 0;
+  #nextBatch(): FeedItem[] {
+    const batch: FeedItem[] = [];
     let bytes = 0;
-    for (const page of this.#pending) {
-      pages.push(page);
-      changes += page.changes.length;
-      bytes += page.bytes;
-      if (changes >= batchChanges || bytes >= roundBytes) break;
+    for (const shard of this.#pending) {
+      for (const item of shard.items) {
+        if (shard.goesAlone(item) && batch.length === 0) return [item];
+        if (shard.goesAlone(item)) break;
+        batch.push(item);
+        bytes += item.bytes;
+        if (batch.length >= this.#batchChanges || bytes >= roundBytes) return batch;
+      }
     }
-    return pages;
+    return batch;
   }
 
-  async #runCallback(callback: () => unknown): Promise<void> {
+  /** Runs the handler, and moves past the batch if it succeeds. */
+  async #handle(batch: readonly FeedItem[]): Promise<void> {
+    const [{ change: first, problem }] = batch;
+    const refusals = new Map<string, unknown>();
+    const context = this.#contextOf(batch, refusals);
+    if (problem === undefined) {
+      const changes = batch.map((it) => it.change);
+      for (const { key, shard } of changes) this.shards[shard].unconfirmed.add(key);
+      await this.#runCallback(
+        () => this.#dependencies.consumer.handler(changes, context),
+        (error) => this.#noteFailedBatch(batch, error),
+      );
+    } else {
+      context.setAside(first.key, problem);
+    }
+    for (const [shard, items] of this.#byShard(batch)) {
+      for (const key of new Set(items.map((it) => it.change.key))) {
+        if (refusals.has(key)) this.#setAside(shard, key, refusals.get(key));
+        else if (shard.setAside.has(key)) this.#takeBack(shard, key);
+      }
+      if (problem === undefined) shard.handled += items.length;
+      shard.complete(items.length);
+      this.#clearFailure(shard);
+    }
+    this.#clearFailure("handler");
+  }
+
+  #byShard(batch: readonly FeedItem[]): Map<FeedShard, FeedItem[]> {
+    return Map.groupBy(batch, (it) => this.shards[it.change.shard]);
+  }
+
+  /** @param refusals collects the keys that the callback sets aside, with their causes. */
+  #contextOf(batch: readonly FeedItem[], refusals: Map<string, unknown>): FollowContext {
+    const { claim: { epoch }, claims: { listing }, shards, format } = this.#dependencies;
+    const { signal, isFromStart, restart, clusterId } = this.#dependencies;
+    const handled: FollowContext["handled"] = () => ({
+      counts: this.shards.map((it) => it.handled),
+      isListed: this.#isListed,
+    });
+    const setAside: FollowContext["setAside"] = (key, cause) => {
+      const shard = batch.find((it) => it.change.key === key)?.change.shard;
+      if (shard === undefined) {
+        const message = `setAside: the key ${JSON.stringify(key)} is not in this batch`;
+        throw new MycnetError("invalid_argument", message);
+      }
+      const keys = [...new Set(refusals.keys()).add(key)];
+      const ofShard = keys.filter((it) => shards.shardOf(it) === shard);
+      this.shards[shard].setAside.checkRoom(ofShard, format(), cause);
+      refusals.set(key, cause);
+    };
+    return { listing, isFromStart, epoch, signal, restart, clusterId, handled, setAside };
+  }
+
+  #noteFailedBatch(batch: readonly FeedItem[], error: unknown): void {
+    const { host, resign } = this.#dependencies;
+    const { key, shard: number } = batch[0].change;
+    const shard = this.shards[number];
+    if (batch.length > 1) {
+      this.#batchChanges = Math.ceil(batch.length / 2);
+      this.#noteFailure("handler", error);
+    } else if (shard.setAside.has(key)) {
+      this.#setAside(shard, key, error);
+      shard.complete(1);
+    } else {
+      shard.blocked ??= { sinceMs: host.now(), failures: 0 };
+      shard.blocked.failures++;
+      this.#failures.delete("handler");
+      this.#noteFailure(shard, error, key);
+      if (host.now() - shard.blocked.sinceMs >= maxBlockedMs) resign();
+    }
+    for (const it of this.#byShard(batch).keys()) it.dropPage();
+  }
+
+  #setAside(shard: FeedShard, key: string, cause: unknown): void {
+    const isNew = !shard.setAside.has(key);
+    shard.setAside.add(key, cause);
+    this.#dependencies.onSetAside(key, cause);
+    if (isNew) this.#report();
+  }
+
+  #takeBack(shard: FeedShard, key: string): void {
+    shard.setAside.delete(key);
+    this.#report();
+  }
+
+  async #runCallback(callback: () => unknown, onTimeout: (error: Error) => void): Promise<void> {
     const { host, consumer: { timeout = defaultTimeout }, signal, resign } = this.#dependencies;
     const timeoutMs = parseDuration(timeout);
-    await raceTimeout(host, timeoutMs, Promise.resolve(callback()), () => {
+    const result = Promise.resolve(callback());
+    this.lastCallback = result.catch(() => {});
+    await raceTimeout(host, timeoutMs, result, () => {
       const message = `the consumer has not returned within its timeout of ${timeoutMs} ms`;
       const remedy = "Give its own requests a timeout, or raise `timeout` of node.follow.";
-      this.#noteFailure("callback", new MycnetError("timeout", message, { remedy }));
+      onTimeout(new MycnetError("timeout", message, { remedy }));
       // It may still write, so its retry needs a higher epoch.
       resign();
     });
@@ -249,7 +340,7 @@ export class Feed {
   }
 
   /** Repeats a step until the feed has ended, with a pause after each failure. */
-  async #repeat(subject: number | "callback", step: () => Promise<void>): Promise<void> {
+  async #repeat(subject: Subject, step: () => Promise<void>): Promise<void> {
     const { host, signal, resign } = this.#dependencies;
     for (let retried = 0; !signal.aborted;) {
       try {
@@ -258,34 +349,30 @@ export class Feed {
         if (signal.aborted) return;
         retried = this.#failures.has(subject) ? retried + 1 : 0;
         this.#noteFailure(subject, error);
-        if (retried >= maxRetries && (subject === "callback" || isFaultOfNode(error))) resign();
+        if (retried >= maxRetries && isFaultOfNode(error)) resign();
         await backOff(host, retries, retried, signal);
-        if (subject === "callback") this.#readAgain();
       }
     }
   }
 
-  /** Drops the waiting pages: the handler may have changed their states, or an operator erased them. */
-  #readAgain(): void {
-    this.#pending.clear();
-    this.#releases.changed();
-  }
-
-  #noteFailure(subject: number | "callback", error: unknown): void {
-    this.#failures.set(subject, textOf(error).slice(0, maxFailureLength).toWellFormed());
-    this.#dependencies.onFailure(error);
+  #noteFailure(subject: Subject, error: unknown, key?: string): void {
+    const place = key === undefined ? "" : `at the key ${JSON.stringify(key)}: `;
+    const text = place + textOf(error);
+    this.#failures.set(subject, text.slice(0, maxFailureLength).toWellFormed());
+    this.#dependencies.onFailure(error, key);
     this.#report();
   }
 
-  #clearFailure(subject: number | "callback"): void {
+  #clearFailure(subject: Subject): void {
     if (this.#failures.delete(subject)) this.#report();
   }
 
   /** Tells the first shard the state at once. If that fails, its next read does. */
   #report(): void {
     const { shards, restart } = this.#dependencies;
-    if (!this.#cursors.has(0)) return;
-    shards.ask(0, "acknowledge", this.progressOf(0)).then((isKnown) => {
+    const [first] = this.shards;
+    if (first.cursor === undefined) return;
+    shards.ask(0, "acknowledge", this.progressOf(first)).then((isKnown) => {
       if (!isKnown) restart();
     }, () => {});
   }

@@ -10,6 +10,7 @@ import {
   healthSources,
   type Leadership,
   metricFamilies,
+  MycnetError,
   raceTimeout,
   RateLimitedLogger,
   type SessionDefinition,
@@ -21,10 +22,13 @@ import type { OpenClient } from "../data/client.ts";
 import { untilFinalized } from "../data/finalized.ts";
 import type { SessionsScope } from "../plugin.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
+import { clusterInstanceId } from "./cluster_instance.ts";
 import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";
 
 /** How long a consumer that stops tries to store its positions, in ms. */
 const handoverMs = 2000;
+/** How long a replaced node tries to report the keys that it has written late, in ms. */
+const redeliveryMs = 60 * 60_000;
 /** A consumer may start before its type is hosted, so its first attempts fail quietly. */
 const quietAttempts = 6;
 /** How long a node that has resigned still reports its failure, in ms. It may be elected again. */
@@ -41,7 +45,7 @@ interface Running {
   /** True if its stored positions are not to be used. */
   mustRestart: boolean;
   /** Its feed, or why that cannot start. */
-  state: { readonly failure?: string | undefined };
+  state: { readonly failure?: string | undefined; readonly isFlowing?: boolean | undefined };
 }
 
 /** The consumers of one node. */
@@ -49,6 +53,7 @@ export class Follower {
   readonly #scope: SessionsScope;
   readonly #open: OpenClient;
   readonly #log: RateLimitedLogger;
+  #clusterId: string | undefined;
   readonly #running = new Map<Consumer, Running>();
 
   constructor(scope: SessionsScope, open: OpenClient) {
@@ -113,12 +118,13 @@ export class Follower {
 
   /** Returns when the consumer stops or has to start again. */
   async #runFeed(running: Running, stopped: AbortSignal): Promise<void> {
-    const { host } = this.#scope;
+    const { host, needs } = this.#scope;
     const type = running.definition.name;
     const outdated = new AbortController();
     const signal = anySignal(stopped, outdated.signal);
     const shards = await this.#open(type, { signal });
-    const onFailure = (error: unknown): void => this.#noteFailure(running, error);
+    const onFailure = (error: unknown, key?: string): void =>
+      this.#noteFailure(running, error, key);
     const restart = (): void => {
       if (signal.aborted) return;
       running.mustRestart = true;
@@ -129,16 +135,61 @@ export class Follower {
     // The type may have been created again while the claims were waiting.
     if ((await this.#open(type, { signal })).all.length !== shards.all.length) return restart();
     const isFromStart = stored === undefined;
-    const feed = new Feed(
-      { ...running, host, shards, claims, signal, isFromStart, onFailure, restart },
-    );
+    const feed = new Feed({
+      ...running,
+      host,
+      shards,
+      claims,
+      signal,
+      isFromStart,
+      onFailure,
+      restart,
+      format: () => needs.log.routes(type).format ?? Infinity,
+      clusterId: () => this.#readClusterId(signal),
+      onSetAside: (key, cause) => this.#noteSetAside(running, key, cause),
+    });
     running.state = feed;
     await feed.run();
+    const redelivered = this.#redeliver(running, feed).catch((error) => {
+      if (this.#scope.signal.aborted) return;
+      host.log.warn("A former consumer could not report its last keys, which may be outdated.", {
+        ...labelsOf(running),
+        ...errorFields(error),
+        remedy: "Run `mycnet sessions drop-consumer` to list all sessions again.",
+      });
+    });
     if (running.mustRestart) return;
     // With these positions, the next node repeats nothing.
     const last = await this.#open(type, { timeoutMs: handoverMs });
-    const stores = feed.claimedShards.map((it) => last.ask(it, "acknowledge", feed.progressOf(it)));
-    await raceTimeout(host, handoverMs, Promise.allSettled(stores), () => []);
+    const stores = feed.shards.filter((it) => it.cursor !== undefined)
+      .map((it) => last.ask(it.number, "acknowledge", feed.progressOf(it)));
+    await raceTimeout<unknown>(
+      host,
+      handoverMs,
+      Promise.allSettled([...stores, redelivered]),
+      () => {},
+    );
+  }
+
+  /** Has an ended feed's last keys delivered again, since it may have overwritten its successor. */
+  async #redeliver({ definition, claim: { name, epoch } }: Running, feed: Feed): Promise<void> {
+    await feed.lastCallback;
+    const written = feed.shards.filter((it) => it.unconfirmed.size > 0);
+    if (written.length === 0) return;
+    const { signal } = this.#scope;
+    const shards = await this.#open(definition.name, { signal, timeoutMs: redeliveryMs });
+    await Promise.all(
+      written.map((it) =>
+        shards.ask(it.number, "redeliver", { name, epoch, keys: [...it.unconfirmed] })
+      ),
+    );
+  }
+
+  async #readClusterId(signal: AbortSignal): Promise<string> {
+    const { host, needs: { engines: [engine] } } = this.#scope;
+    if (engine === undefined) throw new MycnetError("closed", "this node is stopping or reloading");
+    this.#clusterId ??= await clusterInstanceId(host, engine, signal);
+    return this.#clusterId;
   }
 
   async #startListing(running: Running, shards: TypeShards): Promise<ShardClaims> {
@@ -149,11 +200,23 @@ export class Follower {
     return started!;
   }
 
-  #noteFailure(running: Running, error: unknown): void {
+  #noteFailure(running: Running, error: unknown, key?: string): void {
     running.failures++;
-    this.#log.say("warn", "A consumer of changes has failed; retrying.", {
+    const fields = { ...labelsOf(running), ...errorFields(error) };
+    if (key === undefined) {
+      this.#log.say("warn", "A consumer of changes has failed; retrying.", fields);
+    } else {this.#log.say("warn", "A consumer of changes fails at one key; retrying.", {
+        ...fields,
+        key,
+      });}
+  }
+
+  #noteSetAside(running: Running, key: string, cause: unknown): void {
+    running.failures++;
+    this.#log.say("warn", "A consumer of changes has set a key aside, and will try it again.", {
       ...labelsOf(running),
-      ...errorFields(error),
+      ...errorFields(cause),
+      key,
     });
   }
 
@@ -162,7 +225,10 @@ export class Follower {
     if (failing === undefined) return { status: "healthy" };
     const { type, consumer } = labelsOf(failing);
     // An error may quote a state, and applications publish their health.
-    const reason = `the consumer "${consumer}" of "${type}" fails; this node's log has the error`;
+    const problem = failing.state.isFlowing
+      ? `is incomplete: ${failing.state.failure}`
+      : "fails; this node's log has the error";
+    const reason = `the consumer "${consumer}" of "${type}" ${problem}`;
     return { status: "degraded", reason, allowsDeploy: true };
   }
 }

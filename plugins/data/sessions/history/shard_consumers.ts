@@ -1,6 +1,7 @@
 /** The positions of the consumers of one shard's history. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
+import { maxSetAside, type SetAsideKey } from "../../../shared/shards/consumer_requests.ts";
 import type {
   ConsumerClaim,
   ConsumerProgress,
@@ -10,10 +11,20 @@ import { consumerRows, deletionOf, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 const maxConsumers = 64;
+/** Beyond this many waiting redeliveries, a consumer starts again with a listing. */
+const maxRedeliveries = 2048;
 /** A reader's progress is stored at most this often, in ms, so that it costs writers little. */
 const storeEveryMs = 1000;
 
-interface StoredConsumer extends ConsumerClaim, ConsumerProgress {
+/** What others have asked of a consumer. */
+export interface ConsumerTasks {
+  /** The keys that a replaced node may have overwritten, in the order in which they are delivered. */
+  readonly redeliveries?: readonly { readonly id: string; readonly key: string }[] | undefined;
+  /** See `FeedPage.toSetAside`. */
+  readonly toSetAside?: string | undefined;
+}
+
+interface StoredConsumer extends ConsumerClaim, ConsumerProgress, ConsumerTasks {
   /** See `ShardHistory.origin`. */
   readonly origin: string;
   /** When its listing has last advanced. */
@@ -89,8 +100,54 @@ export class ShardConsumers {
     const listedAt = cursor.listedKey === progress.cursor.listedKey
       ? known.latest.listedAt
       : this.#history.type.host.wallTime();
-    known.latest = { ...progress, origin, listedAt, isListed: isListed || progress.isListed };
+    known.latest = {
+      ...progress,
+      ...tasksLeft(known.latest, progress),
+      origin,
+      listedAt,
+      isListed: isListed || progress.isListed,
+    };
     return true;
+  }
+
+  tasksOf(name: string): ConsumerTasks {
+    return this.#known.get(name)?.latest ?? {};
+  }
+
+  /** Queues keys that the node with an epoch has written, if it has been replaced. */
+  redeliver(name: string, epoch: number, keys: readonly string[]): void {
+    const latest = this.#known.get(name)?.latest;
+    if (latest === undefined || latest.epoch <= epoch) return;
+    const { type: { host }, commits } = this.#history;
+    const added = keys.map((key) => ({ id: host.id(), key }));
+    const redeliveries = [...latest.redeliveries ?? [], ...added];
+    if (redeliveries.length > maxRedeliveries) this.#store({ ...latest, origin: "" });
+    else this.#store({ ...latest, redeliveries });
+    commits.changed(); // It ends the wait of a read.
+  }
+
+  /** @throws `not_found`. */
+  keysSetAside(name: string): readonly SetAsideKey[] {
+    return this.#get(name).setAside ?? [];
+  }
+
+  /** Asks a consumer to set a key aside. @throws `not_found`, `conflict`, `too_large`. */
+  setAside(name: string, key: string): void {
+    const latest = this.#get(name);
+    const { setAside = [], toSetAside = key } = latest;
+    if (setAside.some((it) => it.key === key)) return;
+    if (toSetAside !== key) {
+      const message = `"${name}" has yet to set the key ${JSON.stringify(toSetAside)} aside`;
+      throw new MycnetError("conflict", message, {
+        remedy: "Check that a node runs the consumer, and try again.",
+      });
+    }
+    if (setAside.length >= maxSetAside) {
+      const message = `"${name}" has set ${maxSetAside} keys of that shard aside already`;
+      throw new MycnetError("too_large", message, { remedy: "Remove their causes first." });
+    }
+    this.#store({ ...latest, toSetAside });
+    this.#history.commits.changed(); // It ends the wait of a read.
   }
 
   /** Stores the noted progress, unless that was done within `gapMs`. */
@@ -130,6 +187,15 @@ export class ShardConsumers {
     });
   }
 
+  #get(name: string): StoredConsumer {
+    const known = this.#known.get(name);
+    if (known !== undefined) return known.latest;
+    const type = this.#history.type.name;
+    throw new MycnetError("not_found", `"${type}" has no consumer ${JSON.stringify(name)}`, {
+      remedy: `\`mycnet sessions consumers ${type}\` lists them.`,
+    });
+  }
+
   /** @throws `lease_lost` if another node has taken the consumer over. */
   #find({ name, epoch }: ConsumerClaim): KnownConsumer | undefined {
     const known = this.#known.get(name);
@@ -148,4 +214,17 @@ export class ShardConsumers {
     this.#known.set(stored.name, { latest: stored, stored, storedAtMs: host.now() });
     return stored;
   }
+}
+
+/** Returns the tasks that a consumer's progress leaves undone. */
+function tasksLeft(
+  { redeliveries = [], toSetAside }: ConsumerTasks,
+  { redelivered, setAside = [] }: ConsumerProgress,
+): ConsumerTasks {
+  const doneCount = redeliveries.findIndex((it) => it.id === redelivered) + 1;
+  const isSettled = setAside.length >= maxSetAside || setAside.some((it) => it.key === toSetAside);
+  return {
+    redeliveries: redeliveries.slice(doneCount),
+    toSetAside: isSettled ? undefined : toSetAside,
+  };
 }

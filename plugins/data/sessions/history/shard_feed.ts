@@ -1,7 +1,12 @@
 /** Answers the requests of consumers on a shard's primary. */
-import { sessionOfRow } from "@mycnet/protocols/sessions";
+import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
-import { onAbort } from "../../../../core/mod.ts";
+import { MycnetError, onAbort } from "../../../../core/mod.ts";
+import {
+  type CurrentSession,
+  maxReasonLength,
+  maxSetAside,
+} from "../../../shared/shards/consumer_requests.ts";
 import type { FeedCursor, FeedPage } from "../../../shared/shards/history_requests.ts";
 import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
 import { recordsAfter } from "../data/shard_reads.ts";
@@ -14,6 +19,7 @@ const maxPageBytes = 1024 * 1024;
 /** How long a read waits for a change, in ms. */
 const pollMs = 10_000;
 
+const keySchema = z.lazy(() => z.string().max(512));
 /** Any reader of sessions may send these, and they are stored. */
 const claimSchema = z.lazy(() =>
   z.object({
@@ -25,19 +31,43 @@ const claimSchema = z.lazy(() =>
 );
 const progressSchema = z.lazy(() =>
   claimSchema.unwrap().required().extend({
-    cursor: z.object({ position: z.int().min(0), listedKey: z.string().max(512).optional() }),
+    cursor: z.object({ position: z.int().min(0), listedKey: keySchema.optional() }),
     handled: z.int().min(0),
     isListed: z.boolean(),
     failure: z.string().max(500).optional(),
+    setAside: z.array(z.object({ key: keySchema, reason: z.string().max(maxReasonLength) }))
+      .max(maxSetAside).optional(),
+    batchChanges: z.int().min(1).optional(),
+    redelivered: z.string().max(64).optional(),
   })
 );
+const retrySchema = z.lazy(() =>
+  z.object({
+    retry: z.array(keySchema).max(maxSetAside).default([]),
+    waitMs: z.number().min(0).default(pollMs),
+  })
+);
+/** A page has about `pageRows` each of changes, listed sessions and current ones. */
+const redeliverySchema = z.lazy(() =>
+  z.object({ name: z.string(), epoch: z.int(), keys: z.array(keySchema).max(4 * pageRows) })
+);
+
+/** The operator's request. */
+export const shardSetAside: ShardHandlers<"setAside"> = {
+  setAside({ term, consumers }, { name, key }) {
+    consumers.setAside(name, keySchema.parse(key));
+    return term.answer(undefined);
+  },
+};
 
 /** The requests of consumers. */
-export const shardFeed: ShardHandlers<"claimConsumer" | "acknowledge" | "readChanges"> = {
+export const shardFeed: ShardHandlers<
+  "claimConsumer" | "acknowledge" | "readChanges" | "redeliver" | "keysSetAside"
+> = {
   claimConsumer(primary, input) {
     const { term, history, consumers } = primary;
     const { listing, ...claim } = claimSchema.parse(input);
-    checkServing(primary);
+    checkFollowable(primary);
     history.checkKept();
     return term.answer(
       listing === undefined ? consumers.claim(claim) : consumers.start(claim, listing),
@@ -50,41 +80,90 @@ export const shardFeed: ShardHandlers<"claimConsumer" | "acknowledge" | "readCha
     return term.answer(canContinue);
   },
 
+  redeliver({ term, consumers }, input) {
+    const { name, epoch, keys } = redeliverySchema.parse(input);
+    consumers.redeliver(name, epoch, keys);
+    return term.answer(undefined);
+  },
+
+  keysSetAside: ({ term, consumers }, { name }) => term.answer(consumers.keysSetAside(name)),
+
   async readChanges(primary, input) {
     const { term, history, consumers } = primary;
     const progress = progressSchema.parse(input);
-    const { cursor } = progress;
+    const { name, cursor } = progress;
+    const { retry, waitMs } = retrySchema.parse(input);
     // A new term may have applied changes that it has yet to commit.
     await history.firstConfirmation();
-    checkServing(primary);
+    checkFollowable(primary);
     if (!consumers.advance(progress)) return await term.answer(null);
     // Only a primary that has missed its replacement can be behind a consumer.
     if (cursor.position > history.committed) throw term.notOwner(false);
     try {
-      consumers.flush(progress.name);
+      consumers.flush(name);
     } catch {
       // A shard that takes no changes can still be read. The next request stores the progress.
     }
-    await untilReadable(primary, cursor);
-    checkServing(primary);
+    await untilReadable(primary, cursor, Math.min(waitMs, pollMs), () => {
+      const { redeliveries = [], toSetAside } = consumers.tasksOf(name);
+      return retry.length > 0 || redeliveries.length > 0 || toSetAside !== undefined;
+    });
+    checkFollowable(primary);
     if (!consumers.canContinue(progress)) return await term.answer(null);
-    return pageAfter(primary, cursor, Math.min(maxPageBytes, input.maxBytes || 0));
+    const maxBytes = Math.min(maxPageBytes, input.maxBytes || 0);
+    const page = pageAfter(primary, cursor, maxBytes);
+    const { redeliveries = [], toSetAside } = consumers.tasksOf(name);
+    // As in a listing, no older state may follow a current one.
+    if (page.cursor.position < history.committed) return { ...page, toSetAside };
+    const wanted = [
+      ...redeliveries.map(({ id, key }) => ({ key, redelivery: id })),
+      ...retry.map((key) => ({ key })),
+    ];
+    return { ...page, toSetAside, current: withRecords(primary, wanted, maxBytes) };
   },
 };
 
-/** Waits for the disk if a page is ready, and otherwise for a change. */
+/** @throws `unavailable` as `checkServing`, and after a restore with `paused`. */
+function checkFollowable(primary: Primary): void {
+  checkServing(primary);
+  if (!primary.term.restore.isPaused) return;
+  const message = `a restore has paused the consumers of "${primary.type.name}"`;
+  throw new MycnetError("unavailable", message, { remedy: "Run `mycnet restore --unpause`." });
+}
+
+/** Reads as many of the wanted sessions as fit a page. */
+function withRecords(
+  { term }: Primary,
+  wanted: readonly CurrentSession[],
+  maxBytes: number,
+): CurrentSession[] {
+  const sessions: CurrentSession[] = [];
+  let bytes = 0;
+  for (const session of wanted.slice(0, pageRows)) {
+    const record = term.copy.peek(recordRow(session.key));
+    sessions.push({ ...session, record });
+    bytes += record?.length ?? 0;
+    if (bytes >= maxBytes) break;
+  }
+  return sessions;
+}
+
+/** Waits for the disk if a page is ready, and otherwise for a change or a task. */
 async function untilReadable(
   { type, term, history }: Primary,
   { position, listedKey }: FeedCursor,
+  waitMs: number,
+  hasTask: () => boolean,
 ): Promise<void> {
   if (listedKey !== undefined) return await term.copy.prefetchRange(rowPrefix(listedKey), pageRows);
   if (history.committed > position) {
     return await term.copy.prefetchRange(changeRow(position), pageRows);
   }
   const ended = new AbortController();
-  using _timer = type.host.after(pollMs, () => ended.abort(), pollMs / 10);
+  using _timer = type.host.after(waitMs, () => ended.abort(), waitMs / 10);
   using _term = onAbort(term.primary.signal, () => ended.abort());
-  await history.commits.until(() => history.committed > position, ended.signal).catch(() => {});
+  const isReadable = (): boolean => history.committed > position || hasTask();
+  await history.commits.until(isReadable, ended.signal).catch(() => {});
 }
 
 /** Lists sessions only behind the last change, so that no older state follows a listed one. */

@@ -17,7 +17,7 @@ import {
   positionsPerMs,
   viewChange,
 } from "./rows.ts";
-import { shardFeed } from "./shard_feed.ts";
+import { shardFeed, shardSetAside } from "./shard_feed.ts";
 import { shardUndo } from "./shard_undo.ts";
 
 const pageChanges = 256;
@@ -51,9 +51,15 @@ export const historyReads: ShardHandlers<
 
 /** The other requests. */
 export const historyWrites: ShardHandlers<
-  keyof typeof shardUndo | "keepHistory" | "trimHistory" | "dropHistory" | "dropConsumer"
+  | keyof typeof shardUndo
+  | "setAside"
+  | "keepHistory"
+  | "trimHistory"
+  | "dropHistory"
+  | "dropConsumer"
 > = {
   ...shardUndo,
+  ...shardSetAside,
 
   keepHistory({ type, term, history }, { retentionMs }) {
     if (type.format() < historyFormat) {

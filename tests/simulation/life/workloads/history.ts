@@ -1,4 +1,4 @@
-/** Calls, bulk operations and undo. A consumer that often fails must still copy every change. */
+/** Calls, bulk operations and undo. A consumer that fails or refuses keys must still copy every change. */
 import { z } from "zod";
 import { defineSession } from "../../../../mod.ts";
 import type { Life } from "../life.ts";
@@ -33,10 +33,18 @@ export function history({ sim }: Life): Workload {
       copy.set(key, { state, listing, position });
     }
   };
+  const refuseLast = (changes, context) => {
+    const { key } = changes.at(-1);
+    apply(changes.filter((it) => it.key !== key), context);
+    context.setAside(key, "the consumer's database has refused it");
+    // Its next change need not follow the last that the copy has.
+    if (copy.has(key)) copy.get(key).listing = "refused";
+  };
   let batches = 0;
   const consume = async (changes, context) => {
     await sleep(50);
     batches++;
+    if (batches % 7 === 0) return refuseLast(changes, context);
     if (batches % 3 !== 0) return apply(changes, context);
     apply(changes.slice(0, changes.length / 2), context);
     throw new Error("the consumer has lost its database");

@@ -19,6 +19,8 @@ export interface MirrorOptions {
   readonly table?: string | undefined;
   /** The consumer's name, which must differ for each mirror of a type. Default: `postgres.<table>`. */
   readonly name?: string | undefined;
+  /** The id of another cluster whose table this one may take over. The mirror's error names it. */
+  readonly takeOverFrom?: string | undefined;
 }
 
 /**
@@ -52,7 +54,11 @@ export function mirrorToPostgres(
 ): AsyncDisposable {
   const caller = "mirrorToPostgres";
   checkSessionType(caller, definition);
-  validateStrictly<MirrorOptions>(caller, options, { table: option.string, name: option.string });
+  validateStrictly<MirrorOptions>(caller, options, {
+    table: option.string,
+    name: option.string,
+    takeOverFrom: option.string,
+  });
   const { table = definition.name.replace(/\W/g, "_"), name = `postgres.${table}` } = options;
   if (!/^(\w{1,63}\.)?\w{1,63}$/.test(table)) {
     throw invalidOption(
@@ -61,7 +67,11 @@ export function mirrorToPostgres(
     );
   }
   const host = createHost();
-  const mirror = new MirrorTable(host, poolOf(caller, client, host), table, definition.name);
+  const mirror = new MirrorTable(host, poolOf(caller, client, host), {
+    table,
+    type: definition.name,
+    takeOverFrom: options.takeOverFrom,
+  });
   return node.follow(definition, name, (changes, context) => mirror.write(changes, context), {
     onListed: (context) => mirror.removeUnlisted(context),
     onResumed: (context) => mirror.verify(context),

@@ -4,7 +4,8 @@
  * Each write locks and updates the table's row in `mycnet_mirrors`. That has the epoch, which fences
  * former writers, and each shard's last position. So a repeated change is ignored, also after a
  * deletion, and the table needs no tombstones. It also counts the changes as the feed does, so
- * a database that has lost writes is noticed by any node.
+ * a database that has lost writes is noticed by any node. And it names the cluster that owns the
+ * table, since the epochs of two clusters cannot be compared.
  */
 import {
   type FollowContext,
@@ -15,15 +16,33 @@ import {
   type SessionChange,
 } from "../../../../../core/mod.ts";
 import { columnsOf, type Connection, type Pool } from "../../../../shared/postgres/connections.ts";
-import { jsonbText, keyText } from "./jsonb.ts";
+import { RowWriter } from "./row_writer.ts";
 
 /** The time limits of a batch, and of the deletion that reads the whole table, in ms. */
 const batchMs = 60_000;
 const sweepMs = 30 * 60_000;
+/**
+ * The server ends a wait for a user's lock, which would outlive a dropped connection, and frees the
+ * locks of a writer that has frozen. A deferred constraint has to fail at the row that violates it.
+ */
+const settings = `SET LOCAL lock_timeout = '20s';
+  SET LOCAL idle_in_transaction_session_timeout = '30s';
+  SET CONSTRAINTS ALL IMMEDIATE`;
+
+/** What a mirror writes, and where. */
+export interface MirrorTarget {
+  /** It has only word characters, and a dot after its schema. */
+  readonly table: string;
+  readonly type: string;
+  /** See `MirrorOptions.takeOverFrom`. */
+  readonly takeOverFrom: string | undefined;
+}
 
 /** What the table holds. */
 interface Progress {
   readonly type: string;
+  /** Release 6 stores none. The first cluster that writes such a table owns it. */
+  readonly cluster?: string;
   readonly epoch: number;
   readonly listing: string;
   /** The table's file, which a `DROP` or `TRUNCATE` replaces. */
@@ -36,6 +55,8 @@ interface Progress {
   isListed: boolean;
   /** Reveals a `DELETE` of all rows, which keeps the file. */
   hasRows: boolean;
+  /** The keys whose last change PostgreSQL has refused. */
+  refused?: string[];
 }
 
 /** The table of one mirror. */
@@ -43,25 +64,26 @@ export class MirrorTable {
   readonly #host: Host;
   readonly #pool: Pool;
   readonly #type: string;
+  readonly #takeOverFrom: string | undefined;
   readonly #name: string;
   /** The quoted names of the table, and of `mycnet_mirrors` beside it. */
   readonly #table: string;
   readonly #mirrors: string;
   #isCreated = false;
 
-  /** @param table has only word characters, and a dot after its schema. */
-  constructor(host: Host, pool: Pool, table: string, type: string) {
+  constructor(host: Host, pool: Pool, { table, type, takeOverFrom }: MirrorTarget) {
     const path = table.split(".");
     const quoted = (names: string[]): string => names.map((it) => `"${it}"`).join(".");
     this.#host = host;
     this.#pool = pool;
     this.#type = type;
+    this.#takeOverFrom = takeOverFrom;
     this.#name = path.at(-1)!;
     this.#table = quoted(path);
     this.#mirrors = quoted(path.with(-1, "mycnet_mirrors"));
   }
 
-  /** Stores the last change of each key. */
+  /** Stores the last change of each key, and sets aside the keys whose rows are refused. */
   write(changes: readonly SessionChange<unknown>[], context: FollowContext): Promise<void> {
     return this.#transaction(context, batchMs, async (connection, progress) => {
       const { positions, counts } = progress;
@@ -69,26 +91,23 @@ export class MirrorTable {
       for (const [shard, { length }] of Map.groupBy(changes, (it) => it.shard)) {
         counts[shard] = earlier[shard] + length;
       }
-      const latest = new Map<string, unknown[]>();
-      for (const { key, state, time, shard, position } of changes) {
-        if (position < (positions[shard] ?? 0)) continue;
-        positions[shard] = position;
-        latest.set(key, state === undefined ? [keyText(key)] : [keyText(key), state, time]);
+      const refused = new Set(progress.refused);
+      const latest = new Map<string, SessionChange<unknown>>();
+      const repeated = new Set<string>();
+      for (const change of changes) {
+        const { key, shard, position } = change;
+        if (position < (positions[shard] ?? 0)) repeated.add(key);
+        else latest.set(key, change);
+        positions[shard] = Math.max(position, positions[shard] ?? 0);
       }
-      const statement = `
-        WITH batch AS (
-          SELECT item->>0 AS key, item->1 AS state, (item->>2)::timestamptz AS changed_at
-          FROM jsonb_array_elements($1::text::jsonb) AS item
-        ), deleted AS (
-          DELETE FROM ${this.#table} WHERE key IN (SELECT key FROM batch WHERE state IS NULL)
-        )
-        INSERT INTO ${this.#table} (key, state, changed_at, listing)
-        SELECT key, state, changed_at, $2::text FROM batch WHERE state IS NOT NULL
-        ON CONFLICT (key) DO UPDATE
-        SET state = excluded.state, changed_at = excluded.changed_at, listing = excluded.listing`;
-      const batch = jsonbText([...latest.values()]);
-      const { rowCount } = await connection.query(statement, [batch, context.listing]);
-      progress.hasRows = rowCount > 0 || await this.#hasRows(connection);
+      // The feed has not stored what it was told in the first attempt.
+      for (const key of repeated.intersection(refused).difference(latest)) {
+        context.setAside(key, "PostgreSQL has refused its row");
+      }
+      const writer = new RowWriter(connection, this.#table, context, refused);
+      await writer.write([...latest.values()]);
+      progress.refused = [...refused];
+      progress.hasRows = writer.hasStored || await this.#hasRows(connection);
     });
   }
 
@@ -126,11 +145,13 @@ export class MirrorTable {
       late.abort(new MycnetError("timeout", `PostgreSQL did not respond in ${limitMs} ms`));
     });
     using _stop = onAbort(context.signal, () => late.abort(context.signal.reason));
+    const cluster = await context.clusterId();
     const connection = await this.#pool.begin(late.signal);
     const run = async (): Promise<void> => {
+      await connection.query(settings);
       if (!this.#isCreated) await this.#create(connection);
       this.#isCreated = false; // A failure may mean that a table is gone.
-      const progress = await this.#lock(connection, context);
+      const progress = await this.#lock(connection, context, cluster);
       if (progress === undefined) return context.restart();
       await work(connection, progress);
       await connection.query(`UPDATE ${this.#mirrors} SET progress = $2 WHERE name = $1`, [
@@ -161,36 +182,45 @@ export class MirrorTable {
   }
 
   /** Returns the progress for this write, or undefined if the table lacks earlier changes. */
-  async #lock(connection: Connection, context: FollowContext): Promise<Progress | undefined> {
+  async #lock(
+    connection: Connection,
+    context: FollowContext,
+    cluster: string,
+  ): Promise<Progress | undefined> {
     const { epoch, listing, isFromStart } = context;
-    // The timeout frees the lock of a writer that has frozen.
     const [text, file, firstRow] = columnsOf(
       await connection.query(
-        `SELECT progress, pg_relation_filenode($2::text::regclass), (${this.#firstRow}),
-         set_config('idle_in_transaction_session_timeout', '30s', true)
+        `SELECT progress, pg_relation_filenode($2::text::regclass), (${this.#firstRow})
        FROM ${this.#mirrors} WHERE name = $1 FOR UPDATE`,
         [this.#name, this.#table],
       ),
     );
     if (text === undefined) return undefined;
     const stored: Progress | null = JSON.parse(text);
-    if (stored !== null && (stored.type !== this.#type || stored.epoch > epoch)) {
-      const writer = stored.type === this.#type
-        ? "a later consumer or another cluster"
-        : `the type "${stored.type}"`;
-      throw new MycnetError(
-        "conflict",
-        `the table ${this.#table} belongs to ${writer}; choose another, or delete its row in mycnet_mirrors`,
-      );
-    }
+    if (stored !== null) this.#checkOwner(stored, cluster, epoch);
     const empty = { positions: {}, counts: {}, isListed: false, hasRows: false };
     const isContinued = stored?.listing === listing;
     if (!isContinued && !isFromStart) return undefined;
     const progress: Progress = isContinued
-      ? { ...stored, epoch }
-      : { ...empty, type: this.#type, epoch, listing, file };
+      ? { ...stored, cluster, epoch }
+      : { ...empty, type: this.#type, cluster, epoch, listing, file };
     const wasEmptied = progress.file !== file || (progress.hasRows && firstRow !== "1");
     return wasEmptied || isBehind(progress, context) ? undefined : progress;
+  }
+
+  /** @throws `conflict` if the table is another writer's. */
+  #checkOwner(stored: Progress, cluster: string, epoch: number): void {
+    const belongsTo = (owner: string, remedy: string): MycnetError =>
+      new MycnetError("conflict", `the table ${this.#table} belongs to ${owner}; ${remedy}`);
+    const remedy = "choose another, or delete its row in mycnet_mirrors";
+    if (stored.type !== this.#type) throw belongsTo(`the type "${stored.type}"`, remedy);
+    const { cluster: owner = cluster } = stored;
+    if (owner === cluster) {
+      if (stored.epoch > epoch) throw belongsTo("a later consumer or another cluster", remedy);
+    } else if (owner !== this.#takeOverFrom) {
+      const option = `takeOverFrom: ${JSON.stringify(owner)}`;
+      throw belongsTo("another cluster", `choose another, or replace its rows with { ${option} }`);
+    }
   }
 }
 

@@ -1,0 +1,42 @@
+/** The subcommand of `mycnet sessions` for the keys that a consumer sets aside. */
+import type { CommandContext } from "../../command.ts";
+import { ask, dataOptions, showKey } from "./session_data.ts";
+
+/** The options of this subcommand. */
+export const consumerOptions = {
+  ...dataOptions,
+  add: {
+    type: "string",
+    value: "KEY",
+    description: "With set-aside: let the consumer go past this key.",
+  },
+} as const;
+
+type Context = CommandContext<typeof consumerOptions>;
+
+/** The subcommand, by name. */
+export const consumerCommands = {
+  "set-aside": { options: ["add"], operand: "a consumer", run: setAside },
+} as const;
+
+async function setAside(context: Context, type: string, name: string): Promise<void> {
+  const { out, options: { add: key } } = context;
+  if (key === undefined) return await listKeys(context, type, name);
+  await ask(context, "POST /api/v1/sessions/:type/consumer/set-aside", {
+    params: { type },
+    query: { name, key },
+  });
+  if (out.json) out.value({ type, consumer: name, key });
+  else out.note(`The consumer will go past ${showKey(key)}, and retry it at its current state.`);
+}
+
+async function listKeys(context: Context, type: string, name: string): Promise<void> {
+  const { out } = context;
+  const { keys } = await ask(context, "GET /api/v1/sessions/:type/consumer/set-aside", {
+    params: { type },
+    query: { name },
+  });
+  if (out.json) out.value({ type, consumer: name, keys });
+  else if (keys.length === 0) out.note("No key is set aside.");
+  else out.table(["KEY", "REASON"], keys.map((it) => [showKey(it.key), it.reason]));
+}

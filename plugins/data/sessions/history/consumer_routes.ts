@@ -1,0 +1,46 @@
+/** The admin routes for the keys that a consumer sets aside. */
+import { z } from "zod";
+import type { ReplicationLog } from "../../../../core/mod.ts";
+import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { setAsideFormat } from "../../../shared/shards/consumer_requests.ts";
+import type { OpenClient } from "../data/client.ts";
+import { finalizedOpener } from "../data/finalized.ts";
+import { shardOfValidKey } from "./operations.ts";
+
+/** How long a request waits for a shard, in ms. */
+const shardMs = 15_000;
+
+const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
+const keyQuery = z.lazy(() => z.strictObject({ name: z.string(), key: z.string() }));
+
+/** Returns the routes that list such keys, and add one. */
+export function consumerRoutes(log: ReplicationLog, openAny: OpenClient) {
+  const path = "/api/v1/sessions";
+  const open = finalizedOpener("the history", log, openAny);
+  const shardsFor = async ({ params: { type }, visitor, request: { signal } }: AdminRouteInput) => {
+    const shards = await open(type, { signal, by: visitor.name, timeoutMs: shardMs });
+    const { format = setAsideFormat } = log.routes(type);
+    if (format < setAsideFormat) throw notFinalized(setAsideFormat, "setting a key aside");
+    return shards;
+  };
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/:type/consumer/set-aside`, {
+      summary: "Lists the keys that a consumer has set aside, with the reasons.",
+      scope: "operate",
+      query: consumerQuery,
+      async handler(input) {
+        const shards = await shardsFor(input);
+        return { keys: (await shards.askAll("keysSetAside", input.query)).flat() };
+      },
+    }),
+    typedRoute("POST", `${path}/:type/consumer/set-aside`, {
+      summary: "Lets a consumer go past a key, which it then tries again at its current state.",
+      query: keyQuery,
+      async handler(input) {
+        const shards = await shardsFor(input);
+        await shards.ask(shardOfValidKey(shards, input.query.key), "setAside", input.query);
+      },
+    }),
+  ]);
+}

@@ -1,0 +1,85 @@
+/** Decodes a shard's page into items, so that a consumer can complete any first part of it. */
+import { viewRecord } from "@mycnet/protocols/sessions";
+import type { Host, SessionChange, SessionDefinition } from "../../../../core/mod.ts";
+import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import type {
+  FeedCursor,
+  FeedPage,
+  VersionedState,
+} from "../../../shared/shards/history_requests.ts";
+import { entryOf } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
+import type { IndexHosts } from "../indexes/requests.ts";
+import { viewChange } from "./rows.ts";
+
+/** A change, a listed session, or the current state of a key that is delivered again. */
+export interface FeedItem {
+  readonly change: SessionChange<unknown>;
+  /** The shard's cursor once this item is complete. */
+  readonly cursor: FeedCursor;
+  readonly bytes: number;
+  /** True if it is delivered again. */
+  readonly isCurrent: boolean;
+  /** See `CurrentSession.redelivery`. */
+  readonly redelivery?: string | undefined;
+  /** Why its state cannot be migrated. No handler gets such a change. */
+  readonly problem: Error | undefined;
+}
+
+interface StoredItem extends Omit<FeedItem, "change" | "problem"> {
+  readonly change: Omit<SessionChange<unknown>, "state" | "shard">;
+  readonly after: VersionedState | undefined;
+}
+
+/** What decoding needs. */
+export interface PageSource {
+  readonly host: Host;
+  readonly definition: SessionDefinition;
+  readonly shards: IndexHosts;
+}
+
+/** Decodes the page that follows a cursor. @throws `unavailable` if no host can convert its states. */
+export async function itemsOf(
+  { host, definition, shards }: PageSource,
+  shard: number,
+  from: FeedCursor,
+  page: FeedPage,
+): Promise<FeedItem[]> {
+  const stored = storedItemsOf(host, from, page);
+  const sessions = stored.map(({ change: { key }, after }): ListedSession =>
+    after === undefined ? [key, 0, 0, [], 0] : [key, 0, 0, [], after.stateVersion, after.state]
+  );
+  const version = definition.session.stateVersion ?? 1;
+  const problems = new Map<string, Error>();
+  const converted = await inVersion(shards, version, sessions, (key, it) => problems.set(key, it));
+  return stored.map(({ change, cursor, bytes, isCurrent, redelivery }, at) => {
+    const [key, , , , stateVersion, encoded] = converted[at];
+    const problem = encoded !== undefined && stateVersion < version ? problems.get(key) : undefined;
+    const state = problem === undefined ? entryOf(definition, converted[at]).state : undefined;
+    return { change: { ...change, state, shard }, cursor, bytes, isCurrent, redelivery, problem };
+  });
+}
+
+function storedItemsOf(host: Host, from: FeedCursor, page: FeedPage): StoredItem[] {
+  const changes = page.changes.map((row): StoredItem => {
+    const { key, time, cause, position, after } = viewChange(row);
+    const change = { key, time: new Date(time), cause, position };
+    return { change, after, cursor: { ...from, position }, bytes: row[1].length, isCurrent: false };
+  });
+  const { position } = page.cursor;
+  const sessionItem = (key: string, record: Uint8Array | undefined, cursor: FeedCursor) => {
+    const after = record && viewRecord(record);
+    const time = new Date(after?.changedAt ?? host.wallTime());
+    const change = { key, time, cause: undefined, position };
+    return { change, after, cursor, bytes: record?.length ?? 0, isCurrent: false };
+  };
+  const listed = page.records.map(([key, record]) =>
+    sessionItem(key, record, { position, listedKey: key })
+  );
+  const current = (page.current ?? []).map(({ key, record, redelivery }) => ({
+    ...sessionItem(key, record, page.cursor),
+    isCurrent: true,
+    redelivery,
+  }));
+  return [...changes, ...listed, ...current];
+}

@@ -1,0 +1,136 @@
+/** Writes the rows of one batch, and finds those that PostgreSQL refuses. */
+import type { FollowContext, SessionChange } from "../../../../../core/mod.ts";
+import type { Connection } from "../../../../shared/postgres/connections.ts";
+import { jsonbText, keyText } from "./jsonb.ts";
+
+type Change = SessionChange<unknown>;
+
+/**
+ * The SQLSTATE classes that blame a row: data exception, constraint, triggered change, check option,
+ * program limit and a trigger's own exception. Outages, locks and lack of resources have others.
+ */
+const refusalCodes = /^(22|23|27|44|54|P0)\w{3}$/;
+/** A unique or an exclusion constraint. */
+const conflictCodes = ["23505", "23P01"];
+
+/** An error of either driver. */
+interface Refusal {
+  readonly code: string;
+}
+
+function isRefusal(error: unknown): error is Refusal {
+  return refusalCodes.test(String(Object(error).code));
+}
+
+/** The writes of one transaction. */
+export class RowWriter {
+  /** True once the table is known to have a row. */
+  hasStored = false;
+  readonly #connection: Connection;
+  readonly #table: string;
+  readonly #context: FollowContext;
+  readonly #refused: Set<string>;
+
+  /**
+   * @param table is quoted.
+   * @param refused has the keys whose rows are outdated by a refusal. The writer keeps it current.
+   */
+  constructor(connection: Connection, table: string, context: FollowContext, refused: Set<string>) {
+    this.#connection = connection;
+    this.#table = table;
+    this.#context = context;
+    this.#refused = refused;
+  }
+
+  /** Stores changes of different keys. It halves a refused batch, and sets a refused row aside. */
+  async write(changes: readonly Change[]): Promise<void> {
+    const refusal = await this.#attempt(() => this.#store(changes));
+    if (refusal !== undefined && changes.length > 1) {
+      const half = Math.ceil(changes.length / 2);
+      await this.write(changes.slice(0, half));
+      await this.write(changes.slice(half));
+    } else if (refusal === undefined || await this.#displace(changes[0], refusal)) {
+      for (const { key } of changes) this.#refused.delete(key);
+    } else {
+      this.#context.setAside(changes[0].key, refusal);
+      this.#refused.add(changes[0].key);
+    }
+  }
+
+  /** Runs statements in a savepoint. If they are refused, it takes them back and returns why. */
+  async #attempt(work: () => Promise<void>): Promise<Refusal | undefined> {
+    await this.#connection.query("SAVEPOINT attempt");
+    try {
+      await work();
+      await this.#connection.query("RELEASE attempt");
+    } catch (error) {
+      if (!isRefusal(error)) throw error;
+      await this.#connection.query("ROLLBACK TO attempt; RELEASE attempt");
+      return error;
+    }
+  }
+
+  async #store(changes: readonly Change[]): Promise<void> {
+    const statement = `
+      WITH batch AS (
+        SELECT item->>0 AS key, item->1 AS state, (item->>2)::timestamptz AS changed_at
+        FROM jsonb_array_elements($1::text::jsonb) AS item
+      ), deleted AS (
+        DELETE FROM ${this.#table} WHERE key IN (SELECT key FROM batch WHERE state IS NULL)
+      )
+      INSERT INTO ${this.#table} (key, state, changed_at, listing)
+      SELECT key, state, changed_at, $2::text FROM batch WHERE state IS NOT NULL
+      ON CONFLICT (key) DO UPDATE
+      SET state = excluded.state, changed_at = excluded.changed_at, listing = excluded.listing`;
+    const batch = changes.map(({ key, state, time }) =>
+      state === undefined ? [keyText(key)] : [keyText(key), state, time]
+    );
+    const values = [jsonbText(batch), this.#context.listing];
+    const { rowCount } = await this.#connection.query(statement, values);
+    this.hasStored = rowCount > 0;
+  }
+
+  /**
+   * Stores a retried row whose unique value only the outdated row of another refused key holds, and
+   * deletes that row until its own retry. Two sessions that have swapped values would wait for each
+   * other otherwise. Returns true if it has stored the row.
+   */
+  async #displace(change: Change, { code }: Refusal): Promise<boolean> {
+    if (!conflictCodes.includes(code) || !this.#refused.has(change.key)) return false;
+    let holders = [...this.#refused].filter((it) => it !== change.key).map(keyText);
+    if (holders.length === 0 || await this.#isReferenced()) return false;
+    if (!await this.#fitsWithout(holders, change)) return false;
+    while (holders.length > 1) {
+      const half = Math.ceil(holders.length / 2);
+      const [first, second] = [holders.slice(0, half), holders.slice(half)];
+      if (await this.#fitsWithout(first, change)) holders = first;
+      else if (await this.#fitsWithout(second, change)) holders = second;
+      else break; // It conflicts with several rows.
+    }
+    return await this.#attempt(() => this.#replace(holders, change)) === undefined;
+  }
+
+  /** True if a foreign key could make a deletion reach the user's own tables. */
+  async #isReferenced(): Promise<boolean> {
+    const statement = "SELECT 1 FROM pg_constraint WHERE confrelid = $1::text::regclass";
+    return (await this.#connection.query(statement, [this.#table])).rowCount > 0;
+  }
+
+  /** Tries a replacement, and takes it back. */
+  async #fitsWithout(keys: readonly string[], change: Change): Promise<boolean> {
+    const refusal = await this.#attempt(async () => {
+      await this.#replace(keys, change);
+      await this.#connection.query("ROLLBACK TO attempt");
+    });
+    this.hasStored = false;
+    return refusal === undefined;
+  }
+
+  async #replace(keys: readonly string[], change: Change): Promise<void> {
+    await this.#connection.query(
+      `DELETE FROM ${this.#table} WHERE key IN (SELECT jsonb_array_elements_text($1::text::jsonb))`,
+      [jsonbText(keys)],
+    );
+    await this.#store([change]);
+  }
+}

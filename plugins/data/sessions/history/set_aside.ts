@@ -1,0 +1,95 @@
+/** The keys of one shard that a running consumer has set aside, and when each is tried again. */
+import { backoffMs, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import {
+  maxReasonLength,
+  maxSetAside,
+  setAsideFormat,
+  type SetAsideKey,
+} from "../../../shared/shards/consumer_requests.ts";
+
+const retries = { initial: 2000, cap: 5 * 60_000, least: 0.5 };
+
+interface Entry extends SetAsideKey {
+  readonly failures: number;
+  dueMs: number;
+}
+
+/** The keys that are set aside in one shard. */
+export class SetAsideKeys {
+  readonly #host: Host;
+  readonly #entries = new Map<string, Entry>();
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
+
+  get size(): number {
+    return this.#entries.size;
+  }
+
+  /** What the shard stores. */
+  get stored(): SetAsideKey[] {
+    return Array.from(this.#entries.values(), ({ key, reason }) => ({ key, reason }));
+  }
+
+  /** The keys to try again now, the longest overdue first. */
+  get due(): string[] {
+    const nowMs = this.#host.now();
+    const due = [...this.#entries.values()].filter((it) => it.dueMs <= nowMs);
+    return due.sort((a, b) => a.dueMs - b.dueMs).map((it) => it.key);
+  }
+
+  /** The time until the next key is due, in ms. Undefined if there is none. */
+  get nextDueInMs(): number | undefined {
+    if (this.size === 0) return undefined;
+    const dueMs = Math.min(...this.#entries.values().map((it) => it.dueMs));
+    return Math.max(0, Math.ceil(dueMs - this.#host.now()));
+  }
+
+  has(key: string): boolean {
+    return this.#entries.has(key);
+  }
+
+  /** Takes over stored keys. They are due at once, since this node may have better code. */
+  load(keys: readonly SetAsideKey[]): void {
+    for (const it of keys) this.#entries.set(it.key, { ...it, failures: 0, dueMs: 0 });
+  }
+
+  /**
+   * Checks that some keys can be added.
+   * @throws `not_finalized`; `too_large`. Both quote `cause`.
+   */
+  checkRoom(keys: readonly string[], format: number, cause: unknown): void {
+    if (format < setAsideFormat) {
+      throw notFinalized(setAsideFormat, `${reasonOf(cause)}; setting a key aside`);
+    }
+    if (this.size + keys.filter((it) => !this.has(it)).length <= maxSetAside) return;
+    const message = `${reasonOf(cause)}; its shard has ${maxSetAside} keys set aside already`;
+    throw new MycnetError("too_large", message, {
+      remedy: "Fix the handler. Or fix the sessions, and run `mycnet sessions drop-consumer`.",
+    });
+  }
+
+  /** Adds a key, or notes that its retry has failed. */
+  add(key: string, cause: unknown): void {
+    const failures = this.#entries.get(key)?.failures ?? 0;
+    const dueMs = this.#host.now() + backoffMs(retries, failures, this.#host.random());
+    this.#entries.set(key, { key, reason: reasonOf(cause), failures: failures + 1, dueMs });
+  }
+
+  /** Has a key tried again now, because it has changed. */
+  makeDue(key: string): void {
+    const entry = this.#entries.get(key)!;
+    entry.dueMs = Math.min(entry.dueMs, this.#host.now());
+  }
+
+  delete(key: string): void {
+    this.#entries.delete(key);
+  }
+}
+
+/** Returns the text of an error as it is stored. */
+export function reasonOf(cause: unknown): string {
+  return textOf(cause).slice(0, maxReasonLength).toWellFormed();
+}
