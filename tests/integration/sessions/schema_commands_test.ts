@@ -78,9 +78,8 @@ clusterTest(
     const trail = (key) => Array.fromAsync(node.sessions(user).history(key), (it) => it.after);
     assert.deepEqual(await trail("k1"), [7, 100, 7, 100, 100]);
     assert.deepEqual(await trail("k13"), [undefined]);
-    assert.match(await sessions("consumers"), /search +a +listing .*no index/);
+    assert.match(await sessions("consumers"), /search +a +listing .*at the key "k\d+": no index/);
     assert.match(await mycnet("status"), /search of user is failing/);
-    assert.match(await sessions("consumers"), /at the key "k\d+": no index/);
     assert.match(await sessions("set-aside", "serch"), /has no consumer "serch"/);
     assert.match(await sessions("set-aside", "search", "--add", "k2"), /exit 0/);
     await waitFor("the key", async () => /k2 +\w/.test(await sessions("set-aside", "search")));

@@ -75,7 +75,8 @@ scenario("an operator lets a consumer go past a key", once, async (sim) => {
   });
   await sim.run(10_000);
   assert.deepEqual(keys, ["k0", "k1"]);
-  const [open] = node.get(sessionShards);
+  let open;
+  await using _found = node.with(sessionShards, (it) => void (open = it));
   const shards = await open("note");
   await shards.ask(0, "setAside", { name: "copy", key: "k2" });
   await sim.run(40_000);
