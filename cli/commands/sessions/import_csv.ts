@@ -11,6 +11,8 @@ type Row = { readonly number: number } & ({ readonly cells: Cells } | { readonly
 interface Dialect {
   readonly delimiter: string;
   readonly hasCrlf: boolean;
+  /** True if a space follows each delimiter of the header. */
+  readonly isPadded: boolean;
   /** True if its first line names the delimiter, as in `sep=;`. */
   readonly hasHint: boolean;
 }
@@ -59,7 +61,14 @@ function dialectOf(head: string): Dialect {
   const header = unquoted.split(/[\r\n]/).find((it) => /[^\s,;|]/.test(it)) ?? "";
   const countOf = (delimiter: string): number => header.split(delimiter).length;
   const [mostFrequent] = delimiters.toSorted((a, b) => countOf(b) - countOf(a));
-  return { delimiter: hint ?? mostFrequent, hasCrlf, hasHint: hint !== undefined };
+  const delimiter = hint ?? mostFrequent;
+  const isPadded = countOf(delimiter) > 1 && countOf(`${delimiter} `) === countOf(delimiter);
+  return {
+    delimiter,
+    hasCrlf,
+    isPadded: isPadded && delimiter !== "\t",
+    hasHint: hint !== undefined,
+  };
 }
 
 function decodeCell(cell: string, at: number, { hasCrlf }: Dialect): string {
@@ -74,7 +83,7 @@ function decodeCell(cell: string, at: number, { hasCrlf }: Dialect): string {
 /** A syntax error is the last row, since nobody can tell where the next one starts. */
 async function* rowsOf(
   chunks: AsyncIterable<Uint8Array>,
-  { delimiter }: Dialect,
+  { delimiter, isPadded }: Dialect,
   maxRowBytes: number,
 ): AsyncGenerator<Row> {
   const { parse } = await import("csv-parse");
@@ -84,6 +93,7 @@ async function* rowsOf(
     delimiter,
     encoding: "latin1",
     record_delimiter: ["\r\n", "\n", "\r"],
+    ltrim: isPadded,
     relax_column_count: true,
     max_record_size: maxRowBytes,
     cast: (cell, { quoting }) => cell === "" && !quoting ? null : cell,

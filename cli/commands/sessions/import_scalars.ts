@@ -16,6 +16,7 @@ export class UnclearValue extends Error {}
 
 const withPoint = /^[+-]?(?:(?:\d+|[1-9]\d{0,2}(?:,\d{3})+)(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
 const withComma = /^[+-]?(?:\d+|[1-9]\d{0,2}(?:\.\d{3})+)(?:,\d+)?(?:e[+-]?\d+)?$/i;
+const groupingSpace = /(?<=^[+-]?\d{1,3}(?:\s\d{3})*)\s(?=\d{3}(?!\d))/g;
 /** How a spreadsheet shows a long number, after rounding it. */
 const roundedInteger = /^-?\d[.,]\d+E\+\d\d$/;
 const isoTime = /^\d{4}-\d\d-\d\d(?<time>[T ]\d\d:\d\d[\d:.]*(?<offset> ?(?:Z|[+-][\d:]+))?)?$/i;
@@ -25,8 +26,9 @@ const truths = new Map([
 ]);
 
 /** Returns a number's text with a decimal point and without grouping. */
-function plainNumber(text: string, conventions: Conventions): string | undefined {
+function plainNumber(written: string, conventions: Conventions): string | undefined {
   const { decimal, mayGroupWithPoint } = conventions;
+  const text = written.replace("\u2212", "-").replace(groupingSpace, "");
   const byPoint = withPoint.test(text) ? text.replaceAll(",", "") : undefined;
   if (decimal === ".") return byPoint;
   const byComma = withComma.test(text) ? text.replaceAll(".", "").replace(",", ".") : undefined;
@@ -48,6 +50,7 @@ export function checkNotRounded(text: string): void {
 
 /** Returns undefined if the text is no number. */
 export function readNumber(text: string, conventions: Conventions): number | undefined {
+  if (/^-?\d{1,15}$/.test(text)) return Number(text);
   const plain = plainNumber(text, conventions);
   if (plain === undefined) return undefined;
   const number = Number(plain);

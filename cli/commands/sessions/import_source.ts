@@ -88,7 +88,7 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
   const { options } = input;
   const { head, chunks } = await peek(asUtf8(input.chunks));
   const start = head.trimStart();
-  const isJson = /^(\{|\[\s*[{\]])/.test(start);
+  const isJson = /^(\{|\[\s*[{\]])/.test(start) || /\.(nd)?jsonl?$/i.test(input.file);
   if (start.startsWith("PK\x03\x04")) {
     throw new MycnetError("usage", `${input.file} is a workbook or a ZIP archive`, {
       remedy: "Save it as CSV in UTF-8.",

@@ -15,6 +15,8 @@ import {
 } from "./import_scalars.ts";
 import type { Alternative, Shape } from "./import_shapes.ts";
 
+/** Database drivers write exact numbers as text too. */
+const writtenAsText = ["date", "bigint", "bytes", "number", "integer"];
 const maxShownLength = 40;
 const expectations: Readonly<Record<string, string>> = {
   string: "one of the texts that the schema lists",
@@ -134,7 +136,7 @@ function readScalar(
 /** Gives JSON the dates, bigints, bytes and sets that the schema wants. It changes `value`. */
 export function adaptJson(value: unknown, shape: Shape, conventions: Conventions): unknown {
   if (typeof value === "string") {
-    const needsReading = !shape.allows("string") && shape.allows("date", "bigint", "bytes");
+    const needsReading = !shape.allows("string") && shape.allows(...writtenAsText);
     return needsReading ? readText(value, shape, { ...conventions, decimal: "." }) : value;
   }
   if (Number.isInteger(value) && shape.allows("bigint") && !shape.allows("number", "integer")) {

@@ -101,7 +101,7 @@ async function importSessions(context: Context, type: string, file: string): Pro
   const steps = new Steps(context);
   const tally = new BulkTally();
   const dryImport = dryRun ? new DryImport(overwrite) : undefined;
-  for await (const batch of batchesOf(lines)) {
+  await forEachReadingAhead(batchesOf(lines), async (batch) => {
     const body = { lines: batch.map((it) => "text" in it ? it.text : "") };
     const answer = await steps.run(() =>
       ask(context, "POST /api/v1/sessions/:type/import", { params, query, body })
@@ -113,8 +113,25 @@ async function importSessions(context: Context, type: string, file: string): Pro
       tally.addUnknownField(name, count);
     }
     steps.showProgress(countOf(batch.at(-1)!.number, `${unit}s`));
-  }
+  });
   finish(context, dryRun ? "to import" : "imported", tally.report(query.id));
+}
+
+/** Handles one item at a time, and reads the next one meanwhile. */
+async function forEachReadingAhead<T>(
+  items: AsyncIterable<T>,
+  handle: (item: T) => Promise<void>,
+): Promise<void> {
+  let handled: Promise<void> | undefined;
+  try {
+    for await (const item of items) {
+      await handled;
+      handled = handle(item);
+      handled.catch(() => {}); // It is awaited once the next item has been read.
+    }
+  } finally {
+    await handled;
+  }
 }
 
 /** Adds what only the file shows to a shard's outcome. */

@@ -65,6 +65,19 @@ clusterTest("an export imports into another type, and bad lines are named", asyn
     /line 3: .*repeats a name.*1 imported, 1 unchanged/s,
   );
 
+  const table = join(cluster.folder, "issues.csv");
+  const rows = Array.from({ length: 600 }, (_, at) => `c/${at};7;${"x".repeat(2000)}`);
+  await Deno.writeTextFile(table, ["ID;Rank;More", ...rows, "c/bad;seven;"].join("\r\n"));
+  assert.match(
+    await sessions(1, "import", "issue", table, "--key", "id"),
+    /^line 602: column "Rank": "seven".*600 imported/s,
+  );
+  const misnamed = { key: "d", state: { rank: 0, rnak: 1 } };
+  await Deno.writeTextFile(file, JSON.stringify([misnamed]));
+  assert.match(await sessions(1, "import", "issue", file), /item 1: .*no field "rnak"/);
+  await Deno.writeTextFile(file, JSON.stringify(misnamed));
+  assert.match(await sessions(0, "import", "issue", file), /no field "rnak".*1 imported/s);
+
   await sessions(2, "delete-many", "issue", "--prefix", "a/");
   assert.match(await sessions(0, "delete-many", "issue", "byRank", "rank=1", "--yes"), /1 deleted/);
   assert.match(

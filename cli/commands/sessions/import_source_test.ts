@@ -1,0 +1,221 @@
+import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
+import { z } from "zod";
+import { describeState } from "../../../plugins/data/sessions/bulk/state_schema.ts";
+import { fromJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { openSource } from "./import_source.ts";
+
+const user = z.object({
+  name: z.string(),
+  note: z.string().nullable(),
+  isBanned: z.boolean().default(false),
+  price: z.number(),
+  big: z.bigint().default(1n),
+  createdAt: z.date(),
+  tags: z.array(z.string().nullable()),
+  grid: z.array(z.array(z.int())).optional(),
+  meta: z.object({ at: z.date() }).optional(),
+  photo: z.instanceof(Uint8Array).optional(),
+});
+
+/** Returns each session, or its problem. The file arrives in pieces that split characters. */
+async function read(text, { schema = user, file = "users.csv", ...options } = { key: "id" }) {
+  const bytes = Buffer.from(text);
+  async function* chunks() {
+    for (let at = 0; at < bytes.length; at += 7) yield bytes.subarray(at, at + 7);
+  }
+  const readSchema = () => Promise.resolve({ stateVersion: 1, schema: describeState(schema) });
+  const { lines, unit } = await openSource({
+    type: "user",
+    file,
+    chunks: chunks(),
+    options,
+    readSchema,
+  });
+  return await Array.fromAsync(
+    lines,
+    (it) =>
+      it.text ? fromJsonValue(JSON.parse(it.text), "", 2) : `${unit} ${it.number}: ${it.problem}`,
+  );
+}
+
+/** Returns the value of one cell, or its problem. */
+async function readCell(field, cell, options = {}, delimiter = ";") {
+  const text = `key${delimiter}v\nk${delimiter}${cell}\n`;
+  const [row] = await read(text, { schema: z.object({ v: field }), ...options });
+  return typeof row === "string" ? row : row.state.v;
+}
+
+/** The cells are as PostgreSQL's `\copy … csv header` writes them. */
+const table = [
+  "id name note is_banned price big created_at tags grid meta photo".split(" "),
+  [
+    "1",
+    '"Zoë ""Z"", Jr."',
+    '"two\nlines"',
+    "t",
+    "1234.50",
+    "9007199254740993",
+    "2026-01-31 15:00:00.123456+05:30",
+    String.raw`"{""a b"",""NULL"",NULL,""q\""\\"",""""}"`,
+    '"{{1,2},{3,4}}"',
+    '"{""at"": ""2026-01-31T09:30:00Z""}"',
+    "\\x00ff",
+  ],
+  ["2", '""', "", "", "-0.10", "", "1900-01-01 05:21:10+05:21:10", "{}", "", "", ""],
+  ["3", "007", '""', "f", "12.00", "-5", "2026-06-01 00:00:00+00", "{x}", "{}", "", "\\x"],
+];
+const csv = (rows = table, delimiter = ",") => rows.map((it) => `${it.join(delimiter)}\n`).join("");
+const sessions = [
+  {
+    name: 'Zoë "Z", Jr.',
+    note: "two\nlines",
+    isBanned: true,
+    price: 1234.5,
+    big: 9007199254740993n,
+    createdAt: new Date("2026-01-31T09:30:00.123Z"),
+    tags: ["a b", "NULL", null, 'q"\\', ""],
+    grid: [[1, 2], [3, 4]],
+    meta: { at: new Date("2026-01-31T09:30:00Z") },
+    photo: Uint8Array.of(0, 255),
+  },
+  { name: "", note: null, price: -0.1, createdAt: new Date("1900-01-01"), tags: [] },
+  {
+    name: "007",
+    note: "",
+    isBanned: false,
+    price: 12,
+    big: -5n,
+    createdAt: new Date("2026-06-01"),
+    tags: ["x"],
+    grid: [],
+    photo: new Uint8Array(),
+  },
+].map((state, at) => ({ key: `${at + 1}`, stateVersion: 1, state }));
+
+Deno.test("a table of PostgreSQL gives the same sessions however it is saved", async () => {
+  const [header, ...rows] = table;
+  const forms = {
+    original: csv(),
+    semicolons: csv(table, ";"),
+    tabs: csv(table, "\t"),
+    padded: csv(table, ", "),
+    hint: `sep=;\n${csv(table, ";")}`,
+    crlf: csv().replaceAll("\n", "\r\n"),
+    byteOrderMark: `\ufeff${csv()}`,
+    utf16: Buffer.from(`\ufeff${csv()}`, "utf16le"),
+    emptyRows: csv([[], header, header.map(() => ""), ...rows, []]),
+    emptyColumn: csv(table.map((it) => [...it, ""])),
+    upperCase: csv([header.map((it) => it.toUpperCase().replace("_", " ")), ...rows]),
+    noLastNewline: csv().trimEnd(),
+  };
+  for (const [name, text] of Object.entries(forms)) {
+    assert.deepEqual(await read(text), sessions, name);
+  }
+});
+
+Deno.test("a cell is read by its field's schema", async () => {
+  const cases = [
+    [z.number(), "1.234,5", 1234.5],
+    [z.number(), "\u22121\u00a0234,5", -1234.5],
+    [z.number(), "0.125", 0.125],
+    [z.number(), "1.234", 1234, { decimal: "," }],
+    [z.number(), "1.234", 1.234, {}, ","],
+    [z.number(), "1e-07", 1e-7],
+    [z.boolean(), "TRUE", true],
+    [z.string(), "", ""],
+    [z.string().optional(), "", undefined],
+    [z.int().nullable(), '""', null],
+    [z.set(z.int()), "{1}", new Set([1])],
+    [z.union([z.int(), z.literal("all")]), "all", "all"],
+    [z.json(), '"{""a"": [1]}"', { a: [1] }],
+    [z.iso.datetime(), "2026-01-31 09:30:00+01", "2026-01-31T08:30:00.000Z"],
+    [z.date(), "2026-07-01 02:00", new Date("2026-07-01"), { "time-zone": "Europe/Berlin" }],
+  ];
+  for (const [field, cell, value, ...more] of cases) {
+    assert.deepEqual(await readCell(field, cell, ...more), value, cell);
+  }
+});
+
+Deno.test("a cell without one exact reading is refused by line and column", async () => {
+  const cases = [
+    [z.number(), "1.234", /--decimal/],
+    [z.number(), "1,234", /--decimal/],
+    [z.number(), "9007199254740993", /more digits/],
+    [z.number(), "", /is empty/],
+    [z.bigint(), "1.23457E+15", /rounded/],
+    [z.date(), "01/02/2026", /not a date/],
+    [z.date(), "2026-02-30", /not one moment/],
+    [z.date(), "2026-01-31 09:30:00", /--time-zone/],
+    [z.date(), "2026-10-25 02:30", /not one moment/, { "time-zone": "Europe/Berlin" }],
+    [z.union([z.string(), z.number()]), "1", /string or a number/],
+    [z.array(z.int()), "{1,,2}", /not a list/],
+    [z.array(z.int()), "{1},{2}", /not a list/],
+  ];
+  for (const [field, cell, problem, options] of cases) {
+    const result = await readCell(field, cell, options);
+    assert.match(result, /^line 2: column "v": /);
+    assert.match(result, problem);
+  }
+});
+
+Deno.test("bad rows are named by their lines, and a stray quote ends the file", async () => {
+  const text = 'key,v\r\na,"1\r\n2"\r\nb\r\nc,1,2\r\n,1\r\nd,é\r\ne,ok\r\nf,5" disk\r\ng,1\r\n';
+  const rows = await read(Buffer.from(text, "latin1"), { schema: z.object({ v: z.string() }) });
+  assert.match(
+    rows.map((it) => it.key ?? it).join("\n"),
+    /^a\nline 4: .*1 cells.*\nline 5: column 3.*\nline 6: .*key is empty\nline 7: .*UTF-8\ne\nline 9: column 2: .*not read$/,
+  );
+  const [unclosed] = await read('key,v\na,"1\n', { schema: z.object({ v: z.string() }) });
+  assert.match(unclosed, /^line 2: .*never closed/);
+});
+
+Deno.test("a column without a field is refused, unless it is renamed or skipped", async () => {
+  const schema = z.object({ id: z.int(), isBanned: z.boolean() });
+  const text = "id,banned,old\n1,t,x\n";
+  await assert.rejects(read(text, { schema }), /line 1: there is no column "key"/);
+  await assert.rejects(read(text, { schema, key: "id" }), /line 1: column "banned": .*no field/);
+  await assert.rejects(read("id,is_banned,IsBanned\n", { schema, key: "id" }), /are both/);
+  const [{ state }] = await read(text, {
+    schema,
+    key: "id",
+    rename: ["banned=isBanned"],
+    skip: ["old"],
+  });
+  assert.deepEqual(state, { id: 1, isBanned: true });
+});
+
+Deno.test("rows of JSON have a key column, as lines or as an array", async () => {
+  const row = {
+    id: 2,
+    name: "",
+    note: null,
+    big: null,
+    price: "-0.10",
+    created_at: "1900-01-01",
+    tags: [],
+  };
+  const rows = [row, { ...row, banned: true }];
+  const options = { key: "id", file: "-" };
+  const lines = await read(rows.map((it) => JSON.stringify(it)).join("\n"), options);
+  const items = await read(JSON.stringify(rows, null, 2), options);
+  assert.deepEqual([lines[0], items[0]], [sessions[1], sessions[1]]);
+  assert.match(lines[1], /^line 2: column "banned"/);
+  assert.match(items[1], /^item 2: column "banned"/);
+});
+
+Deno.test("the export of a backup gives the sessions of one type, with their timers", async () => {
+  const timer = { name: "t", method: "m", dueAt: "2030-01-01T00:00:00.000Z", input: 1 };
+  const session = { key: "k", stateVersion: 2, state: { n: 1 } };
+  const text = [
+    { kind: "header" },
+    { kind: "session", type: "old", ...session, timers: [{ ...timer, failures: 0 }], events: [] },
+    { kind: "session", type: "other", ...session, timers: [], events: [] },
+    { kind: "store", key: "s" },
+  ].map((it) => JSON.stringify(it)).join("\n");
+  assert.deepEqual(await read(text, { "file": "-", "source-type": "old" }), [{
+    ...session,
+    timers: [timer],
+  }]);
+  await assert.rejects(read(text, { file: "-" }), /its types: "old", "other"/);
+});
