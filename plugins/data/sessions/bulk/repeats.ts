@@ -1,8 +1,8 @@
 /** Recognizes a repeated import, although a default such as the time differs on each run. */
+import { encode } from "@mycnet/protocols/codec";
 import { isPlain } from "../../../../core/mod.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { encodeState } from "./update.ts";
 
 /**
  * Returns the given state with the stored value of each field that the type has added to it. If the
@@ -15,7 +15,7 @@ export function withStoredDefaults(
 ): VersionedState {
   const state = decodeState(given.state);
   copyAddedFields(state, decodeState(accepted.state), decodeState(stored.state));
-  return { stateVersion: given.stateVersion, state: encodeState(state) };
+  return { stateVersion: given.stateVersion, state: encode(state, "state") };
 }
 
 function copyAddedFields(given: unknown, accepted: unknown, stored: unknown): void {

@@ -9,7 +9,7 @@ import { entriesOf, haveSamePlaces } from "../indexes/entries.ts";
 import { isSameLevel } from "../indexes/projections.ts";
 import type { ConvertedState, ConvertInput, KeyedState } from "../indexes/requests.ts";
 import { type IndexSpec, specsOf } from "../indexes/spec.ts";
-import { checkHere } from "./state_acceptance.ts";
+import { checkHere } from "./local_check.ts";
 
 /** How long `migrate` has for one state, in ms. */
 const migrateMs = 10_000;

@@ -1,21 +1,11 @@
 /** Checks a state that an operator supplies against a type's code, and stores nothing. */
-import { inCleanContext, MycnetError, partsOf, raceTimeout, textOf } from "../../../../core/mod.ts";
-import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
+import { MycnetError, partsOf } from "../../../../core/mod.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
 import type { Primary } from "../host/hosted_shard.ts";
-import type { SessionType } from "../host/session_type.ts";
+import { type AcceptedState, checkHere } from "./local_check.ts";
 
-/** How long `migrate` and the schema have for one state, in ms. */
-const convertMs = 5000;
 /** How long a dry run looks for a host with newer code, in ms. */
 const newerHostMs = 10_000;
-
-/** A state as it would be stored. */
-export interface AcceptedState extends VersionedState {
-  /** The names of its fields that the schema does not know, if they were asked for. */
-  readonly unknownFields?: readonly string[] | undefined;
-}
 
 /** The options of {@linkcode checkState}. */
 export interface CheckOptions {
@@ -43,32 +33,6 @@ export async function checkState(
     } else if (term.primary.requestNewerHost?.()) throw term.notOwner(false);
   }
   return await checkHere(type, key, given, namesUnknownFields);
-}
-
-/** Checks a state with this host's code. @throws `invalid_argument` if the type refuses it. */
-export async function checkHere(
-  type: SessionType,
-  key: string,
-  given: VersionedState,
-  namesUnknownFields: boolean,
-): Promise<AcceptedState> {
-  const { stateVersion } = type;
-  const inTime = <T>(work: () => T | Promise<T>): T | Promise<T> => {
-    const result = inCleanContext(work);
-    if (!(result instanceof Promise)) return result;
-    return raceTimeout(type.host, convertMs, result, () => {
-      throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
-    });
-  };
-  try {
-    const state = await inTime(() => type.accept(key, given));
-    if (!namesUnknownFields) return { stateVersion, state };
-    const schema = type.definition.session.state;
-    const unknownFields = await inTime(() => unknownFieldsOf(schema, decodeState(state)));
-    return { stateVersion, state, unknownFields };
-  } catch (error) {
-    throw new MycnetError("invalid_argument", textOf(error));
-  }
 }
 
 /** Returns undefined if no host has that version. */
