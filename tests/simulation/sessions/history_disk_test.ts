@@ -75,3 +75,15 @@ scenario("a trim deletes only older changes, and names who misses them", once, a
   copy.follow(node, type);
   await sim.until(() => copy.rows.size === 250, 60_000);
 });
+
+scenario("expiries that wait for room hold up no timer", once, async (sim) => {
+  const { type, node, write, setFree } = await start(sim, { shards: 1, expireAfter: "1m" });
+  await write("k", 200);
+  await sim.run(55_000);
+  await setFree(1e8);
+  await sim.run(10_000);
+  await node.session(type, "live").later(7);
+  await sim.run(5000);
+  const [live] = await Array.fromAsync(node.sessions(type).list({ prefix: "live" }));
+  assert.equal(live.state.n, 7);
+});

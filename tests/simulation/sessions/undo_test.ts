@@ -55,6 +55,21 @@ scenario("a revert restores timers, but not the one that deleted", once, async (
   assert.deepEqual(await billsOf(), [1, 1, 1]);
 });
 
+scenario("timers come from the deletion that is taken back", once, async (sim) => {
+  const { node, plans, billsOf } = await startPlans(sim);
+  const request = { metadata: { "request.id": "reset" } };
+  await node.session(plan, "a").cancel(undefined, request);
+  await node.session(plan, "a").bill(undefined, request);
+  assert.equal((await plans.undo("reset")).restoredTimers, 1);
+
+  await node.session(plan, "b").cancel();
+  const [deletion] = await Array.fromAsync(plans.history("b"));
+  await node.session(plan, "b").bill();
+  await plans.revert("b", deletion.position, { before: true });
+  await sim.run(70_000);
+  assert.deepEqual(await billsOf(), [1, 1, 1]);
+});
+
 scenario("a busy session stops the undo of no other", once, async (sim) => {
   const { node, plans, billsOf } = await startPlans(sim);
   const mistake = await plans.updateMany({ prefix: "" }, (state) => void (state.bills = -1));
@@ -75,7 +90,10 @@ const accountWith = (parts) =>
     ...parts,
   });
 const first = accountWith({ state: z.object({ balance: z.int() }) });
-const second = accountWith({ stateVersion: 2, state: z.object({ cents: z.int().default(0) }) });
+const second = accountWith({
+  stateVersion: 2,
+  state: z.object({ cents: z.int().default(0), currency: z.string().optional() }),
+});
 const hosting = (type, migrate?) => (node) =>
   node.host(type, { create: () => ({}), migrate, touch: (_, { state }) => void state.cents++ });
 
@@ -84,6 +102,7 @@ const withoutBranch = {
     throw new Error("unknown version");
   },
   "returns the state": (stored) => stored,
+  "only adds a field": (stored) => ({ ...stored, currency: "EUR" }),
 };
 
 for (const [how, migrate] of Object.entries(withoutBranch)) {
@@ -102,3 +121,16 @@ for (const [how, migrate] of Object.entries(withoutBranch)) {
     assert.deepEqual(await Array.fromAsync(accounts.list(), (it) => it.state), [{ cents: 6 }]);
   });
 }
+
+scenario("undo restores an older state that only has a field too many", once, async (sim) => {
+  const noted = accountWith({ state: z.object({ cents: z.int(), note: z.string() }) });
+  const cluster = await ProgramCluster.start(sim, "a", hosting(noted));
+  await cluster.node("a").sessions(noted).importMany([{
+    key: "ada",
+    state: { cents: 5, note: "x" },
+  }]);
+  await cluster.deploy("a", hosting(second, (stored) => stored));
+  const accounts = cluster.node("a").sessions(second);
+  const mistake = await accounts.deleteMany({ prefix: "" });
+  assert.equal((await accounts.undo(mistake.id)).undone, 1);
+});

@@ -60,7 +60,7 @@ export const shardRestore: ShardHandlers<Names> = {
     const record = term.recordOf(key);
     const existed = record !== undefined;
     if (existed ? overwrite : image !== undefined || eraseHistory) {
-      if (image === undefined) term.growth.checkDeletion(eraseHistory ?? false);
+      if (image === undefined && !eraseHistory) term.growth.checkDeletion();
       using _claims = image && await admitImage(primary, image, record);
       checkServing(primary);
       const rows: Row[] = [];

@@ -67,7 +67,7 @@ export async function writeState(
   const { type, term, indexes, subscriptions } = primary;
   const after = state && { stateVersion: type.stateVersion, state };
   if (after !== undefined) term.growth.checkRoom();
-  else term.growth.checkDeletion(cause.erased?.includes(key) ?? false);
+  else if (!cause.erased?.includes(key)) term.growth.checkDeletion();
   const call = { deadline: () => lockWaitMs };
   using _claims = after &&
     await indexes.admission.admit({ key, before: term.recordOf(key), after, call });

@@ -62,7 +62,7 @@ export class HistoryDiskUse implements AsyncDisposable {
       `node's disk; \`mycnet sessions trim-history ${name} --keep <duration>\` shortens it`;
   }
 
-  /** Deletes the ballast. It returns once it is needed, and fits beside the reserve. */
+  /** Deletes the ballast. A later check creates it again, if it is needed and has room. */
   async releaseBallast(): Promise<void> {
     await this.#checking;
     const [store] = this.#dependencies.stores;

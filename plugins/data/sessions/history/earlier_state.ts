@@ -1,37 +1,53 @@
-/** Checks a state from a history before it is stored again. */
-import { sameBytes } from "@mycnet/protocols/bytes";
-import { MycnetError, parseValue } from "../../../../core/mod.ts";
-import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+/**
+ * Checks a state from a history before it is stored again.
+ *
+ * Its branch of `migrate` may be gone. Such a `migrate` need not throw: it may pass the state on,
+ * and a schema with defaults then takes it for an empty one.
+ */
+import { isDeepStrictEqual } from "node:util";
+import { isPlain, MycnetError } from "../../../../core/mod.ts";
 import type { VersionedState } from "../../../shared/shards/history_requests.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { acceptState } from "../data/state_writer.ts";
 import type { Primary } from "../host/hosted_shard.ts";
+import type { SessionType } from "../host/session_type.ts";
+import { fillDefaults } from "../host/state/state_defaults.ts";
+import { LostFields } from "../schema/lost_fields.ts";
 
-/**
- * Like `acceptState`, but also refuses a state whose branch of `migrate` is gone. Such a `migrate`
- * may return it as it is, and a schema with defaults would then take it for an empty state.
- */
+/** Like `acceptState`, but also refuses a state that loses a field and gains a default instead. */
 export async function acceptEarlierState(
   primary: Primary,
   key: string,
   earlier: VersionedState,
   dryRun = false,
 ): Promise<Uint8Array> {
-  const { stateVersion, definition } = primary.type;
+  const { type } = primary;
   const accepted = await acceptState(primary, key, earlier, dryRun);
-  if (earlier.stateVersion === stateVersion) return accepted;
-  const unmigrated = await acceptState(primary, key, { stateVersion, state: earlier.state }, dryRun)
-    .catch(() => undefined);
-  if (unmigrated === undefined || !sameBytes(unmigrated, accepted)) return accepted;
-  const stored = decodeState(earlier.state);
-  const parsed = await parseValue(definition.session.state, stored);
-  const stripped = parsed.issues === undefined ? strippedFields(stored, parsed.value) : [];
-  const unknown = stripped.find((it) => !definition.retiredFields?.includes(it.name));
-  if (unknown === undefined) return accepted;
-  const field = JSON.stringify(unknown.name);
+  if (earlier.stateVersion === type.stateVersion) return accepted;
+  const gained = defaultedField(type, decodeState(earlier.state), decodeState(accepted));
+  if (gained === undefined) return accepted;
+  const lostFields = new LostFields(type);
+  await lostFields.add({ key, ...earlier }, accepted);
+  const { retiredFields = [] } = type.definition;
+  const lost = lostFields.findings().find((it) => !retiredFields.includes(it.field ?? ""));
+  if (lost === undefined) return accepted;
   throw new MycnetError(
     "invalid_argument",
-    `migrate left a state of version ${earlier.stateVersion} unchanged, and the schema lacks its ` +
-      `field ${field}; convert that version in migrate, or list ${field} in retiredFields`,
+    `${lost.reason}, and leaves "${gained}" at its default; convert version ` +
+      `${earlier.stateVersion} in migrate, or list the stored field in retiredFields`,
   );
+}
+
+/** Returns a field that the stored state lacks, and that has its default in the converted one. */
+function defaultedField(
+  type: SessionType,
+  stored: unknown,
+  converted: unknown,
+): string | undefined {
+  if (!isPlain(stored) || !isPlain(converted)) return undefined;
+  return Object.keys(converted).filter((name) => !Object.hasOwn(stored, name)).find((name) => {
+    const { [name]: value, ...others } = converted;
+    fillDefaults(type.definition.session.state, others);
+    return isDeepStrictEqual(others[name], value);
+  });
 }

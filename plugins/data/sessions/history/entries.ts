@@ -35,9 +35,11 @@ async function readState(
 ): Promise<ReadState> {
   if (stored === undefined) return { state: undefined };
   const listed: ListedSession = [key, 0, 0, [], stored.stateVersion, stored.state];
-  let hasFailed = false;
+  const failures: Error[] = [];
   const version = definition.session.stateVersion ?? 1;
-  const [converted] = await inVersion(hosts, version, [listed], () => hasFailed = true);
-  if (hasFailed) return { state: decodeState(stored.state), unconverted: stored.stateVersion };
+  const [converted] = await inVersion(hosts, version, [listed], (_, it) => failures.push(it));
+  if (failures.length > 0) {
+    return { state: decodeState(stored.state), unconverted: stored.stateVersion };
+  }
   return { state: entryOf(definition, converted).state };
 }

@@ -161,7 +161,14 @@ async function trimHistory(
   before: number,
   dryRun: boolean,
 ): Promise<HistoryTrim> {
-  if (!dryRun) await releaseBallast(log, shards);
+  if (!dryRun) {
+    // A shard on a full disk may have no primary until the ballast is gone.
+    const planned = await shards.askAllOnce("trimHistory", { before, dryRun: true }).catch(() =>
+      undefined
+    );
+    const freesNothing = planned?.every((it) => it.bytes === 0) ?? false;
+    if (!freesNothing) await releaseBallast(log, shards);
+  }
   const all = await shards.askAll("trimHistory", { before, dryRun });
   return {
     bytes: all.reduce((sum, it) => sum + it.bytes, 0),

@@ -92,10 +92,10 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
     }
     const wanted = before ? change.before : change.after;
     const state = wanted && await acceptEarlierState(primary, key, wanted);
-    const isRevived = state !== undefined && term.recordOf(key) === undefined;
-    const timers = isRevived ? deletedTimers(primary, key) : undefined;
+    const deletion = state && deletionToRevert(primary, change, before);
+    const { timers, counts } = timersAfter(primary, key, deletion);
     await writeState(primary, key, state, { kind: "operator", name: "revert", id, by }, { timers });
-    return await term.answer({ unknownTimers: isRevived && timers === undefined ? 1 : 0 });
+    return await term.answer({ unknownTimers: counts.unknownTimers ?? 0 });
   },
 };
 
@@ -131,7 +131,7 @@ async function undoFrom(
   cause: Cause,
   dryRun: boolean,
 ): Promise<Partial<UndoCounts>> {
-  const { type, term } = primary;
+  const { term } = primary;
   const { key, position, before } = first;
   if (first.erases) throw new MycnetError("invalid_argument", "its history was erased");
   using lock = await lockKey(primary, key).catch(() => undefined);
@@ -149,22 +149,39 @@ async function undoFrom(
   if (!isSameState(term.recordOf(key), (later.at(-1) ?? first).after)) return skipped;
   if (isSameState(term.recordOf(key), before)) return { unchanged: 1 };
   const state = before && await acceptEarlierState(primary, key, before, dryRun);
-  const isRevived = term.recordOf(key) === undefined;
-  const timers = isRevived ? deletedTimers(primary, key) : undefined;
+  // The list has the newest change first.
+  const deletion = state && standing.findLast((it) => it.after === undefined);
+  const { timers, counts } = timersAfter(primary, key, deletion);
   if (!dryRun) await writeState(primary, key, state, cause, { timers });
-  if (timers === undefined) return { undone: 1, unknownTimers: isRevived ? 1 : 0 };
-  const overdue = timers.filter(([, due]) => due <= type.host.wallTime());
-  return { undone: 1, restoredTimers: timers.length, overdueTimers: overdue.length };
+  return { undone: 1, ...counts };
 }
 
 function failed(key: string, reason: string): Partial<UndoCounts> {
   return { failed: 1, failures: [{ key, reason }] };
 }
 
-/** Returns the timers that an absent session had, or undefined if its deletion has not recorded them. */
-function deletedTimers({ history }: Primary, key: string): readonly StoredTimer[] | undefined {
-  const [last]: Iterable<HistoryRow | undefined> = changesOf(history, key);
-  return last && decodeChange(last).timers;
+/** Returns the deletion that a revert takes back: the named entry, or else that of an absent session. */
+function deletionToRevert(primary: Primary, entry: Change, before: boolean): Change | undefined {
+  if (before && entry.after === undefined) return entry;
+  if (primary.term.recordOf(entry.key) !== undefined) return undefined;
+  return changesBelow(primary, entry.key, endPosition).find(() => true);
+}
+
+/** Adds the timers of a deletion to a session's present ones, which win if they have the same name. */
+function timersAfter(
+  { type, term, history }: Primary,
+  key: string,
+  deletion: Change | undefined,
+): { timers?: readonly StoredTimer[]; counts: Partial<UndoCounts> } {
+  if (deletion === undefined) return { counts: {} };
+  const row = history.changeAt(deletion.position);
+  const deleted = row && decodeChange(row).timers;
+  if (deleted === undefined) return { counts: { unknownTimers: 1 } };
+  const present = term.recordOf(key)?.timers ?? [];
+  const restored = deleted.filter(([name]) => !present.some((it) => it[0] === name));
+  const overdue = restored.filter(([, due]) => due <= type.host.wallTime());
+  const counts = { restoredTimers: restored.length, overdueTimers: overdue.length };
+  return { timers: [...present, ...restored], counts };
 }
 
 /** Leaves out migrations, and each undo together with the changes that it has taken back. */

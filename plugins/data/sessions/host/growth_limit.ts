@@ -39,9 +39,14 @@ export class GrowthLimit {
     if (this.#currentAccount() !== undefined) throw this.#refusal();
   }
 
-  /** Refuses a deletion that would copy its session into the history, and so free nothing. */
-  checkDeletion(erasesHistory: boolean): void {
-    if (this.#keepsHistory() && !erasesHistory) this.checkRoom();
+  /** True while a deletion must wait, because the history would keep its state and so free nothing. */
+  get refusesDeletions(): boolean {
+    return this.#keepsHistory() && this.#currentAccount() !== undefined;
+  }
+
+  /** Refuses a deletion that does not erase its history, while {@linkcode refusesDeletions}. */
+  checkDeletion(): void {
+    if (this.refusesDeletions) throw this.#refusal();
   }
 
   /** Refuses a handler before it runs, if its method has overdrawn the credit. */
@@ -69,7 +74,10 @@ export class GrowthLimit {
   #addedBytes({ key, effects }: Invocation, rows: readonly Row[], read: ReadRow): number {
     const storedBytes = (row: string): number => sizeOf(row, read(row));
     const isKept = this.#keepsHistory() && !effects.erasesHistory;
-    if (effects.deleted) return storedBytes(recordRow(key)) * (isKept ? 1 : -1);
+    if (effects.deleted) {
+      const recordBytes = storedBytes(recordRow(key));
+      return isKept ? recordBytes : -recordBytes;
+    }
     const freedBytes = (row: string): number => isKept ? 0 : storedBytes(row);
     return rows.reduce((sum, it) => sum + sizeOf(it.key, it.value) - freedBytes(it.key), 0);
   }

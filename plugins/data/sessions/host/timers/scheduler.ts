@@ -51,6 +51,8 @@ import { logDroppedFields } from "../../../../shared/encoding/dropped_fields.ts"
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
+/** The most rows that wait without holding up others. Each scan has to skip them. */
+const maxWaiting = 10_000;
 /** The shortest time between two scans, in ms. */
 const scanGapMs = 10;
 /** The longest sleep while a row is waiting, because the wall clock may jump, in ms. */
@@ -85,6 +87,8 @@ interface FollowUp {
   readonly isolation?: Isolation;
   /** Settles once a handler that has timed out is no longer blamed for a crash. */
   readonly overrun?: Promise<void>;
+  /** It has expired, but the disk has no room for its entry in the history. */
+  readonly awaitsRoom?: boolean;
 }
 
 /** The scheduler of one term. It has no host timer while no row has a due time. */
@@ -96,6 +100,7 @@ export class Scheduler {
   readonly #active = new Set<string>();
   /** The number of active rows that are in `#waitAside`. They hold up no other row. */
   #waiting = 0;
+  #roomPoll: Promise<void> | undefined;
   /** The wall clock minus the monotonic one, and since when it has been about that. */
   #clock = { offsetMs: Infinity, sinceMs: 0 };
 
@@ -159,6 +164,7 @@ export class Scheduler {
         await this.#waitAside(suspects.acquire(next.isolation, term.primary.signal));
       if (slot !== undefined) next = await this.#handleSession(key!, slot);
       if (next?.overrun !== undefined) await this.#waitAside(next.overrun);
+      if (next?.awaitsRoom) await this.#awaitRoom();
       await term.answer(null);
     } catch (error) {
       if (term.isOpen) this.#report(error);
@@ -166,6 +172,18 @@ export class Scheduler {
     }
     this.#active.delete(row);
     this.scanAt(1);
+  }
+
+  /** Waits until sessions may be deleted again. All waiting rows share one poll. */
+  async #awaitRoom(): Promise<void> {
+    const { term } = this.#dependencies;
+    const poll = async (): Promise<void> => {
+      while (term.isOpen && term.growth.refusesDeletions) {
+        await this.#host.sleep(retryMs, term.primary.signal);
+      }
+    };
+    const room = this.#roomPoll ??= poll().finally(() => this.#roomPoll = undefined);
+    await (this.#waiting < maxWaiting ? this.#waitAside(room) : room);
   }
 
   /** Waits without holding up other rows. */
@@ -237,7 +255,8 @@ export class Scheduler {
           return await this.#fireRecorded(key, record, timer, slot);
         }
         await this.#fire(key, record, timer);
-      } else if (isExpired) this.#expire(key, record, time);
+      } else if (isExpired && term.growth.refusesDeletions) return { awaitsRoom: true };
+      else if (isExpired) this.#expire(key, record, time);
       // The due time is out of date, for example because `expireAfter` has been raised.
       else term.append({ time, rows: [type.write(key, record)] });
     } finally {
@@ -247,7 +266,6 @@ export class Scheduler {
 
   #expire(key: string, record: SessionRecord, time: number): void {
     const { term, subscriptions, counters } = this.#dependencies;
-    term.growth.checkDeletion(false);
     const rows: Row[] = [];
     deleteSession(key, record.events, term.read, rows);
     term.append({ time, rows, onCommit: () => subscriptions.end(key) }, { kind: "expiry" });
