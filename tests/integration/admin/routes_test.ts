@@ -22,6 +22,8 @@ const exceptions: Readonly<Record<string, string>> = {
   "GET /api/v1/sessions/{type}/indexes/{index}/count": "operate",
   "GET /api/v1/sessions/{type}/indexes/{index}/sessions": "operate",
   "GET /api/v1/sessions/{type}/export": "operate",
+  "GET /api/v1/sessions/{type}/consumer/set-aside": "operate",
+  "GET /api/v1/sessions/{type}/state-schema": "operate",
   "GET /api/v1/sessions/{type}/keys": "operate",
   "GET /api/v1/sessions/{type}/session": "operate",
   "GET /api/v1/sessions/{type}/session/history": "operate",
