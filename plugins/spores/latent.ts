@@ -234,7 +234,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     this.#stop.use(peers.handle(frameType, {
       message: (link, { route }, body) => {
         if (route === continuityFields.route) this.deletions.handleMessage(link, body);
-        else gossip.handleMessage(link, body, spores.now);
+        else this.deletions.receiveFrom(link, () => gossip.handleMessage(link, body, spores.now));
       },
     }));
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {

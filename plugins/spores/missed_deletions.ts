@@ -7,6 +7,9 @@
  * instead. Two sides that both kept running are each other's witnesses. After all nodes were off
  * there is no witness, and everything is kept.
  *
+ * A new node takes over a peer's separation with its values, so that it does not carry them from
+ * one side to the other unchecked.
+ *
  * Values are dropped without a tombstone. Other holders find out by asking in their turn.
  */
 import { encode } from "@mycnet/protocols/codec";
@@ -41,15 +44,22 @@ const messageSchema = z.lazy(() => {
   return z.object({ since: z.number(), shared, check: keys, present: keys, absent: keys });
 });
 type Message = z.infer<typeof messageSchema>;
+/** Every full node had a table's values from before `sharedBefore` at `reachedAllAt`. */
+type Shared = NonNullable<Message["shared"]>;
+
+/** A node that has found no values on its disk is `filling` until it has those of a peer. */
+type Phase = "loading" | "filling" | "filled";
 
 /** What is known about the table at the other end of a link. */
 interface PeerTable {
   /** Since when it is continuous. */
   since?: number;
   /** Which of its values every full node has had. */
-  shared?: Message["shared"];
-  /** True once its node knows this node's `since`, and so withholds nothing without asking. */
-  isGreeted: boolean;
+  shared?: Shared;
+  /** The `sharedBefore` that this node has last sent to it. */
+  sentSharedBefore?: number;
+  /** Until its node knows this node's `since`, it may withhold values without asking. */
+  greeting: "pending" | "delivered";
   /** The keys of the next question. */
   readonly unasked: Set<string>;
   /** The keys that it has confirmed. Each may be sent once. */
@@ -69,6 +79,11 @@ interface Dependencies {
   synchronize(link: PeerLink, signal?: AbortSignal): Promise<void>;
 }
 
+/** False for a peer that is new itself. */
+function hasShared(shared: Shared | undefined): shared is Shared {
+  return shared !== undefined && shared.sharedBefore > 0;
+}
+
 /** Keeps a node's {@linkcode Continuity} current, and checks its old values with a witness. */
 export class MissedDeletions implements Disposable {
   readonly #dependencies: Dependencies;
@@ -79,11 +94,15 @@ export class MissedDeletions implements Disposable {
   readonly #unshared = new Map<string, Spore>();
   /** The wall-clock time at which the last complete delivery began. */
   #deliveredAt = 0;
-  #isLoaded = false;
-  /** True until the first exchange of a node that has started without values. */
-  #isNew = false;
-  /** True if this table lacks a value for another reason than its deletion. */
-  #hasRefused = false;
+  #phase: Phase = "loading";
+  /** An `incomplete` table lacks a value for another reason than its deletion. */
+  #coverage: "complete" | "incomplete" = "complete";
+  /** The link whose gossip is being merged. */
+  #sender: PeerLink | undefined;
+  /** The `reachedAllAt` that a filling node has taken from a peer. */
+  #adoptedAt = Infinity;
+  /** When the oldest value was written that its sender had not shared. */
+  #oldestUnsharedAt = Infinity;
 
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies;
@@ -101,8 +120,8 @@ export class MissedDeletions implements Disposable {
     this.#owned.use(host.every(periodMs, () => void spores.loaded.then(() => this.#tick())));
     for (const { spore } of spores.table.tier("latent").values()) this.#noteUnshared(spore);
     void spores.loaded.then(() => {
-      this.#isLoaded = true;
-      this.#isNew = this.#unshared.size === 0;
+      this.#phase = this.#unshared.size === 0 ? "filling" : "filled";
+      for (const link of peers.links()) this.#adoptShared(link);
     });
     for (const link of peers.links()) this.#greet(link);
   }
@@ -121,21 +140,37 @@ export class MissedDeletions implements Disposable {
     if (!this.#countsAsCluster(link)) return;
     for (const it of sent) if (this.#unshared.get(it.key) === it) this.#unshared.delete(it.key);
     this.#deliveredAt = startedAt;
+    if (this.#phase === "filling") this.#phase = "filled";
     this.#confirmDelivered();
   }
 
   /** True if a spore must not be sent on a link yet. A witness is then asked about it. */
   withholds(spore: Spore, link: PeerLink): boolean {
     const { continuity, peers } = this.#dependencies;
+    this.#updateShared(spore, link);
     if (!continuity.mayBeDeleted(spore)) return false;
     const { since, present, unasked } = this.#tableAt(link);
     if (since === undefined) {
       return (peers.get(link.peer.id)?.release ?? firstRelease) >= firstRelease;
     }
-    if (!continuity.isWitness(since) || present.delete(spore.key)) return false;
+    if (!continuity.isWitness(since)) return false;
+    if (present.has(spore.key)) {
+      present.delete(spore.key);
+      return false;
+    }
     if (unasked.size === 0) queueMicrotask(() => this.#ask(link));
     unasked.add(spore.key);
     return true;
+  }
+
+  /** Runs `merge`, and takes the values that it stores as sent over `link`. */
+  receiveFrom(link: PeerLink, merge: () => void): void {
+    this.#sender = link;
+    try {
+      merge();
+    } finally {
+      this.#sender = undefined;
+    }
   }
 
   handleMessage(link: PeerLink, body: Uint8Array): void {
@@ -143,7 +178,8 @@ export class MissedDeletions implements Disposable {
     if (message === undefined) return;
     const table = this.#tableAt(link);
     table.since = message.since;
-    table.shared ??= message.shared;
+    table.shared = message.shared ?? table.shared;
+    this.#adoptShared(link);
     // Only a table that was read from disk may say what it lacks.
     void this.#dependencies.spores.loaded.then(() => {
       if (message.check !== undefined) this.#answer(link, message.check);
@@ -158,31 +194,67 @@ export class MissedDeletions implements Disposable {
   #tableAt(link: PeerLink): PeerTable {
     return this.#tables.getOrInsertComputed(
       link,
-      () => ({ isGreeted: false, unasked: new Set(), present: new Set() }),
+      () => ({ greeting: "pending", unasked: new Set(), present: new Set() }),
     );
   }
 
   #greet(link: PeerLink): void {
     const { continuity, spores, synchronize } = this.#dependencies;
-    const isLate = !this.#isLoaded;
+    const isLate = this.#phase === "loading";
     continuity.check(false);
     spores.loaded.then(async () => {
       continuity.check(this.#countsAsCluster(link));
-      const { leftAt, reachedAllAt, sharedBefore, sharedWhenLeft } = continuity.times;
-      const shared = leftAt === null
-        ? { reachedAllAt, sharedBefore }
-        : { reachedAllAt: leftAt, sharedBefore: sharedWhenLeft };
-      this.#send(link, { shared });
+      this.#sendShared(link);
       // Until now, the peer may have withheld values.
       if (isLate) await synchronize(link);
-      this.#tableAt(link).isGreeted = true;
+      this.#tableAt(link).greeting = "delivered";
       if (isLate) this.#inherit(link);
     }).catch(() => {}); // The next link greets again.
   }
 
+  #shared(): Shared {
+    const { leftAt, reachedAllAt, sharedBefore, sharedWhenLeft } =
+      this.#dependencies.continuity.times;
+    return leftAt === null
+      ? { reachedAllAt, sharedBefore }
+      : { reachedAllAt: leftAt, sharedBefore: sharedWhenLeft };
+  }
+
+  #sendShared(link: PeerLink): void {
+    const shared = this.#shared();
+    this.#tableAt(link).sentSharedBefore = shared.sharedBefore;
+    this.#send(link, { shared });
+  }
+
+  /** Makes sure that a peer knows whether a value was shared before it receives that value. */
+  #updateShared(spore: Spore, link: PeerLink): void {
+    if (!outlivesWriter(spore)) return;
+    const { sentSharedBefore } = this.#tableAt(link);
+    if (sentSharedBefore === undefined) return;
+    const writtenAt = spore.clock / 1000;
+    const isShared = writtenAt < this.#shared().sharedBefore;
+    const passesForShared = writtenAt < sentSharedBefore;
+    if (isShared !== passesForShared) this.#sendShared(link);
+  }
+
+  /** A new node's values are its peers', and so is the earliest separation of any of them. */
+  #adoptShared(link: PeerLink): void {
+    const { continuity } = this.#dependencies;
+    const { shared } = this.#tableAt(link);
+    if (this.#phase !== "filling" || link.peer.type === "hyphae" || !hasShared(shared)) return;
+    const { reachedAllAt } = shared;
+    if (reachedAllAt >= this.#adoptedAt) return;
+    this.#adoptedAt = reachedAllAt;
+    const sharedBefore = Math.min(shared.sharedBefore, this.#oldestUnsharedAt);
+    continuity.change({ reachedAllAt, sharedBefore });
+    continuity.check(false);
+  }
+
   #send(link: PeerLink, fields: Partial<Message>): void {
     const { continuity, send } = this.#dependencies;
-    const since = this.#hasRefused ? neverContinuous : continuity.times.continuousSince;
+    const since = this.#coverage === "incomplete"
+      ? neverContinuous
+      : continuity.times.continuousSince;
     send(link, encode({ since, ...fields }));
   }
 
@@ -219,15 +291,10 @@ export class MissedDeletions implements Disposable {
   /** A table that has all of a peer's spores can stand in for it as a witness. */
   #inherit(link: PeerLink): void {
     const { continuity, peers } = this.#dependencies;
-    const { since = Infinity, shared, isGreeted } = this.#tableAt(link);
-    if (link.peer.type === "hyphae" || !isGreeted) return;
-    if (this.#isNew && shared !== undefined) {
-      // Its values are the peer's, and so is a separation that has begun before its start.
-      this.#isNew = false;
-      continuity.change(shared);
-      continuity.check(false);
-    }
-    if (this.#hasRefused || since >= continuity.times.continuousSince) return;
+    const { since = Infinity, shared, greeting } = this.#tableAt(link);
+    if (link.peer.type === "hyphae" || greeting === "pending") return;
+    if (hasShared(shared)) this.#phase = "filled";
+    if (this.#coverage === "incomplete" || since >= continuity.times.continuousSince) return;
     continuity.change({ continuousSince: since });
     for (const it of peers.links()) this.#send(it, {});
   }
@@ -247,17 +314,30 @@ export class MissedDeletions implements Disposable {
   #noteArrival({ spore, replaced }: HeldSpore): void {
     const { continuity } = this.#dependencies;
     this.#noteUnshared(spore);
-    const isLate = spore.clock / 1000 < continuity.times.sharedBefore;
     const isValue = outlivesWriter(spore) && spore.body.length > 0;
-    if (!this.#isLoaded || !isLate || !isValue || replaced?.clock === spore.clock) return;
+    if (this.#phase === "loading" || !isValue || replaced?.clock === spore.clock) return;
+    const writtenAt = spore.clock / 1000;
+    if (this.#senderHasShared(writtenAt)) return;
+    this.#oldestUnsharedAt = Math.min(this.#oldestUnsharedAt, writtenAt);
+    if (writtenAt >= continuity.times.sharedBefore) return;
     continuity.noteWritten(spore);
     this.#contact.startRound();
   }
 
+  /** True if the arriving value, written at that time, is known to be no late write. */
+  #senderHasShared(writtenAt: number): boolean {
+    const shared = this.#sender && this.#tableAt(this.#sender).shared;
+    if (shared === undefined || writtenAt >= shared.sharedBefore) return false;
+    // What was shared only recently may have missed a witness of this node's own separation.
+    return this.#phase === "filling" ||
+      this.#dependencies.continuity.isLongAgo(shared.reachedAllAt);
+  }
+
   #noteRefusal({ key, check, isFault }: SporeRefusal): void {
     const { host, continuity } = this.#dependencies;
-    if (this.#hasRefused || !key.startsWith("store/") || isFault || check === "temporal") return;
-    this.#hasRefused = true;
+    if (this.#coverage === "incomplete") return;
+    if (!key.startsWith("store/") || isFault || check === "temporal") return;
+    this.#coverage = "incomplete";
     continuity.change({ continuousSince: host.wallTime() });
   }
 

@@ -182,3 +182,39 @@ scenario("a node without room makes nobody drop values while a host is lost", on
   assert.ok((await keysOf(small)).length < 300);
   assert.equal((await keysOf(hub)).length, 300);
 });
+
+for (const bridgeMs of [0, 60_000]) {
+  const name =
+    `a new worker that reaches two sites ${bridgeMs} ms before they heal revives nothing`;
+  scenario(name, once, async (sim) => {
+    sim.network.setDefault({ delay: { kind: "constant", ms: 30 } });
+    const hub = await start(sim, "hub", "sclerotia");
+    const [full, worker] = await startSite(sim);
+    for (const key of ["kept", "deleted-here", "deleted-there"]) await flagsOf(hub).set(key, 1);
+    await sim.run(60_000);
+    sim.partition(["hub", "full"], ["w"]);
+    await flagsOf(worker).set("late", 1);
+    await sim.run(70_000);
+    sim.heal();
+    sim.partition(["hub"], ["full", "w"]);
+    await flagsOf(hub).delete("deleted-here");
+    await flagsOf(full).delete("deleted-there");
+    await sim.run(60_000);
+    await worker.stop();
+    await passNineDays(sim, [hub, full]);
+    if (bridgeMs === 0) sim.heal();
+    const seeds = ["hub:7000", "full:7000"];
+    const plugins = { file: {}, static: { seeds }, spores: { maxSkew: "2d" } };
+    const boot = simulatedNode({ node: { type: "rhizomorph" }, plugins });
+    const added = await sim.node("new", (host, context) => {
+      sim.clock("new").step(9 * dayMs);
+      return boot(host, context);
+    });
+    await sim.run(bridgeMs);
+    sim.heal();
+    await sim.run(120_000);
+    for (const it of [hub, full, added]) {
+      assert.deepEqual(await keysOf(it), ["kept", "late"], it.name);
+    }
+  });
+}
