@@ -22,7 +22,8 @@ export async function withTimeout<T>(
   signal.addEventListener("abort", abort);
   using _timer = host.after(
     ms,
-    () => late.abort(new MycnetError("timeout", `no response from ${what} within ${ms} ms`)),
+    () =>
+      late.abort(new MycnetError("timeout", `no response from ${what} within ${Math.ceil(ms)} ms`)),
   );
   try {
     return await work(late.signal);

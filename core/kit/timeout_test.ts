@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { anySignal, orAborted } from "./timeout.ts";
+import { anySignal, orAborted, withTimeout } from "./timeout.ts";
 
 Deno.test("whoever waits gets what was promised, or hears why the signal aborted", async () => {
   const { signal } = new AbortController();
@@ -27,4 +27,16 @@ Deno.test("several signals are one, which aborts with the first of those that th
   b.abort("enough");
   assert.equal(both.reason, "enough");
   assert.equal(anySignal(undefined, a.signal), a.signal);
+});
+
+Deno.test("a timeout names its limit in whole milliseconds", async () => {
+  const host = {
+    after(_ms: number, fire: () => void) {
+      fire();
+      return new DisposableStack();
+    },
+  };
+  const limit = { host, ms: 4998.6182499999995, what: "b", signal: new AbortController().signal };
+  const waiting = withTimeout(limit, (late) => orAborted(new Promise(() => {}), late));
+  await assert.rejects(waiting, /within 4999 ms$/);
 });

@@ -126,7 +126,7 @@ async function firstReason(
   attempts: readonly Promise<string | undefined>[],
   timeoutMs: number,
 ): Promise<string | undefined> {
-  const late = () => [`the handover took longer than ${timeoutMs} ms`];
+  const late = () => [`the handover took longer than ${Math.ceil(timeoutMs)} ms`];
   const reasons = await raceTimeout(host, timeoutMs, Promise.all(attempts), late);
   return reasons.find((it) => it !== undefined);
 }
