@@ -22,11 +22,13 @@ import {
   spores,
   store,
 } from "../../core/mod.ts";
+import { lastNames } from "../shared/certificates/last_names.ts";
 import { renewalChecks } from "../shared/certificates/renewed.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { Divergence } from "./divergence.ts";
+import { SporeNames } from "./last_names.ts";
 import type { SporePersistence } from "./persistence.ts";
 import { hasRenewed } from "./renewed_peers.ts";
 import { NodeSpores } from "./spores.ts";
@@ -112,6 +114,8 @@ const plugin: Plugin<Spores> = definePlugin({
       return persistence;
     }));
     const { table } = node;
+    const names = own(new SporeNames(host, table, identity.self.type === "sclerotia"));
+    contribute(lastNames, (id) => names.nameOf(id));
     contribute(renewalChecks, (name) => hasRenewed(table, identity, name));
     contribute(
       healthSources,

@@ -18,7 +18,6 @@ import {
   liveConfig,
   maybe,
   messenger,
-  nodeRemoval,
   peers,
   type Plugin,
   policy,
@@ -27,6 +26,7 @@ import {
   settings,
   store,
 } from "../../../core/mod.ts";
+import { lastNames } from "../../shared/certificates/last_names.ts";
 import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
@@ -56,7 +56,7 @@ const needs = {
   services,
   settings,
   store: maybe(store),
-  nodeRemoval: live(nodeRemoval),
+  lastNames: live(lastNames),
 };
 
 /** The scope of this plugin, for its parts. */

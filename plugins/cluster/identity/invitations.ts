@@ -46,7 +46,7 @@ import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { nodePaths, readTextIfExists } from "../../shared/storage/state_files.ts";
 import { checkChain, tagsProblem } from "../../shared/certificates/chain.ts";
 import { authorityHash, parsePem } from "../../shared/certificates/credentials.ts";
-import { linkedKeys } from "../../shared/certificates/renewed.ts";
+import { lastNames, lastNamesOf } from "../../shared/certificates/last_names.ts";
 import { checkDatabaseFormat } from "../../shared/storage/formats.ts";
 import { enrollers } from "./enrolment/slots.ts";
 import { InvitationStore } from "./invitations/store.ts";
@@ -73,7 +73,7 @@ const plugin: Plugin<Invitations> = definePlugin({
     states: live(memberStates),
     keys: live(gossipKeys),
     enrollers: live(enrollers),
-    linkedKeys: live(linkedKeys),
+    lastNames: live(lastNames),
   },
   config: emptyConfig,
   permissions: () => ({ net: true }),
@@ -106,7 +106,8 @@ const plugin: Plugin<Invitations> = definePlugin({
         enrollers: needs.enrollers,
         async isTaken(id, key) {
           if (id === settings.id) return true;
-          if ([...needs.linkedKeys].some((keyOf) => keyOf(id) === key)) return false;
+          const names = lastNamesOf(needs.lastNames, id);
+          if (names.length > 0 && names.every((it) => it.key === key)) return false;
           return peers.get(id) !== undefined || memberState(needs.states, id) !== undefined ||
             await readTextIfExists(nodePaths(settings.stateDir, id).node) !== undefined;
         },

@@ -39,6 +39,7 @@ import {
   store,
   transport,
 } from "../../../core/mod.ts";
+import { lastNames } from "../../shared/certificates/last_names.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { swimConfig, type SwimPluginConfig } from "./swim/config.ts";
 
@@ -52,6 +53,7 @@ const needs = {
   transports: live(transport),
   words: live(gossipTags),
   sources: live(discovery),
+  lastNames: live(lastNames),
 };
 
 /** The scope of this plugin, for its parts. */

@@ -19,6 +19,7 @@ import {
   requiredDuration,
   type Transport,
 } from "../../../core/mod.ts";
+import type { LastName } from "../../shared/certificates/last_names.ts";
 import type { RenewalCheck } from "../../shared/certificates/renewed.ts";
 import type { Batch } from "./links/writer.ts";
 import { pathsConfig } from "./paths/config.ts";
@@ -277,6 +278,8 @@ export interface NodePeersSetup {
   readonly identity?: Identity;
   /** Nodes that were removed from the cluster. Default: none. */
   readonly removals?: Removals;
+  /** They tell a removed node from a later one with its id. Default: none. */
+  readonly lastNames?: Iterable<LastName>;
   /** The maximum number of links in total. */
   readonly maxConnections: number;
   /** The timeout for connecting, and separately for the handshake. */

@@ -2,6 +2,7 @@
  * A read-only view of the known nodes, which combines the peer table, address hints and membership.
  */
 import type { HealthStatistics, NodeState, PeerInfo } from "../../../core/mod.ts";
+import { isRemovedId } from "../../shared/certificates/last_names.ts";
 import type { AddressBook } from "./book.ts";
 import type { NodePeersSetup } from "./config.ts";
 import type { Paths } from "./paths/paths.ts";
@@ -55,6 +56,12 @@ export class PeerView {
       (this.#book.hinted(id) && id !== this.#setup.self.id ? this.#unseen(id) : undefined);
   }
 
+  /** True if a node was removed, and no later one is known to have its id. */
+  isRemoved(id: string): boolean {
+    const { removals, lastNames = [] } = this.#setup;
+    return removals !== undefined && isRemovedId(removals, lastNames, id);
+  }
+
   #info(id: string): PeerInfo | undefined {
     const peer = this.#table.get(id);
     if (peer === undefined) return undefined;
@@ -75,10 +82,9 @@ export class PeerView {
    * as `left`.
    */
   #stateOf(id: string): NodeState | undefined {
-    const { removals, stateOf } = this.#setup;
-    const state = stateOf?.(id);
+    const state = this.#setup.stateOf?.(id);
     const isGone = state === undefined || state === "dead";
-    return isGone && (removals?.count(id) ?? 0) > 0 ? "left" : state;
+    return isGone && this.isRemoved(id) ? "left" : state;
   }
 
   #unseen(id: string): PeerInfo {

@@ -18,6 +18,7 @@
  */
 import type { LinkCloseReason } from "@mycnet/protocols/link";
 import { Removals } from "@mycnet/protocols/removals";
+import type { CertifiedName } from "@mycnet/protocols/removals";
 import {
   backoffMs,
   bindAndCacheMethods,
@@ -265,7 +266,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     this.#seedReconnector = new SeedReconnector({
       host,
       isGone: (id) =>
-        this.#isRemoved(id) || setup.stateOf?.(id) === "left" ||
+        this.#view.isRemoved(id) || setup.stateOf?.(id) === "left" ||
         this.#table.get(id)?.hasLeft === true,
       hasJoined: () =>
         setup.hasCoordination?.() === true &&
@@ -338,9 +339,9 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     return this.#view.get(id);
   }
 
-  /** Returns the fingerprint of the key in a node's last link, if that was authenticated. */
-  linkedKey(id: string): string | undefined {
-    return this.#table.get(id)?.name?.key || undefined;
+  /** Returns the name in the certificate of a node's last link. */
+  linkedName(id: string): CertifiedName | undefined {
+    return this.#table.get(id)?.name;
   }
 
   hasRelayTo(id: string): boolean {
@@ -724,14 +725,6 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     const peer = this.#table.get(link.peer.id);
     return this.#book.size > smallClusterNodes && this.#setup.gossip?.() !== undefined &&
       peer?.gossip !== undefined && linkedSeeds.some((id) => peer.seeds?.includes(id));
-  }
-
-  /** A removed node's id may be reused, so the certificate that was seen last decides. */
-  #isRemoved(id: string): boolean {
-    const { removals } = this.#setup;
-    if (removals === undefined) return false;
-    const name = this.#table.get(id)?.name;
-    return name === undefined ? removals.count(id) > 0 : removals.isRemoved(name);
   }
 }
 

@@ -51,7 +51,8 @@ import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
 import { peersConfig } from "./config.ts";
-import { linkedKeys, renewalChecks } from "../../shared/certificates/renewed.ts";
+import { lastNames } from "../../shared/certificates/last_names.ts";
+import { renewalChecks } from "../../shared/certificates/renewed.ts";
 import { activeAuthenticators } from "./connections.ts";
 import { healthGauges, networkFamilies, releaseFamily, slowdownFamily } from "./metrics.ts";
 import { NodePeers } from "./peers.ts";
@@ -79,6 +80,7 @@ const plugin: Plugin<Peers> = definePlugin({
     gossips: live(announcedGossip),
     authenticators: live(authenticator),
     renewalChecks: live(renewalChecks),
+    lastNames: live(lastNames),
     faults: live(networkFault),
     insecure: live(insecureTransports),
   },
@@ -140,6 +142,7 @@ const plugin: Plugin<Peers> = definePlugin({
       policy: scope.needs.policy,
       identity,
       removals: identity.removals,
+      lastNames: scope.needs.lastNames,
       get maxConnections() {
         return settings.maxConnections;
       },
@@ -175,7 +178,7 @@ const plugin: Plugin<Peers> = definePlugin({
           : node.close("restarting", "the node is reloading its configuration"),
     });
     forgetDeparted(scope, node);
-    scope.contribute(linkedKeys, (id) => node.linkedKey(id));
+    scope.contribute(lastNames, (id) => node.linkedName(id));
     const isOut = () => {
       const { removals } = identity;
       return removals.revision > 0 && removals.isRemoved(ownNames(identity)[0]!);

@@ -20,7 +20,6 @@ import {
   logLimits,
   type LogStatus,
   MycnetError,
-  type NodeRemoval,
   oneOf,
   option,
   type OptionRules,
@@ -36,6 +35,7 @@ import {
   validateStrictly,
   withoutCallContext,
 } from "../../../core/mod.ts";
+import type { LastName } from "../../shared/certificates/last_names.ts";
 import { isRemovedNode } from "../../shared/node/removed_nodes.ts";
 import { parseGenerationName } from "../../shared/shards/log_generation.ts";
 import type { Disk } from "../../shared/storage/disk_reserve.ts";
@@ -82,7 +82,7 @@ export interface LogsDependencies {
   readonly identity: Identity;
   readonly policy: Policy;
   readonly peers: Peers;
-  readonly nodeRemoval: Iterable<NodeRemoval>;
+  readonly lastNames: Iterable<LastName>;
   readonly coordination: Coordination;
   /** See `runningWork`. */
   readonly work: Iterable<() => boolean>;

@@ -16,7 +16,6 @@ import {
   maybe,
   metricFamilies,
   nodeControl,
-  nodeRemoval,
   peers,
   type Plugin,
   policy,
@@ -26,6 +25,7 @@ import {
   settings,
   store,
 } from "../../../core/mod.ts";
+import { lastNames } from "../../shared/certificates/last_names.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
@@ -44,7 +44,7 @@ const needs = {
   disk: maybe(databases),
   settings: maybe(settings),
   control: maybe(nodeControl),
-  nodeRemoval: live(nodeRemoval),
+  lastNames: live(lastNames),
   work: live(runningWork),
 };
 

@@ -12,9 +12,6 @@ export type RenewalCheck = (before: CertifiedName, link: PeerLink) => boolean | 
 /** A link outlives the certificate of its handshake if one of these checks passes. */
 export const renewalChecks: Slot<RenewalCheck> = slot("mycnet.renewal-checks");
 
-/** Each function returns the fingerprint of the key with which a node id last linked, if known. */
-export const linkedKeys: Slot<(id: string) => string | undefined> = slot("mycnet.linked-keys");
-
 /** True if two certificates have the same id, type and tags. */
 export function hasSameRights(a: CertifiedName, b: CertifiedName): boolean {
   return a.id === b.id && a.type === b.type && isDeepStrictEqual(a.tags, b.tags);

@@ -5,16 +5,10 @@
 import { type CertifiedName, checkRemovals, type RemovedNode } from "@mycnet/protocols/removals";
 import { compareClaims } from "@mycnet/protocols/claims";
 import { X509Certificate } from "node:crypto";
-import {
-  type Host,
-  type Identity,
-  type NodeRemoval,
-  type Peers,
-  type Proof,
-  textOf,
-} from "../../../core/mod.ts";
+import { type Host, type Identity, type Peers, type Proof, textOf } from "../../../core/mod.ts";
 import { privateMode, readTextIfExists, writeFileAtomic } from "../storage/state_files.ts";
 import { namesIn, unauthenticatedName } from "../certificates/chain.ts";
+import { isRemovedId, type LastName } from "../certificates/last_names.ts";
 import { parsePem } from "../certificates/credentials.ts";
 import { checkFormat, formatVersions, isFormatTooNew } from "../storage/formats.ts";
 
@@ -37,14 +31,13 @@ export function compareWithSigner(identity: Identity, { chain }: Proof): number 
 interface RemovalSources {
   readonly identity: Identity;
   readonly peers: Peers;
-  readonly nodeRemoval: Iterable<NodeRemoval>;
+  readonly lastNames: Iterable<LastName>;
 }
 
 /** True if a node was removed from the cluster, and no other has joined with its id. */
 export function isRemovedNode(sources: RemovalSources, id: string): boolean {
-  const { identity, peers, nodeRemoval } = sources;
-  if (identity.removals.count(id) === 0 || peers.link(id) !== undefined) return false;
-  return [...nodeRemoval].every((it) => it.plan(id).isRemoved);
+  const { identity, peers, lastNames } = sources;
+  return isRemovedId(identity.removals, lastNames, id) && peers.link(id) === undefined;
 }
 
 /** The set of removals as a full node signed it. */

@@ -3,9 +3,13 @@ import assert from "node:assert/strict";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { dialToJoin } from "../../../cli/start.ts";
 import {
+  capability,
   createHost,
+  definePlugin,
+  emptyConfig,
   identity,
   invitations,
+  memberStates,
   nodeRemoval,
   peers,
   spores,
@@ -138,6 +142,53 @@ clusterTest("join renews within the token's rights after the old issuer was remo
   assert.deepEqual({ ...tagsOf(chain[0]) }, { site: "north" });
   assert.match((await join("banned", 8 * day, token)).err, /"banned" was removed/);
   assert.match((await join("taken", 8 * day, token)).err, /"taken" already exists/);
+});
+
+clusterTest("join renews a node that the token's node never had a link to", async () => {
+  await using cluster = await testAuthority(["a", "b"]);
+  await using folder = await tempFolder();
+  await using hub = await Machine.create(cluster, "b");
+  await using a = await startIssuer(cluster, "a");
+  const invite = async (node) => (await node.get(invitations).invite({ type: "hyphae" })).token;
+  await run(folder.path, hostAhead(0), "join", await invite(a), "--id", "kiosk");
+  const membership = definePlugin({
+    name: "members",
+    needs: {},
+    provides: capability("members"),
+    config: emptyConfig,
+    setup({ contribute }) {
+      contribute(memberStates, { stateOf: (id) => id === "kiosk" ? "dead" : undefined });
+    },
+  });
+  const kiosk = await createNode({
+    config: `${folder.path}/deno.json`,
+    plugins: { admin: false, static: { seeds: a.addresses } },
+  });
+  await waitFor("the kiosk's record", () => a.get(spores).table.about("services/kiosk").length > 0);
+  await kiosk.stop();
+  const host = adjustableHost();
+  const b = hub.node = await createNode({
+    config: false,
+    host,
+    node: { id: "b", stateDir: hub.stateDir, bindAddress: "127.0.0.1:0" },
+    plugins: {
+      admin: false,
+      swim: false,
+      "http-gateway": false,
+      prometheus: false,
+      static: { seeds: a.addresses },
+      members: membership,
+    },
+  });
+  await waitFor("its copy", () => b.get(spores).table.about("services/kiosk").length > 0);
+  await a.stop();
+  b.get(identity).removals.add([{ id: "a", count: 1, keys: [], spared: [] }], () => true);
+  b.get(spores).table.drop("latent", "services/kiosk");
+
+  host.aheadMs = 8 * day;
+  const token = await invite(b);
+  const { code, err } = await run(folder.path, hostAhead(8 * day), "join", token, "--id", "kiosk");
+  assert.equal(code, 0, err);
 });
 
 clusterTest("join renews an expired node, only with its key and a valid token", async () => {

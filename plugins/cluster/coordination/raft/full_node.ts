@@ -59,7 +59,7 @@ export async function startFullNode(
       host,
       identity,
       policy: needs.policy,
-      nodeRemoval: needs.nodeRemoval,
+      lastNames: needs.lastNames,
       peers,
       messenger,
       services,

@@ -7,7 +7,8 @@ import {
   usualVoters,
   type VoterPlace,
 } from "@mycnet/protocols/coordination";
-import type { Host, Identity, NodeRemoval, Peers, Services } from "../../../../core/mod.ts";
+import type { Host, Identity, Peers, Services } from "../../../../core/mod.ts";
+import type { LastName } from "../../../shared/certificates/last_names.ts";
 import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
 import { isOutdatedNode } from "./format.ts";
 import type { Member } from "./member.ts";
@@ -17,7 +18,7 @@ export interface PlacementSetup {
   readonly host: Host;
   readonly identity: Identity;
   readonly peers: Peers;
-  readonly nodeRemoval: Iterable<NodeRemoval>;
+  readonly lastNames: Iterable<LastName>;
   readonly services: Services;
   /** See {@linkcode PlacementPolicy}; `voters` undefined: by the size of the cluster. */
   readonly voters: number | undefined;

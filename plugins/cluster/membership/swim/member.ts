@@ -38,6 +38,7 @@ import { DialBack, GatedPort } from "./dial_back.ts";
 import { GossipDriver } from "./driver.ts";
 import { loopStalls } from "../../../shared/node/loop_stalls.ts";
 import { BootGate } from "../../../shared/node/readiness.ts";
+import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
 import { FailoverPort } from "./failover_port.ts";
 import { Gossip, topologyGauges } from "./gossip.ts";
 import { type Candidates, candidatesNow, followSource, isMissingMember, Joiner } from "./joiner.ts";
@@ -163,9 +164,8 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   const found = new Map<string, Candidates>();
   const { dialOutPeers } = gossip.view.witnesses;
   const stateOf = (id: string) => dialOutPeers.has(id) ? "alive" : layer.member(id)?.state;
-  // A removed node has an obsolete gossip key. A new node with its id is recognised by its link.
-  const stays = (id: string) =>
-    needs.identity.removals.count(id) === 0 || needs.peers.link(id) !== undefined;
+  // A removed node has an obsolete gossip key.
+  const stays = (id: string) => !isRemovedNode(needs, id);
   // With addresses in `join`, gossip may be the only way to other nodes, which a plugin may need.
   const booting = config.join.length === 0 ? needs.control?.booting : undefined;
   const boot: BootGate = own(new BootGate(host, booting, () => joiner.start()));
