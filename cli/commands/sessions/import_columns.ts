@@ -1,7 +1,7 @@
 /** Matches the columns of a table with the fields of a state, and makes a session of each row. */
 import { didYouMean, printableJson, textOf } from "../../../core/mod.ts";
 import { toJsonValue } from "../../../plugins/shared/http/json_values.ts";
-import { checkNotRounded, type Conventions } from "./import_scalars.ts";
+import { checkNotRounded, checkSafeInteger, type Conventions } from "./import_scalars.ts";
 import type { Shape } from "./import_shapes.ts";
 import { adaptJson, badValue, readCell } from "./import_values.ts";
 
@@ -136,7 +136,11 @@ function labelOf(column: string): string {
 }
 
 function keyOf(value: unknown): string {
-  if (typeof value === "bigint" || Number.isInteger(value)) return String(value);
+  if (typeof value === "bigint") return String(value);
+  if (Number.isInteger(value)) {
+    checkSafeInteger(value as number);
+    return String(value);
+  }
   if (value === null || value === "") throw new Error("the key is empty");
   if (typeof value !== "string") throw new Error("a key must be a text or a whole number");
   try {

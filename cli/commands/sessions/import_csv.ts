@@ -36,7 +36,8 @@ export async function* csvLines(
   maxRowBytes: number,
 ): AsyncGenerator<TextLine> {
   const dialect = dialectOf(head);
-  const conventions = { ...given.conventions, mayGroupWithPoint: dialect.delimiter === ";" };
+  const mayGroupWithPoint = dialect.delimiter === ";" || dialect.delimiter === "\t";
+  const conventions = { ...given.conventions, mayGroupWithPoint };
   let columns: Columns | undefined;
   for await (const row of rowsOf(chunks, dialect, maxRowBytes)) {
     const { number } = row;

@@ -68,7 +68,9 @@ export async function* backupLines(
     types.add(json.type);
     if (json.type !== type) return undefined;
     const { key, stateVersion, state, timers = [] } = json as unknown as SessionJson;
-    if (isPlain(state)) { for (const name of skipped) delete state[name]; }
+    if (isPlain(state)) {
+      for (const name of skipped) delete state[name];
+    }
     return JSON.stringify({
       key,
       stateVersion,
@@ -116,5 +118,19 @@ export async function* arrayItems(
   } catch (error) {
     throw new MycnetError("invalid_argument", `the JSON array cannot be read: ${textOf(error)}`);
   }
-  for (const [at, item] of items.entries()) yield { number: at + 1, text: JSON.stringify(item) };
+  for (const [at, item] of items.entries()) yield lineOfItem(at + 1, item);
+}
+
+function lineOfItem(number: number, item: unknown): TextLine {
+  try {
+    return { number, text: JSON.stringify(item, refuseInfinity) };
+  } catch (error) {
+    return { number, problem: textOf(error) };
+  }
+}
+
+/** `JSON.stringify` would write null for it. */
+function refuseInfinity(name: string, value: unknown): unknown {
+  if (typeof value !== "number" || Number.isFinite(value)) return value;
+  throw new Error(`${printableJson(name)} is too large for a number`);
 }

@@ -5,8 +5,10 @@ import { textOf } from "../../../core/mod.ts";
 export interface Conventions {
   /** The decimal separator, if the user has named it. */
   readonly decimal?: "." | "," | undefined;
-  /** True for a file with semicolons, whose spreadsheet may group thousands with a point. */
+  /** True for a file with semicolons or tabs, whose spreadsheet may group thousands with a point. */
   readonly mayGroupWithPoint?: boolean | undefined;
+  /** True for a text within JSON, to which `decimal` does not apply. */
+  readonly isInJson?: boolean | undefined;
   /** The zone of times without an offset. */
   readonly timeZone?: string | undefined;
 }
@@ -18,7 +20,7 @@ const withPoint = /^[+-]?(?:(?:\d+|[1-9]\d{0,2}(?:,\d{3})+)(?:\.\d*)?|\.\d+)(?:e
 const withComma = /^[+-]?(?:\d+|[1-9]\d{0,2}(?:\.\d{3})+)(?:,\d+)?(?:e[+-]?\d+)?$/i;
 const groupingSpace = /(?<=^[+-]?\d{1,3}(?:\s\d{3})*)\s(?=\d{3}(?!\d))/g;
 /** How a spreadsheet shows a long number, after rounding it. */
-const roundedInteger = /^-?\d[.,]\d+E\+\d\d$/;
+const roundedInteger = /^-?\d(?:[.,]\d+)?E\+\d\d$/;
 const isoTime = /^\d{4}-\d\d-\d\d(?<time>[T ]\d\d:\d\d[\d:.]*(?<offset> ?(?:Z|[+-][\d:]+))?)?$/i;
 const truths = new Map([
   ...["t", "true", "y", "yes", "1"].map((it) => [it, true] as const),
@@ -27,10 +29,13 @@ const truths = new Map([
 
 /** Returns a number's text with a decimal point and without grouping. */
 function plainNumber(written: string, conventions: Conventions): string | undefined {
-  const { decimal, mayGroupWithPoint } = conventions;
+  const { decimal, mayGroupWithPoint, isInJson } = conventions;
   const text = written.replace("\u2212", "-").replace(groupingSpace, "");
   const byPoint = withPoint.test(text) ? text.replaceAll(",", "") : undefined;
-  if (decimal === ".") return byPoint;
+  if (isInJson && byPoint !== undefined && text.includes(",")) {
+    throw new UnclearValue("has a comma; in JSON, write a number without grouping");
+  }
+  if (decimal === "." || isInJson) return byPoint;
   const byComma = withComma.test(text) ? text.replaceAll(".", "").replace(",", ".") : undefined;
   if (decimal === ",") return byComma;
   if (byPoint === undefined || byComma === undefined) return byPoint ?? byComma;
@@ -46,6 +51,12 @@ function significantDigits(number: string): string {
 export function checkNotRounded(text: string): void {
   if (!roundedInteger.test(text)) return;
   throw new UnclearValue("was rounded by a spreadsheet; format the column as text, and save again");
+}
+
+/** @throws if a whole number of JSON may have lost digits when it was parsed. */
+export function checkSafeInteger(value: number): void {
+  if (Number.isSafeInteger(value)) return;
+  throw new Error(`${value} may have lost digits as a number of JSON; write it as text`);
 }
 
 /** Returns undefined if the text is no number. */
@@ -82,9 +93,10 @@ export function readDate(text: string, { timeZone }: Conventions): Date | undefi
     throw new UnclearValue("has no offset; name its zone, as in --time-zone UTC");
   }
   try {
-    const exact = offset !== undefined
-      ? Temporal.Instant.from(text.replace(offset, offset.trim()))
-      : time === undefined
+    if (offset !== undefined) {
+      return new Date(Temporal.Instant.from(text.replace(offset, offset.trim())).epochMilliseconds);
+    }
+    const exact = time === undefined
       ? Temporal.PlainDate.from(text).toZonedDateTime(timeZone ?? "UTC")
       : Temporal.PlainDateTime.from(text).toZonedDateTime(timeZone!, { disambiguation: "reject" });
     return new Date(exact.epochMilliseconds);

@@ -115,6 +115,7 @@ Deno.test("a table of PostgreSQL gives the same sessions however it is saved", a
 });
 
 Deno.test("a cell is read by its field's schema", async () => {
+  const withOffset = "2026-01-31T09:30:00.123456+01:00";
   const cases = [
     [z.number(), "1.234,5", 1234.5],
     [z.number(), "\u22121\u00a0234,5", -1234.5],
@@ -130,6 +131,7 @@ Deno.test("a cell is read by its field's schema", async () => {
     [z.union([z.int(), z.literal("all")]), "all", "all"],
     [z.json(), '"{""a"": [1]}"', { a: [1] }],
     [z.iso.datetime(), "2026-01-31 09:30:00+01", "2026-01-31T08:30:00.000Z"],
+    [z.iso.datetime({ offset: true }), withOffset, withOffset],
     [z.date(), "2026-07-01 02:00", new Date("2026-07-01"), { "time-zone": "Europe/Berlin" }],
   ];
   for (const [field, cell, value, ...more] of cases) {
@@ -141,6 +143,9 @@ Deno.test("a cell without one exact reading is refused by line and column", asyn
   const cases = [
     [z.number(), "1.234", /--decimal/],
     [z.number(), "1,234", /--decimal/],
+    [z.number(), "1.234", /--decimal/, {}, "\t"],
+    [z.object({ n: z.number() }), '"{""n"": ""1,234""}"', /comma/],
+    [z.int(), "1E+15", /rounded/],
     [z.number(), "9007199254740993", /more digits/],
     [z.number(), "", /is empty/],
     [z.bigint(), "1.23457E+15", /rounded/],
@@ -152,8 +157,8 @@ Deno.test("a cell without one exact reading is refused by line and column", asyn
     [z.array(z.int()), "{1,,2}", /not a list/],
     [z.array(z.int()), "{1},{2}", /not a list/],
   ];
-  for (const [field, cell, problem, options] of cases) {
-    const result = await readCell(field, cell, options);
+  for (const [field, cell, problem, ...more] of cases) {
+    const result = await readCell(field, cell, ...more);
     assert.match(result, /^line 2: column "v": /);
     assert.match(result, problem);
   }
@@ -202,6 +207,20 @@ Deno.test("rows of JSON have a key column, as lines or as an array", async () =>
   assert.deepEqual([lines[0], items[0]], [sessions[1], sessions[1]]);
   assert.match(lines[1], /^line 2: column "banned"/);
   assert.match(items[1], /^item 2: column "banned"/);
+});
+
+Deno.test("JSON that would give another value is refused", async () => {
+  const schema = z.object({ n: z.number().nullish(), big: z.bigint().optional() });
+  const cases = [
+    ['{"id": 1, "n": "1,234"}', /column "n": .*comma/],
+    ['{"id": 9007199254740993.0}', /column "id": .*as text/],
+    ['{"id": 1, "big": 9007199254740993.0}', /column "big": .*as text/],
+    ['[{"id": 1, "n": 1e400}]', /item 1: .*too large/],
+  ];
+  for (const [text, problem] of cases) {
+    const [row] = await read(text, { schema, key: "id", file: "-" });
+    assert.match(row, problem);
+  }
 });
 
 Deno.test("the export of a backup gives the sessions of one type, with their timers", async () => {

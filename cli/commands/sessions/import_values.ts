@@ -3,6 +3,7 @@ import { isPlain, printableJson, textOf } from "../../../core/mod.ts";
 import { fromJsonValue, parseJson } from "../../../plugins/shared/http/json_values.ts";
 import {
   checkNotRounded,
+  checkSafeInteger,
   type Conventions,
   readBigint,
   readBoolean,
@@ -118,7 +119,7 @@ function readScalar(
   if (type === "string") {
     const choices = "const" in schema ? [schema.const] : schema.enum as unknown[] | undefined;
     if (choices !== undefined) return choices.includes(text) ? text : undefined;
-    const needsIso = schema.format === "date-time" && !/T.*Z$/.test(text);
+    const needsIso = schema.format === "date-time" && !isAcceptedTime(text, schema.pattern);
     return (needsIso ? readDate(text, conventions)?.toISOString() : undefined) ?? text;
   }
   const trimmed = text.trim();
@@ -133,13 +134,19 @@ function readScalar(
   return isClear ? readBoolean(trimmed) : undefined;
 }
 
+/** True if a text field for times takes a text as it is, with its offset and all its digits. */
+function isAcceptedTime(text: string, pattern: unknown): boolean {
+  return /T.*Z$/.test(text) || (typeof pattern === "string" && new RegExp(pattern).test(text));
+}
+
 /** Gives JSON the dates, bigints, bytes and sets that the schema wants. It changes `value`. */
 export function adaptJson(value: unknown, shape: Shape, conventions: Conventions): unknown {
   if (typeof value === "string") {
     const needsReading = !shape.allows("string") && shape.allows(...writtenAsText);
-    return needsReading ? readText(value, shape, { ...conventions, decimal: "." }) : value;
+    return needsReading ? readText(value, shape, { ...conventions, isInJson: true }) : value;
   }
   if (Number.isInteger(value) && shape.allows("bigint") && !shape.allows("number", "integer")) {
+    checkSafeInteger(value as number);
     return BigInt(value as number);
   }
   if (Array.isArray(value)) {
