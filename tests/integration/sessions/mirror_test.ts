@@ -10,7 +10,7 @@ import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
 import { postgresTest } from "../transactions/postgres_fixture.ts";
 
-const item = defineSession("item", {
+const itemParts = {
   version: 1,
   shards: 3,
   history: "1h",
@@ -19,10 +19,11 @@ const item = defineSession("item", {
     put: { input: z.unknown(), output: z.void() },
     remove: { input: z.void(), output: z.void() },
   },
-});
+};
+const item = defineSession("item", itemParts);
 
-const hostItems = (node) =>
-  node.host(item, {
+const hostItems = (node, type = item) =>
+  node.host(type, {
     create: () => 0,
     put: (state, context) => void (context.state = state),
     remove: (_, context) => context.delete(),
@@ -241,4 +242,80 @@ postgresTest("a mirror tells a refused row from an outage, also in a repeat", as
     await assert.rejects(write({ d: 4 }, 5, "other"), /another cluster.*takeOverFrom: "c"/);
     assert.deepEqual(await rowsOf(fixture, database), { a: 1, c: 3 });
   }
+});
+
+/** Starts a mirror of one shard, and returns what drives it. */
+async function startMirror(fixture, database) {
+  const { stack, nodes: [node], admin } = fixture;
+  const single = defineSession("item", { ...itemParts, shards: 1 });
+  await hostItems(node, single);
+  stack.use(mirrorToPostgres(node, single, clientsOf(fixture)[database]));
+  return {
+    run: (text) => admin(text, database),
+    store: (states) =>
+      node.sessions(single).importMany(
+        Object.entries(states).map(([key, state]) => ({ key, state })),
+        { overwrite: true },
+      ),
+    untilRows: (rows) =>
+      waitFor(
+        "the expected rows",
+        async () => isDeepStrictEqual(await rowsOf(fixture, database).catch(() => {}), rows),
+      ),
+  };
+}
+
+postgresTest("a new listing keeps the earlier row of a refused key", async (fixture) => {
+  const { run, store, untilRows } = await startMirror(fixture, "one");
+  await store({ a: 1 });
+  await untilRows({ a: 1 });
+  await run(`ALTER TABLE item ADD CHECK (state <> '13');
+    CREATE TABLE comments (key text REFERENCES item ON DELETE CASCADE);
+    INSERT INTO comments VALUES ('a');
+    INSERT INTO item VALUES ('stale', '0', now(), 'earlier')`);
+  // It gives the table a new file, so the mirror lists again.
+  await run("VACUUM FULL item");
+  await store({ a: 13, b: 2 });
+  await untilRows({ a: 1, b: 2 });
+  assert.deepEqual(await run("SELECT key FROM comments"), [{ key: "a" }]);
+});
+
+postgresTest("a listing gets past more conflicts than it can set aside", async (fixture) => {
+  const { run, store, untilRows } = await startMirror(fixture, "two");
+  const ranksFrom = (first) =>
+    Object.fromEntries(Array.from({ length: 110 }, (_, at) => [`k${1000 + at}`, first + at]));
+  await store(ranksFrom(0));
+  await untilRows(ranksFrom(0));
+  await run("CREATE UNIQUE INDEX ON item (state)");
+  await run("VACUUM FULL item");
+  await store(ranksFrom(1));
+  await untilRows(ranksFrom(1));
+});
+
+postgresTest("a row displaces only the rows that it conflicts with", async (fixture) => {
+  const { run, store, untilRows } = await startMirror(fixture, "one");
+  const before = { a: [1, 1], b: [2, 2], c: [3, 3], d: [4, 4] };
+  await store(before);
+  await untilRows(before);
+  await run(`CREATE UNIQUE INDEX ON item ((state->0)); CREATE UNIQUE INDEX ON item ((state->1));
+    ALTER TABLE item ADD CHECK (state <> '13')`);
+  await store({ a: 13, b: 13, c: 13, d: [1, 3] });
+  await untilRows({ b: [2, 2], d: [1, 3] });
+});
+
+postgresTest("a mirror waits for a user's lock, and sets nothing aside", async (fixture) => {
+  const { run, store, untilRows } = await startMirror(fixture, "two");
+  await store({ a: 1 });
+  await untilRows({ a: 1 });
+  const user = new pg.Client(fixture.server.url("two"));
+  await user.connect();
+  fixture.stack.defer(() => user.end());
+  await user.query("BEGIN; LOCK TABLE item");
+  await store({ a: 2, b: 3 });
+  const waits = "SELECT 1 FROM pg_locks WHERE NOT granted";
+  await waitFor("the mirror to wait", async () => (await run(waits)).length > 0);
+  await user.query("COMMIT");
+  await untilRows({ a: 2, b: 3 });
+  const [{ progress }] = await run("SELECT progress FROM mycnet_mirrors");
+  assert.deepEqual(JSON.parse(progress).refused, []);
 });

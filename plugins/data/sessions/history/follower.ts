@@ -205,10 +205,9 @@ export class Follower {
     const fields = { ...labelsOf(running), ...errorFields(error) };
     if (key === undefined) {
       this.#log.say("warn", "A consumer of changes has failed; retrying.", fields);
-    } else {this.#log.say("warn", "A consumer of changes fails at one key; retrying.", {
-        ...fields,
-        key,
-      });}
+      return;
+    }
+    this.#log.say("warn", "A consumer of changes fails at one key; retrying.", { ...fields, key });
   }
 
   #noteSetAside(running: Running, key: string, cause: unknown): void {

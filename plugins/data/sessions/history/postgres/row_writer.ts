@@ -1,5 +1,5 @@
 /** Writes the rows of one batch, and finds those that PostgreSQL refuses. */
-import type { FollowContext, SessionChange } from "../../../../../core/mod.ts";
+import { codeOf, type FollowContext, type SessionChange } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../../shared/postgres/connections.ts";
 import { jsonbText, keyText } from "./jsonb.ts";
 
@@ -52,9 +52,35 @@ export class RowWriter {
     } else if (refusal === undefined || await this.#displace(changes[0], refusal)) {
       for (const { key } of changes) this.#refused.delete(key);
     } else {
-      this.#context.setAside(changes[0].key, refusal);
-      this.#refused.add(changes[0].key);
+      await this.#setAside(changes[0], refusal);
     }
+  }
+
+  /** @throws as `FollowContext.setAside`, unless a listing can store the row after all. */
+  async #setAside(change: Change, refusal: Refusal): Promise<void> {
+    try {
+      this.#context.setAside(change.key, refusal);
+      this.#refused.add(change.key);
+    } catch (error) {
+      const isFull = codeOf(error) === "too_large";
+      if (!isFull || !await this.#displaceUnlisted(change, refusal)) throw error;
+      this.#refused.delete(change.key);
+    }
+  }
+
+  /**
+   * Deletes the rows of earlier listings now, if that lets a row in. They would stay until the
+   * listing ends, which waits for this row. Returns true if it has stored the row.
+   */
+  async #displaceUnlisted(change: Change, { code }: Refusal): Promise<boolean> {
+    const { listing, handled } = this.#context;
+    if (!conflictCodes.includes(code) || handled().isListed) return false;
+    if (await this.#isReferenced()) return false;
+    const refusal = await this.#attempt(async () => {
+      await this.#connection.query(`DELETE FROM ${this.#table} WHERE listing <> $1`, [listing]);
+      await this.#store([change]);
+    });
+    return refusal === undefined;
   }
 
   /** Runs statements in a savepoint. If they are refused, it takes them back and returns why. */
@@ -97,17 +123,27 @@ export class RowWriter {
    */
   async #displace(change: Change, { code }: Refusal): Promise<boolean> {
     if (!conflictCodes.includes(code) || !this.#refused.has(change.key)) return false;
-    let holders = [...this.#refused].filter((it) => it !== change.key).map(keyText);
-    if (holders.length === 0 || await this.#isReferenced()) return false;
-    if (!await this.#fitsWithout(holders, change)) return false;
-    while (holders.length > 1) {
-      const half = Math.ceil(holders.length / 2);
-      const [first, second] = [holders.slice(0, half), holders.slice(half)];
-      if (await this.#fitsWithout(first, change)) holders = first;
-      else if (await this.#fitsWithout(second, change)) holders = second;
-      else break; // It conflicts with several rows.
-    }
+    const others = [...this.#refused].filter((it) => it !== change.key).map(keyText);
+    if (others.length === 0 || await this.#isReferenced()) return false;
+    if (!await this.#fitsWithout(others, change)) return false;
+    const holders = await this.#holdersAmong(others, [], change);
     return await this.#attempt(() => this.#replace(holders, change)) === undefined;
+  }
+
+  /** Returns the candidates that a row conflicts with. It must fit without them and `removed`. */
+  async #holdersAmong(
+    candidates: readonly string[],
+    removed: readonly string[],
+    change: Change,
+  ): Promise<readonly string[]> {
+    if (await this.#fitsWithout(removed, change)) return [];
+    if (candidates.length === 1) return candidates;
+    const half = Math.ceil(candidates.length / 2);
+    const first = candidates.slice(0, half);
+    const second = candidates.slice(half);
+    const inFirst = await this.#holdersAmong(first, [...removed, ...second], change);
+    const inSecond = await this.#holdersAmong(second, [...removed, ...inFirst], change);
+    return [...inFirst, ...inSecond];
   }
 
   /** True if a foreign key could make a deletion reach the user's own tables. */

@@ -16,6 +16,7 @@ import {
   type SessionChange,
 } from "../../../../../core/mod.ts";
 import { columnsOf, type Connection, type Pool } from "../../../../shared/postgres/connections.ts";
+import { jsonbText, keyText } from "./jsonb.ts";
 import { RowWriter } from "./row_writer.ts";
 
 /** The time limits of a batch, and of the deletion that reads the whole table, in ms. */
@@ -111,11 +112,13 @@ export class MirrorTable {
     });
   }
 
-  /** Deletes the rows that a complete listing has not written. */
+  /** Deletes the rows that a complete listing has not written, except those of refused keys. */
   removeUnlisted(context: FollowContext): Promise<void> {
-    const statement = `DELETE FROM ${this.#table} WHERE listing <> $1`;
+    const statement = `DELETE FROM ${this.#table} WHERE listing <> $1
+      AND key NOT IN (SELECT jsonb_array_elements_text($2::text::jsonb))`;
     return this.#transaction(context, sweepMs, async (connection, progress) => {
-      await connection.query(statement, [context.listing]);
+      const { refused = [] } = progress;
+      await connection.query(statement, [context.listing, jsonbText(refused.map(keyText))]);
       progress.isListed = true;
       progress.hasRows = await this.#hasRows(connection);
     });
