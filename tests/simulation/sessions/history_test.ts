@@ -391,3 +391,17 @@ scenario("erasures that overlap leave only the later changes", once, async (sim)
   assert.deepEqual(await trailOf(node, "k"), ["call >", "call >901"]);
   assert.ok(await node.sessions(note).bytes() < 1000);
 });
+
+scenario("a dry run of undo moves no shard to a canary", once, async (sim) => {
+  const cluster = await ProgramCluster.start(sim, "abc", hosting(note));
+  for (const key of "abcdefghijkl") await cluster.node("a").session(note, key).set(1);
+  const mistake = await cluster.node("a").sessions(note).deleteMany({ prefix: "" });
+  const newer = typeWith({ history: "10m", stateVersion: 2 });
+  await cluster.deploy("c", hosting(newer));
+  await sim.run(60_000);
+  const owners = cluster.owners("note");
+  const report = await cluster.node("c").sessions(newer).undo(mistake.id, { dryRun: true });
+  assert.equal(report.undone, 12);
+  await sim.run(60_000);
+  assert.deepEqual(cluster.owners("note"), owners);
+});
