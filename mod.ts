@@ -27,14 +27,14 @@ import { connectWith } from "./core/node/connect.ts";
 import { createNodeWith } from "./core/node/create_node.ts";
 import type { Node } from "./core/node/node.ts";
 // @ts-types="./core/node/opaque.d.ts"
-import { catalog } from "./plugins/mod.ts";
+import { catalog } from "./plugins/catalog/mod.ts";
 // Preloaded, so that a user's plugins can import it without read permission.
 // @ts-types="./core/node/opaque.d.ts"
 import "./plugin.ts";
 
 export * from "./core/node/public.ts";
 export * from "./service.ts";
-export * from "./plugins/compat/runtime_exports.ts";
+export * from "./plugins/catalog/compat/runtime_exports.ts";
 
 /**
  * Creates and starts a node.

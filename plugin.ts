@@ -129,4 +129,4 @@ export * from "./core/contracts/telemetry.ts";
 export * from "./core/contracts/transactions.ts";
 export * from "./core/contracts/transport.ts";
 export * from "./core/contracts/views.ts";
-export * from "./plugins/compat/plugin_exports.ts";
+export * from "./plugins/catalog/compat/plugin_exports.ts";

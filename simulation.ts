@@ -37,7 +37,7 @@ import type { BuiltInStart } from "./simulator/node.ts";
 import { bindNode } from "./simulator/process.ts";
 import { compareCrashes, type SimulateWorkflowOptions } from "./simulator/workflows/compare.ts";
 import type { WorkflowScript } from "./simulator/workflows/trial.ts";
-import { catalog } from "./plugins/mod.ts";
+import { catalog } from "./plugins/catalog/mod.ts";
 import { loadLazyModules } from "./plugins/shared/node/lazy_module.ts";
 
 export { DatagramSocket, maxDatagramBytes } from "./simulator/datagrams.ts";
@@ -92,8 +92,7 @@ export type { WorkflowScript, WorkflowSimulation } from "./simulator/workflows/t
 
 // The first import of a module takes an unpredictable number of turns of the
 // event loop, so every built-in is imported before any clock starts.
-await Promise.all(Object.values(catalog.builtIns).map((it) => it()));
-await import("./plugins/adapters/defaults.ts");
+await import("./plugins/catalog/adapters/defaults.ts");
 await loadLazyModules();
 
 /**
@@ -104,7 +103,7 @@ await loadLazyModules();
  * stores: full nodes keep them on their simulated disks, and the first one bootstraps the group.
  */
 export function simulatedNode(
-  options: Pick<NodeOptions, "node" | "plugins" | "profiles"> = {},
+  options: Pick<NodeOptions, "defaults" | "node" | "plugins" | "profiles"> = {},
 ): BuiltInStart<Node> {
   const decides = options.plugins?.raft === true &&
     (options.node?.type ?? "sclerotia") === "sclerotia";
@@ -114,6 +113,7 @@ export function simulatedNode(
       cwd: "/",
       host,
       adapt: (entries) => context.substitute(entries),
+      defaults: options.defaults,
       profiles: options.profiles ?? {},
       node: {
         id: context.name,

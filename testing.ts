@@ -59,7 +59,7 @@ import { config as gatewayConfig } from "./plugins/communication/gateways/public
 import { formatIssues } from "./core/kit/parsing.ts";
 import { checkStates } from "./plugins/data/sessions/schema/backup_check.ts";
 import { checkRuns } from "./plugins/data/workflows/check/check.ts";
-import { catalog } from "./plugins/mod.ts";
+import { catalog } from "./plugins/catalog/mod.ts";
 import { MemoryNetwork } from "./plugins/transports/memory.ts";
 
 export * from "@mycnet/protocols/linearizability";
@@ -84,7 +84,10 @@ export {
 const formationMs = 10_000;
 
 /** Overrides of a test node's configuration. */
-export type TestNodeOptions = Pick<NodeOptions, "node" | "plugins" | "profiles" | "log">;
+export type TestNodeOptions = Pick<
+  NodeOptions,
+  "defaults" | "node" | "plugins" | "profiles" | "log"
+>;
 
 /** Options of {@linkcode createTestCluster}. */
 export interface TestClusterOptions {

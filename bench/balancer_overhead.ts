@@ -11,7 +11,7 @@ import type { Balancer, Candidate } from "../core/contracts/services.ts";
 import { balancer } from "../core/contracts/services.ts";
 import { Kernel } from "../core/kernel/kernel.ts";
 import { createHost } from "../core/kernel/real_host.ts";
-import { builtIns } from "../plugins/mod.ts";
+import { builtIns } from "../plugins/catalog/mod.ts";
 import { cpuUs } from "./lib/cpu.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";

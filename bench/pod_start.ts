@@ -14,7 +14,7 @@ import { fileURLToPath } from "node:url";
 import { createHost } from "../core/kernel/real_host.ts";
 import type { Node } from "../mod.ts";
 import { zoneVariable } from "../plugins/discovery/kubernetes/config.ts";
-import { prepare } from "../plugins/prepare.ts";
+import { prepare } from "../plugins/catalog/prepare.ts";
 import { KubeApiServer, kubeMissing } from "../tests/harness/kube_apiserver.ts";
 import { rootPath, startDeno, unstableFlags } from "../tests/harness/processes.ts";
 import { waitFor } from "../tests/harness/wait.ts";

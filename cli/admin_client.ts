@@ -34,7 +34,7 @@ import type {
   ResultOf,
   RouteName,
   StreamRoute,
-} from "../plugins/admin_api.ts";
+} from "../plugins/catalog/admin_api.ts";
 
 /** The options of every command that connects to a node. */
 export const adminOptions = {

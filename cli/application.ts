@@ -28,16 +28,13 @@ export function applicationOf(catalog: PluginCatalog, options: unknown): Applica
     throw invalid("app must be a function that takes the node");
   }
   if (!Array.isArray(plugins)) throw invalid("plugins must be an array");
-  const table = { ...catalog.builtIns };
-  const own: Record<string, true> = {};
+  const names = new Set(Object.keys(catalog.builtIns));
   for (const [at, plugin] of plugins.entries()) {
     if (!isPlugin(plugin)) throw invalid(`plugins[${at}] is not a result of definePlugin()`);
-    if (Object.hasOwn(table, plugin.name)) {
+    if (names.has(plugin.name)) {
       throw invalid(`plugins[${at}]: another plugin is already named "${plugin.name}"`);
     }
-    table[plugin.name] = () => Promise.resolve({ default: plugin });
-    own[plugin.name] = true;
+    names.add(plugin.name);
   }
-  const defaults: PluginCatalog["defaults"] = (config) => ({ ...catalog.defaults(config), ...own });
-  return { app: app as App | undefined, catalog: { ...catalog, builtIns: table, defaults } };
+  return { app: app as App | undefined, catalog: catalog.withPlugins(plugins) };
 }

@@ -46,6 +46,12 @@ async function instancesOf(builtIns: BuiltIns, path: string): Promise<Record<str
   return Object.fromEntries(entries.map(({ id, plugin }) => [id, { use: uses.get(id)!, plugin }]));
 }
 
+const defaultsSchema = {
+  type: "boolean",
+  default: true,
+  description: "With false, the node runs only the declared plugins and what they need.",
+};
+
 /** The JSON Schema of the whole `mycnet` key, with what a configuration file adds. */
 async function schemaOf(
   { builtIns, settings }: PluginCatalog,
@@ -56,7 +62,11 @@ async function schemaOf(
   const { properties } = settings.schema() as { properties: Record<string, never> };
   const { node, profiles } = properties;
   const instances = path === undefined ? {} : await instancesOf(builtIns, path);
-  return composeSchema({ settings: { node, profiles }, plugins, instances });
+  return composeSchema({
+    settings: { defaults: defaultsSchema, node, profiles },
+    plugins,
+    instances,
+  });
 }
 
 /** Creates the runtime that the commands use. */

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import staticPlugin from "../plugins/discovery/static.ts";
 import { dialToJoin } from "./start.ts";
-import { catalog } from "../plugins/mod.ts";
+import { catalog } from "../plugins/catalog/mod.ts";
 import { clusterTest } from "../tests/harness/leaks.ts";
 import adminPlugin from "../plugins/operations/admin/plugin.ts";
 import { runtimeVersion } from "../core/contracts/node.ts";

@@ -3,7 +3,7 @@
  */
 import { type Connection, exitOnOldDeno } from "../core/mod.ts";
 import { main } from "./main.ts";
-import { catalog } from "../plugins/mod.ts";
+import { catalog } from "../plugins/catalog/mod.ts";
 import type { JoinDialOptions } from "../plugins/transports/tls/dial.ts";
 
 /** Connects to a node without a certificate, loading the TLS transport on demand. */

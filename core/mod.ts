@@ -306,6 +306,7 @@ export {
   serveWithin,
   withoutCallContext,
 } from "./kit/call_context.ts";
+export { clientMembership } from "./kit/client_membership.ts";
 export { forEachConcurrently } from "./kit/concurrency.ts";
 export { checkQueue, defineQueue, durationIn, integerIn, jobDelay } from "./kit/define_queue.ts";
 export {

@@ -8,7 +8,7 @@ import {
 } from "../admin_client.ts";
 import { type CommandContext, exitCodes } from "../command.ts";
 import { limitOf } from "./sessions/session_data.ts";
-import type { JsonRoute, ResultOf } from "../../plugins/admin_api.ts";
+import type { JsonRoute, ResultOf } from "../../plugins/catalog/admin_api.ts";
 
 export const listOptions = {
   ...adminOptions,

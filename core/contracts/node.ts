@@ -113,6 +113,8 @@ export interface NodeControl {
     readonly plugin: string;
     readonly provides: string;
     readonly startMs: number;
+    /** Why it runs. A node of release 6 does not say. */
+    readonly reason?: PluginReason;
   }[];
   /**
    * Dials seeds and keeps a link to each one that responds, as the admin `join` does.
@@ -293,3 +295,16 @@ export interface RollingRestarts {
 
 /** The capability token of {@linkcode RollingRestarts}. */
 export const rollingRestarts: Capability<RollingRestarts> = capability("mycnet.rolling_restarts");
+
+/** Why a plugin runs. */
+export interface PluginReason {
+  /**
+   * - `declared`: the configuration or the program names it.
+   * - `default`: it runs unless it is switched off, or `defaults` is false.
+   * - `required`: every node runs it.
+   * - `needed`: another plugin needs it, or brings it along.
+   */
+  readonly kind: "declared" | "default" | "required" | "needed";
+  /** For `needed`: the id of that other plugin. */
+  readonly by?: string;
+}

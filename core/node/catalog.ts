@@ -7,7 +7,7 @@ import type {
   Host,
   Kernel,
   Plugin,
-  PluginsConfig,
+  PluginReason,
   ReadinessProbe,
   ServeOptions,
   ServiceDefinition,
@@ -34,18 +34,42 @@ export interface ClientPlan {
   readonly hasDiscovery: boolean;
 }
 
+/** A plugin that a node runs, with the reason. */
+export interface ResolvedEntry extends Entry {
+  readonly reason: PluginReason;
+}
+
+/** Where users' plugins are found. */
+export interface ResolveOptions {
+  /** The base of relative paths. */
+  readonly baseDir: string;
+  /** Loads a user's module. */
+  readonly load: (specifier: string) => Promise<unknown>;
+}
+
 /** The plugins that a node can be made of, and which of them run by default. */
 export interface PluginCatalog {
   /** The plugins that a configuration can name. */
   readonly builtIns: BuiltIns;
   /** The names of the plugins that cannot be switched off. */
   readonly required: readonly string[];
-  /** The plugins that every kind of node starts first, including the required ones. */
-  readonly standard: readonly string[];
   /** The plugin that is configured by `mycnet.node` and `mycnet.profiles`. */
   readonly settings: Plugin<unknown>;
-  /** The plugins that run unless the configuration switches them off. */
-  defaults(config: MycnetConfig): PluginsConfig;
+  /**
+   * Returns the plugins that a configuration runs: the required, default and declared ones, and
+   * what those need. @throws `config_invalid`, `plugin_unknown` or `plugin_invalid`.
+   */
+  resolve(config: MycnetConfig, options: ResolveOptions): Promise<ResolvedEntry[]>;
+  /** @throws `plugin_missing`, with its name, if an entry lacks a built-in plugin. */
+  checkNeeds(entries: readonly Entry[], config: MycnetConfig): void;
+  /** Returns the name of the built-in plugin that provides a capability by default. */
+  providerOf(capability: string): string | undefined;
+  /** True if a built-in plugin is a default under a configuration, on the types that can use it. */
+  isDefault(name: string, config: MycnetConfig): boolean;
+  /** Says which line of a configuration makes a built-in plugin run. */
+  remedyFor(name: string, config: MycnetConfig): string;
+  /** Returns a catalog with further plugins, which count as declared. */
+  withPlugins(plugins: readonly Plugin<unknown>[]): PluginCatalog;
   /** Runs once before any plugin starts, e.g. to obtain keys. Returns defaults for `mycnet.node`. */
   prepare?(
     config: MycnetConfig,

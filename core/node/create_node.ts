@@ -18,28 +18,27 @@ import {
   importModule,
   Kernel,
   type LogSink,
-  mergeDeclarations,
   MycnetError,
-  type PluginsConfig,
+  type PluginReason,
   raceTimeout,
   type ReloadOptions,
-  resolveDeclaration,
   runtimeVersion,
   SerialQueue,
   unsupportedDeno,
   validateStrictly,
 } from "../mod.ts";
-import type { PluginCatalog } from "./catalog.ts";
+import type { PluginCatalog, ResolvedEntry } from "./catalog.ts";
 import { bootWhenClockIsSet } from "./clock_wait.ts";
 import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
 import { DisabledPlugins } from "./config/disabled_plugins.ts";
 import { type ConfigFile, findConfig, watchConfig } from "./config/file.ts";
 import { withRenamedKeys } from "./config/renamed_keys.ts";
 import { type ControlDependencies, controlPlugin } from "./control.ts";
+import { MissingPlugins } from "./missing_plugins.ts";
 import { Node } from "./node.ts";
 import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
-import { checkBalancers, checkRemoteChange } from "./config/remote_changes.ts";
+import { checkBalancers, checkRemoteChange, checkRemoteDefaults } from "./config/remote_changes.ts";
 import { type Override, Recorder } from "./recorder.ts";
 import { processMemory } from "./process_memory.ts";
 import { machineName, measureResources } from "./resources.ts";
@@ -54,19 +53,8 @@ export async function resolveEntries(
   config: MycnetConfig,
   baseDir: string,
   load: (specifier: string) => Promise<unknown> = importModule,
-): Promise<Entry[]> {
-  const fixed: PluginsConfig = Object.fromEntries(catalog.standard.map((id) => [id, {}]));
-  for (const id of catalog.required) {
-    if (config.plugins?.[id] === false) throw requiredPluginError(id, "disabled");
-  }
-  const declaration = mergeDeclarations(fixed, catalog.defaults(config), config.plugins);
-  const { builtIns } = catalog;
-  const declared = await resolveDeclaration(declaration, { builtIns, base: baseDir, load });
-  for (const { id, plugin } of declared) {
-    // Standard plugins without the prefix stay replaceable, as in earlier releases.
-    if (!id.startsWith("mycnet.") || !catalog.standard.includes(id)) continue;
-    if (plugin !== (await builtIns[id]!()).default) throw requiredPluginError(id, "replaced");
-  }
+): Promise<ResolvedEntry[]> {
+  const entries = await catalog.resolve(config, { baseDir, load });
   const { node = {}, profiles = {} } = config;
   return [
     {
@@ -74,15 +62,10 @@ export async function resolveEntries(
       plugin: catalog.settings,
       config: { node, profiles, baseDir },
       path: ["mycnet"],
+      reason: { kind: "required" },
     },
-    ...withRenamedKeys(declared),
+    ...withRenamedKeys(entries),
   ];
-}
-
-function requiredPluginError(id: string, change: "disabled" | "replaced"): MycnetError {
-  const message = `mycnet.plugins.${id}: cannot be ${change}, because the node depends on it`;
-  const remedy = "Remove this entry. Give a plugin of your own another id.";
-  return new MycnetError("config_invalid", message, { remedy });
 }
 
 /** The timeout for loading a user's plugin, in ms. */
@@ -119,10 +102,10 @@ function checkDenoVersion(): void {
 /** Returns the configuration in the options of `createNode`. @throws `config_invalid`. */
 function declaredIn(options: NodeOptions): MycnetConfig {
   validateStrictly("createNode", options, rules.createNode, "config_invalid");
-  const { node, plugins, profiles } = options;
+  const { defaults, node, plugins, profiles } = options;
   return checkShape(
     Object.fromEntries(
-      Object.entries({ node, plugins, profiles }).filter(([, it]) => it !== undefined),
+      Object.entries({ defaults, node, plugins, profiles }).filter(([, it]) => it !== undefined),
     ),
     "createNode",
   );
@@ -156,7 +139,10 @@ export async function createNodeWith(
   const prepared = { node: await catalog.prepare?.(read(file), baseDir, host, options.signal) };
 
   const kernel: Kernel = new Kernel(host, { adapter: catalog.adapter(() => kernel) });
-  const program = new Program(kernel);
+  const missing = new MissingPlugins(catalog, () => declared);
+  const program = new Program(kernel, (it) => missing.forCapability(it));
+  /** Why each plugin runs. A plugin that waits for a restart keeps its last reason. */
+  const reasons = new Map<string, PluginReason>();
   const joiner = new Joiner(program);
   const owned = new AsyncDisposableStack();
   let isFileRefused = false;
@@ -169,7 +155,8 @@ export async function createNodeWith(
     isFileRefused: () => isFileRefused,
     isReloading: () => program.reloading,
     node: () => running,
-    plugins: () => kernel.running(),
+    plugins: () =>
+      kernel.running().map((it) => ({ ...it, reason: reasons.get(it.id) ?? { kind: "required" } })),
     join: (seeds) => joiner.join(seeds),
     leave(reason, options) {
       const left = running.cluster.leave(reason);
@@ -192,7 +179,7 @@ export async function createNodeWith(
   };
   // Serializes whole reloads, module loading included, so that the last configuration wins.
   const reloads = new SerialQueue(16, "configuration changes are already queued");
-  let declared: MycnetConfig;
+  let declared: MycnetConfig = {};
   const apply = (
     config: () => MycnetConfig,
     base = baseDir,
@@ -208,19 +195,21 @@ export async function createNodeWith(
         disabled.check(wanted);
         if (set?.value !== undefined) checkBalancers(set.key, entries);
         if (wanted !== next) checkRemoteChange(await entriesOf(next), entries);
-        return await kernel.apply(
-          adapt([
-            ...await withoutUnusedNetwork(entries, wanted),
-            { id: "node", plugin: control },
-            { id: "program", plugin: program.plugin },
-          ]),
-          how,
-        );
+        checkRemoteDefaults(next, wanted);
+        const all = adapt([
+          ...await withoutUnusedNetwork(entries, wanted),
+          { id: "node", plugin: control },
+          { id: "program", plugin: program.plugin },
+        ]);
+        catalog.checkNeeds(all, wanted);
+        const report = await kernel.apply(all, how);
+        for (const { id, reason } of entries) reasons.set(id, reason);
+        return report;
       });
       declared = next;
       return report;
     });
-  const parts = { catalog, kernel, host, program, joiner, owned };
+  const parts = { catalog, kernel, host, program, joiner, owned, missing };
   const running = new Node({
     ...parts,
     supervised: options.supervised ?? false,

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import type { Host } from "../kernel/host.ts";
 import type { BootReport } from "../kernel/kernel.ts";
@@ -55,7 +55,7 @@ clusterTest("an option that does not exist is refused, with the nearest that doe
 
 clusterTest("what a node cannot do without cannot be switched off", async () => {
   const nodes = new TestNodes();
-  for (const id of ["identity", "peers", "messenger", "services"]) {
+  for (const id of ["identity", "policy", "certificates", "removal", "peers", "messenger"]) {
     await assert.rejects(nodes.start("a", { plugins: { [id]: false } }), {
       code: "config_invalid",
       message: `mycnet.plugins.${id}: cannot be disabled, because the node depends on it`,

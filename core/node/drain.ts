@@ -43,7 +43,7 @@ export async function drainNode(
   limitMs?: number,
 ): Promise<void> {
   const sinceMs = host.now();
-  const workMs = limitMs ?? program.running?.services.drainTimeoutMs ?? usualDrainMs;
+  const workMs = limitMs ?? program.drainTimeoutMs ?? usualDrainMs;
   const timeoutMs = limitMs ?? Math.max(workMs, reason === "leave" ? leaveDrainMs : usualDrainMs);
   const operation = reason === "restart" ? "stop" : "drain";
   const { signal } = new AbortController();

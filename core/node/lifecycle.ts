@@ -79,7 +79,7 @@ export class NodeLifecycle {
   /** See `Node.beforeStop`. */
   beforeStop(close: () => unknown): Disposable {
     const { host, program } = this.#parts;
-    const limitMs = () => program.running?.services.drainTimeoutMs ?? usualDrainMs;
+    const limitMs = () => program.drainTimeoutMs ?? usualDrainMs;
     const ingress = programIngress(host, close, limitMs);
     const scope = RegistrationScope.current();
     const remove = (): void => {

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import type { Host } from "../kernel/host.ts";
 import { createHost } from "../kernel/real_host.ts";
 import { createNodeWith } from "./create_node.ts";

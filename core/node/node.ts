@@ -17,7 +17,9 @@ import {
   type Capability,
   type ChangeHandler,
   type Client,
+  clientMembership,
   type ClientOptions,
+  codeOf,
   type CronContext,
   type CronJob,
   type CronOptions,
@@ -107,7 +109,8 @@ import type { PluginCatalog } from "./catalog.ts";
 import type { MycnetConfig } from "./config/options.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
-import { type MethodContext, requireEnabled } from "./methods/context.ts";
+import type { MissingPlugins } from "./missing_plugins.ts";
+import { type MethodContext, requirePlugin } from "./methods/context.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
@@ -156,6 +159,7 @@ export interface NodeDependencies {
   readonly host: Host;
   readonly program: Program;
   readonly joiner: Joiner;
+  readonly missing: MissingPlugins;
   readonly reconfigure: (config: MycnetConfig, options: ReloadOptions) => Promise<BootReport>;
   /** Whether a supervisor restarts this process, unless the settings say so themselves. */
   readonly supervised: boolean;
@@ -196,11 +200,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
     send: async (...args) => {
       validateOptions(this.#host, "node.bulk.send", args[3], rules.bulk);
       if (this.#program.running === undefined) await this.#program.reloaded({});
-      requireEnabled(this.#context, "node.bulk.send", bulk, "bulk");
+      requirePlugin(this.#context, "node.bulk.send", bulk, "bulk");
       return await this.#program.layers.bulk!.send(...args);
     },
     handle: (...args) => {
-      requireEnabled(this.#context, "node.bulk.handle", bulk, "bulk");
+      requirePlugin(this.#context, "node.bulk.handle", bulk, "bulk");
       return this.#program.with(bulk, (it) => it.handle(...args));
     },
   };
@@ -215,7 +219,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.#supervised = parts.supervised;
     const states = () => parts.kernel.live(memberStates);
     this.#events = new NodeEvents(parts.host, (id) => memberState(states(), id));
-    const { catalog, host, kernel, program, owned } = parts;
+    const { catalog, host, kernel, program, owned, missing } = parts;
     const endStreams = () => {
       this.endMessages();
       this.#events[Symbol.dispose]();
@@ -223,7 +227,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     const lifecycle = new NodeLifecycle({ host, kernel, program, owned, endStreams });
     this.#lifecycle = lifecycle;
     const isDraining = () => lifecycle.isWindingDown;
-    this.#context = { catalog, host, kernel, program, lifecycle, node: this, isDraining };
+    this.#context = { catalog, host, kernel, program, lifecycle, missing, node: this, isDraining };
     this.cluster = clusterControl(
       this,
       parts.host,
@@ -276,7 +280,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * reloads until disposed. Undefined without a membership plugin.
    */
   get membership(): Membership | undefined {
-    return this.#kernel.live(membership).size === 0 ? undefined : this.#membership;
+    if (this.#kernel.live(membership).size > 0) return this.#membership;
+    // A client runs no gossip plugin, but programs share their code with nodes that do.
+    return this.#context.missing.isDefault(membership.id) && this.#self?.type === "hyphae"
+      ? clientMembership
+      : undefined;
   }
 
   /** True from the end of boot until draining, except while a reload restarts plugins in use. */
@@ -333,7 +341,9 @@ export class Node extends NodeMessages implements AsyncDisposable {
       void this.#program.layers; // Throws `closed` if the node is not running.
       // Some plugins stop before the program's layers.
       const { stopStarted, started } = this.#lifecycle;
-      throw stopStarted && !started ? new MycnetError("closed", "The node is stopping") : error;
+      if (stopStarted && !started) throw new MycnetError("closed", "The node is stopping");
+      const isMissing = codeOf(error) === "plugin_missing";
+      throw isMissing ? this.#context.missing.forCapability(capability.id) : error;
     }
   }
 
@@ -947,6 +957,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * ```
    */
   use(middleware: Middleware): AsyncDisposable {
+    requirePlugin(this.#context, "node.use", services, "services");
     return this.#program.with(services, (it) => it.use(middleware));
   }
 
@@ -1113,7 +1124,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `plugin_missing` without an admin plugin.
    */
   async fetchAdmin(request: Request): Promise<Response> {
-    return await this.#kernel.get(admin).fetch(request);
+    return await this.get(admin).fetch(request);
   }
 
   /** Internal. `createNode` calls this when boot is complete. */

@@ -15,7 +15,7 @@ export declare function createNodeWith(
 /** See connect.ts. */
 export declare function connectWith(catalog: PluginCatalog, options: ConnectOptions): Promise<Node>;
 
-/** See plugins/mod.ts. */
+/** See plugins/catalog/mod.ts. */
 export declare const catalog: PluginCatalog;
 
 /** See cli/start.ts. */

@@ -41,6 +41,7 @@ const balance: OptionRule = {
 
 /** For `createNode`. */
 export const createNode: OptionRules<NodeOptions> = nullable<NodeOptions>({
+  defaults: delegated,
   node: delegated,
   plugins: delegated,
   profiles: delegated,

@@ -46,8 +46,9 @@ import {
   withoutCallContext,
 } from "../mod.ts";
 
-/** The capabilities that every node has. */
+/** The capabilities that programs use most. */
 export interface ProgramLayers {
+  /** Reading it throws `plugin_missing` on a node without services. */
   readonly services: Services;
   readonly messenger: Messenger;
   readonly peers: Peers;
@@ -176,7 +177,10 @@ export class Program {
   /** The guards of the capabilities that the program relies on, by capability. */
   readonly #guards = new Map<string, ReloadGuard>();
   #addGuard: ((guard: ReloadGuard) => void) | undefined;
+  readonly #lacks: (capability: string) => MycnetError;
   #layers: ProgramLayers | undefined;
+  /** Undefined while there are no layers, and on a node without services. */
+  #services: Services | undefined;
   /** Resolves when the reload ends, and rejects if the node stops first. */
   #reload: PromiseWithResolvers<void> | undefined;
   #host: Host | undefined;
@@ -184,14 +188,19 @@ export class Program {
   /** True once the node accepts no new work. */
   #isDraining = false;
 
-  constructor(kernel: Pick<Kernel, "live">) {
+  /** @param lacks returns the error for a capability that no running plugin provides. */
+  constructor(
+    kernel: Pick<Kernel, "live">,
+    lacks: (capability: string) => MycnetError = (it) => new MycnetError("plugin_missing", it),
+  ) {
     this.#kernel = kernel;
+    this.#lacks = lacks;
     this.fences = {
       admit(fields) {
         const [provider] = kernel.live(locks);
         if (provider !== undefined) return provider.admit(fields);
         throw new CallError("unavailable", "this node cannot check a fencing token", {
-          remedy: 'Remove "mycnet.locks": false from its plugins.',
+          remedy: lacks(locks.id).remedy,
         });
       },
     };
@@ -202,7 +211,7 @@ export class Program {
     name: "program",
     summary: "The services and handlers of the embedding program.",
     provides: program,
-    needs: { services, messenger, peers, bulk: maybe(bulk) },
+    needs: { services: maybe(services), messenger, peers, bulk: maybe(bulk) },
     config: z.strictObject({}),
     setup: ({ needs, host, closing, own, contribute }): Program => {
       this.#host = host;
@@ -216,7 +225,8 @@ export class Program {
         category: "communication",
         read: () => ({ messages_invalid: this.invalidMessages }),
       });
-      this.#layers = needs;
+      this.#services = needs.services;
+      this.#layers = layersOf(needs, () => this.#lacks(services.id));
       this.#addGuard = (guard) => void contribute(reloadGuards, guard);
       this.#guards.forEach(this.#addGuard);
       for (const registration of this.#registrations) registration.start();
@@ -236,13 +246,18 @@ export class Program {
     return this.#layers;
   }
 
+  /** How long a drain waits for calls, in ms, if the node runs services. */
+  get drainTimeoutMs(): number | undefined {
+    return this.#services?.drainTimeoutMs;
+  }
+
   /** See `Node.drain`, and `Services.drain` for the parameters. */
   async drain(limitMs?: number, busy?: Promise<unknown>, needed?: Promise<unknown>): Promise<void> {
     this.#isDraining = true;
     if (this.#layers === undefined) return;
-    const { services, messenger, bulk } = this.#layers;
+    const { messenger, bulk } = this.#layers;
     const handled = Promise.allSettled([messenger.pause(limitMs), bulk?.pause(limitMs), busy]);
-    await Promise.all([services.drain(limitMs, handled, needed), handled]);
+    await Promise.all([this.#services?.drain(limitMs, handled, needed), handled]);
   }
 
   /** True while a reload restarts plugins that the program uses. */
@@ -356,11 +371,28 @@ export class Program {
       ),
     );
     this.#layers = undefined;
+    this.#services = undefined;
     for (const registration of latestFirst) {
       results.push(...await Promise.allSettled([registration[Symbol.asyncDispose]()]));
     }
     for (const it of results) if (it.status === "rejected") throw it.reason;
   }
+}
+
+function layersOf(
+  needs: Omit<ProgramLayers, "services"> & { readonly services: Services | undefined },
+  lacksServices: () => Error,
+): ProgramLayers {
+  const { services, messenger, peers, bulk } = needs;
+  if (services !== undefined) return { services, messenger, peers, bulk };
+  return {
+    messenger,
+    peers,
+    bulk,
+    get services(): Services {
+      throw lacksServices();
+    },
+  };
 }
 
 /** Returns a promise for the end of a reload, which rejects if the node stops first. */

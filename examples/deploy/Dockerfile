@@ -18,7 +18,7 @@ COPY plugins/ plugins/
 COPY cli/ cli/
 COPY simulator/ simulator/
 ENV DENO_DIR=/deno-dir
-RUN deno cache --frozen mod.ts plugins/mod.ts
+RUN deno cache --frozen mod.ts plugins/catalog/mod.ts
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 10001 --home-dir /var/lib/mycnet --create-home mycnet

@@ -13,7 +13,7 @@ import {
 } from "../../core/mod.ts";
 import { createNodeWith } from "../../core/node/create_node.ts";
 import type { Node } from "../../core/node/node.ts";
-import { catalog } from "../mod.ts";
+import { catalog } from "../catalog/mod.ts";
 import { Random } from "../../simulator/random.ts";
 
 /** Any free port on loopback. */

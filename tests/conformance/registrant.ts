@@ -5,7 +5,7 @@
  */
 import type { Discovery } from "../../core/contracts/discovery.ts";
 import type { Plugin } from "../../core/kernel/plugin.ts";
-import { builtIns } from "../../plugins/mod.ts";
+import { builtIns } from "../../plugins/catalog/mod.ts";
 import { testSettings } from "../harness/settings.ts";
 import { startPlugin } from "../harness/start_plugin.ts";
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { cliRuntime } from "../../cli/main.ts";
 import { dialToJoin } from "../../cli/start.ts";
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import { createTestCluster } from "../../testing.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import { rootPath, startDeno, tempFolder } from "../harness/processes.ts";

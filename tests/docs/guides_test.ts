@@ -1,7 +1,7 @@
 // What `deno test --doc` cannot see of the guides: their commands, and what is generated.
 import assert from "node:assert/strict";
 import { parse as parseJsonc } from "jsonc-parser";
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import { clusterTest } from "../harness/leaks.ts";
 import {
   nodeArguments,

@@ -1,5 +1,5 @@
 /** Test helpers: whole nodes on an in-memory network. */
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import { MemoryNetwork } from "../../plugins/transports/memory.ts";
 import type { LoggedLine } from "./kernel.ts";
 import type { NodeOptions } from "../../core/node/config/options.ts";

@@ -17,7 +17,7 @@ interface Layer {
 
 /** A plugin's folder is in a group, or is a kind of its own. */
 const pluginFolder =
-  /^plugins\/(?!(?:adapters|compat|conformance)\/)((?:(?:cluster|communication|data|operations)\/)?[^/]+)\//;
+  /^plugins\/(?!(?:catalog|conformance)\/)((?:(?:cluster|communication|data|operations)\/)?[^/]+)\//;
 
 /** From the bottom up. A file belongs to the first layer that matches. */
 const layers: readonly Layer[] = [
@@ -32,16 +32,16 @@ const layers: readonly Layer[] = [
   { name: "plugins/shared", holds: /^plugins\/shared\//, packages: ["*"] },
   { name: "the shard store", holds: /^plugins\/data\/shard_store\//, packages: ["*"] },
   { name: "plugins", holds: pluginFolder, packages: ["*"] },
-  { name: "the plugin table", holds: /^plugins\/(?!(?:compat|conformance)\/)/, packages: ["*"] },
+  { name: "the catalog", holds: /^plugins\/catalog\/(?!compat\/)/, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
   { name: "conformance", holds: /^plugins\/conformance\//, packages: ["*"] },
   { name: "cli", holds: /^cli\/(?!new\/templates\/)/, packages: ["*"] },
-  { name: "compat", holds: /^plugins\/compat\//, packages: ["*"] },
+  { name: "compat", holds: /^plugins\/catalog\/compat\//, packages: ["*"] },
   { name: "entry points", holds: /^(?:bin\/|packaging\/)?[^/]+\.tsx?$/, packages: ["*"] },
   { name: "templates", holds: /^cli\/new\/templates\//, packages: ["*"] },
 ];
 
-const adminApi = "plugins/admin_api.ts";
+const adminApi = "plugins/catalog/admin_api.ts";
 const dashboardTypes = "plugins/operations/admin/dashboard/types.ts";
 
 /** The Node object and its factory. A plugin uses capabilities instead. */

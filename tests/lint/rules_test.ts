@@ -142,7 +142,7 @@ Deno.test("plugins import core and plugins/shared, but not the Node object", () 
   sees(importing("plugins/a/x.ts", "core/node/node.ts"), /not the Node object/);
   sees(importing("plugins/a/x.ts", "core/kit/y.ts"));
   sees(importing("plugins/a/x.ts", "plugins/shared/y.ts"));
-  sees(importing("plugins/a/x.ts", "plugins/mod.ts"), /higher layer/);
+  sees(importing("plugins/a/x.ts", "plugins/catalog/mod.ts"), /higher layer/);
   sees(importing("plugins/shared/x.ts", "plugins/a/y.ts"), /higher layer/);
   sees(importing("core/kit/x.ts", "plugins/shared/y.ts"), /higher layer/);
   sees(importing("plugins/a/x.ts", "cli/y.ts"), /higher layer/);

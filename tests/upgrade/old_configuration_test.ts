@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { resolveEntries } from "../../core/node/create_node.ts";
 import { defineService } from "../../mod.ts";
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import { createTestCluster, type TestNodeOptions } from "../../testing.ts";
 import { clusterTest } from "../harness/leaks.ts";
 

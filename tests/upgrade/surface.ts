@@ -9,7 +9,7 @@ import { cliRuntime } from "../../cli/main.ts";
 import { createHost } from "../../core/kernel/real_host.ts";
 import { initCluster } from "../../plugins/cluster/identity/authority.ts";
 import { createNode, defineService, errorCodes } from "../../mod.ts";
-import { catalog } from "../../plugins/mod.ts";
+import { catalog } from "../../plugins/catalog/mod.ts";
 import { z } from "zod";
 import { rootPath, tempFolder } from "../harness/processes.ts";
 import { typeSurface } from "./type_surface.ts";

@@ -9,7 +9,7 @@ import {
 import { readParts } from "../../../plugins/shared/backup/file.ts";
 import { type AdminClient, explainMissingRoute } from "../../admin_client.ts";
 import { bodyOf } from "../../sized_body.ts";
-import type { QueryOf } from "../../../plugins/admin_api.ts";
+import type { QueryOf } from "../../../plugins/catalog/admin_api.ts";
 
 /** How long a node may take to start a backup, or to send its next part, in ms. */
 export const stalledMs: number = 3 * 60_000;

@@ -15,7 +15,7 @@ import { type Command, type CommandContext, defineCommand, keyValue } from "../.
 import { type Cell, exitCodes, type Output, printable, type Style } from "../../output.ts";
 import { releaseOfTags } from "../../../plugins/shared/node/release.ts";
 import { type NodeRelease, withReleases } from "../../releases.ts";
-import type { BodyOf, ItemOf } from "../../../plugins/admin_api.ts";
+import type { BodyOf, ItemOf } from "../../../plugins/catalog/admin_api.ts";
 
 const stateStyles: Readonly<Record<NodeState, Style>> = {
   alive: "green",

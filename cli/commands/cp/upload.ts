@@ -26,7 +26,7 @@ import {
 } from "./copying.ts";
 import type { RemotePath } from "./paths.ts";
 import { copyTree, type Entry, joinRelative, type Page, type TreeProgress } from "./tree.ts";
-import type { BodyOf } from "../../../plugins/admin_api.ts";
+import type { BodyOf } from "../../../plugins/catalog/admin_api.ts";
 
 /** The timeout for the receiver to verify and sync a whole file, in ms. */
 export const wholeFileTimeoutMs: number = 10 * 60_000;

@@ -5,7 +5,7 @@ import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { progressBar } from "../backup/display.ts";
 import { ask, type listOptions } from "../subcommands.ts";
-import type { QueryOf } from "../../../plugins/admin_api.ts";
+import type { QueryOf } from "../../../plugins/catalog/admin_api.ts";
 
 export const bulkOptions = {
   state: {

@@ -13,7 +13,7 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { Bookmarks, following } from "../../following.ts";
 import { printable, type Style } from "../../output.ts";
-import type { QueryOf } from "../../../plugins/admin_api.ts";
+import type { QueryOf } from "../../../plugins/catalog/admin_api.ts";
 
 const historyOptions = {
   follow: { type: "boolean", short: "f", description: "Keep printing new entries until Ctrl-C." },

@@ -17,7 +17,7 @@ import type { UpgradeStatus } from "../../../plugins/shared/node/cluster_format.
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { adviceRows, applicationRows } from "./status_application.ts";
 import { formatTimeSpan } from "../../time_span.ts";
-import type { ResultOf } from "../../../plugins/admin_api.ts";
+import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
 type Stats = ResultOf<"GET /api/v1/network/stats">;
 

@@ -2,7 +2,7 @@
 import { cp } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
 import { MycnetError, readText, textOf } from "../../../core/mod.ts";
-import { builtIns } from "../../../plugins/mod.ts";
+import { builtIns } from "../../../plugins/catalog/mod.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { linkPath } from "../../new/link.ts";
 import { pluginFiles, pluginTemplate } from "../../new/plugin_template.ts";

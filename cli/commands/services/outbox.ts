@@ -4,7 +4,7 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand } from "../../command.ts";
 import { exitCodes, type Output, printable } from "../../output.ts";
 import { formatTimeSpan } from "../../time_span.ts";
-import type { ResultOf } from "../../../plugins/admin_api.ts";
+import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
 const operations = ["list", "retry", "delete", "drop"] as const;
 /**

@@ -14,7 +14,7 @@ import { AdminClient } from "../../admin_client.ts";
 import { keyValue } from "../../command.ts";
 import { type CliIo, readStdin } from "../../io.ts";
 import { exitCodes, type Output, printable } from "../../output.ts";
-import type { BodyOf } from "../../../plugins/admin_api.ts";
+import type { BodyOf } from "../../../plugins/catalog/admin_api.ts";
 
 const maxBytes = 1024 * 1024;
 const columns = ["RULE", "SOURCE", "MATCH", "SPLIT", "STICKY", "FALLBACK"];

@@ -10,7 +10,7 @@ import {
 import type { CommandContext } from "../../command.ts";
 import { type Cell, printable, printableJson } from "../../output.ts";
 import { formatBytes } from "../cp/progress.ts";
-import type { JsonRoute, QueryOf, ResultOf } from "../../../plugins/admin_api.ts";
+import type { JsonRoute, QueryOf, ResultOf } from "../../../plugins/catalog/admin_api.ts";
 
 /** The options of these subcommands. */
 export const dataOptions = {

@@ -1,6 +1,6 @@
 /** The subcommands of `mycnet sessions` that show and undo changes, and manage their consumers. */
 import { MycnetError, type UndoReport } from "../../../core/mod.ts";
-import type { ResultOf } from "../../../plugins/admin_api.ts";
+import type { ResultOf } from "../../../plugins/catalog/admin_api.ts";
 import { runUndo, type UndoStep } from "../../../plugins/shared/views/undo_views.ts";
 import type { CommandContext } from "../../command.ts";
 import { type Cell, type Output, printable, printableJson } from "../../output.ts";

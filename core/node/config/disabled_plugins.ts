@@ -44,11 +44,9 @@ export class DisabledPlugins {
   }
 
   #message(id: string): string {
-    const { builtIns, required } = this.#catalog;
-    const prefixed = `mycnet.${id}`;
-    if (!Object.hasOwn(builtIns, prefixed)) return "Ignoring false for an unknown plugin";
-    if (required.includes(prefixed)) return "Ignoring false for a plugin that is always on";
-    return 'Ignoring false for a plugin whose name lacks "mycnet."';
+    return Object.hasOwn(this.#catalog.builtIns, `mycnet.${id}`)
+      ? 'Ignoring false for a plugin whose name lacks "mycnet."'
+      : "Ignoring false for an unknown plugin";
   }
 
   #remedy(id: string): string {

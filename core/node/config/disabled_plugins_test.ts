@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { createNode } from "../../../mod.ts";
-import { catalog } from "../../../plugins/mod.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
 import { DisabledPlugins } from "./disabled_plugins.ts";
 
 Deno.test("false for an unknown plugin gets one warning with its remedy", () => {
@@ -13,7 +13,7 @@ Deno.test("false for an unknown plugin gets one warning with its remedy", () => 
   disabled.check({ plugins });
   disabled.check({ plugins });
   assert.deepEqual(remedies, [
-    'Remove the entry: "mycnet.suspects" cannot be disabled.',
+    'Did you mean "mycnet.suspects"?',
     'Did you mean "mycnet.queues"?',
     'Did you mean "prometheus"?',
     "Remove the entry, or correct it: `mycnet schema` lists the names.",
@@ -23,9 +23,8 @@ Deno.test("false for an unknown plugin gets one warning with its remedy", () => 
 Deno.test("false for a built-in plugin's short name is not called unknown", () => {
   const messages: string[] = [];
   const disabled = new DisabledPlugins(catalog, { warn: (it) => messages.push(it) });
-  disabled.check({ plugins: { suspects: false, queues: false, promethues: false } });
+  disabled.check({ plugins: { queues: false, promethues: false } });
   assert.deepEqual(messages, [
-    "Ignoring false for a plugin that is always on",
     'Ignoring false for a plugin whose name lacks "mycnet."',
     "Ignoring false for an unknown plugin",
   ]);

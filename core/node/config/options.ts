@@ -91,6 +91,11 @@ export type ProfilesConfig = Readonly<{ [Pair in `${NodeType}-${NodeType}`]?: Pr
 
 /** The `mycnet` section of the configuration file. */
 export interface MycnetConfig {
+  /**
+   * With false, the node runs only the plugins under `plugins`, what they need, and what keeps it
+   * secure. Default true.
+   */
+  readonly defaults?: boolean;
   /** Node-wide settings. */
   readonly node?: NodeConfig;
   /**
@@ -157,7 +162,7 @@ export interface ConnectOptions extends Pick<NodeOptions, "cwd" | "log"> {
   readonly plugins?: MycnetConfig["plugins"];
 }
 
-const keys = ["node", "plugins", "profiles"] as const;
+const keys = ["defaults", "node", "plugins", "profiles"] as const;
 
 /** Checks the top-level keys of a `mycnet` configuration. @throws `config_invalid`. */
 export function checkShape(value: unknown, where: string): MycnetConfig {
@@ -167,6 +172,10 @@ export function checkShape(value: unknown, where: string): MycnetConfig {
   for (const key of Object.keys(value)) {
     if (!(keys as readonly string[]).includes(key)) {
       throw new MycnetError("config_invalid", `${where}: ${unknownKey(key, keys)}`);
+    }
+    if (key === "defaults") {
+      if (typeof value[key] === "boolean") continue;
+      throw new MycnetError("config_invalid", `${where}.defaults: must be true or false`);
     }
     if (!isRecord(value[key])) {
       throw new MycnetError("config_invalid", `${where}.${key}: must be an object`);
@@ -178,6 +187,7 @@ export function checkShape(value: unknown, where: string): MycnetConfig {
 /** Merges `over` into `under`. Undefined values in `over` are ignored. */
 export function mergeConfig(under: MycnetConfig, over: MycnetConfig): MycnetConfig {
   return {
+    ...defined({ defaults: over.defaults ?? under.defaults }),
     node: { ...under.node, ...defined(over.node) },
     profiles: { ...under.profiles, ...defined(over.profiles) },
     plugins: { ...under.plugins, ...defined(over.plugins) },

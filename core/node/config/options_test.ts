@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { checkShape, mergeConfig, type MycnetConfig } from "./options.ts";
-import { defaultsFor } from "../../../plugins/defaults.ts";
 
 Deno.test("node and profiles are merged key by key, plugins instance by instance", () => {
   const file: MycnetConfig = {
@@ -58,24 +57,4 @@ Deno.test("a key that claims to be mycnet but has another shape is refused with 
   }
   const whole = { node: {}, plugins: {}, profiles: {} };
   assert.equal(checkShape(whole, "here"), whole);
-});
-
-Deno.test("gossip and agreement are defaults where there are keys and a place to take links", () => {
-  const extras = (config: MycnetConfig) =>
-    ["sockets", "swim", "file", "raft"].filter((id) => id in defaultsFor(config)).join(" ");
-  const both = "sockets swim file raft";
-  const cases: [MycnetConfig, string][] = [
-    [{}, both],
-    [{ node: { bindAddress: "127.0.0.1:7000" }, plugins: { tls: {}, identity: {} } }, both],
-    [{ node: { bindAddress: false } }, "file raft"],
-    [{ plugins: { tls: false } }, ""],
-    [{ plugins: { identity: { insecure: true } } }, ""],
-    [{ plugins: { swim: false } }, "file raft"],
-    // Declared, it runs wherever it is.
-    [{ plugins: { swim: {}, tls: false, identity: { insecure: true } } }, both],
-    [{ node: { bindAddress: false }, plugins: { swim: { join: ["a:7946"] } } }, both],
-  ];
-  for (const [config, expected] of cases) {
-    assert.equal(extras(config), expected, JSON.stringify(config));
-  }
 });

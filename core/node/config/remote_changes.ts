@@ -18,6 +18,7 @@ import {
   MycnetError,
   type Permissions,
 } from "../../mod.ts";
+import type { MycnetConfig } from "./options.ts";
 import { changedOutside, remoteFieldsOf } from "./remote_fields.ts";
 
 const machinePermissions = ["read", "write", "env", "run", "ffi"] as const;
@@ -102,6 +103,11 @@ export function checkRemoteChange(declared: readonly Entry[], wanted: readonly E
         "environment variables or programs that the plugin uses",
     );
   }
+}
+
+/** @throws `permission_denied` if `wanted` turns the default plugins on or off. */
+export function checkRemoteDefaults(declared: MycnetConfig, wanted: MycnetConfig): void {
+  if (wanted.defaults !== declared.defaults) refuse("defaults cannot be set remotely");
 }
 
 /**

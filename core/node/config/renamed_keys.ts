@@ -35,7 +35,7 @@ function oldKeysIn(config: unknown): OldKey[] {
 }
 
 /** Gives the value of each old key to its successor, unless the successor is set too. */
-export function withRenamedKeys(entries: readonly Entry[]): Entry[] {
+export function withRenamedKeys<E extends Entry>(entries: readonly E[]): E[] {
   const old = Object(entries.find(({ id }) => id === "services")?.config);
   // A wrong value is reported once, under the name that the user wrote.
   const keys = oldKeysIn(old).filter((key) => renamedServicesKeys[key].safeParse(old[key]).success);

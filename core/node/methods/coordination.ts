@@ -1,7 +1,7 @@
 /** The methods of `Node` that rest on a coordination plugin: locks, elections, cron and stores. */
 import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
-import { type MethodContext, requireEnabled } from "./context.ts";
+import { type MethodContext, requirePlugin } from "./context.ts";
 import {
   type Candidacy,
   type Capability,
@@ -36,7 +36,7 @@ export function acquireLock(
   options: LockOptions,
 ): Promise<Lock> {
   validateStrictly("node.lock", options, rules.lock);
-  requireEnabled(context, "node.lock", locks, "mycnet.locks");
+  requirePlugin(context, "node.lock", locks, "mycnet.locks");
   context.program.relyOn(locks, "locks");
   context.program.relyOn(coordination, "locks");
   context.host.emit(tableUsed, `lock/${name}`);
@@ -51,8 +51,8 @@ export function standForElection(
   run: (leadership: Leadership) => unknown,
 ): Candidacy {
   checkArgument(typeof run === "function", "elect", "the callback must be a function");
+  requirePlugin(context, "node.elect", locks, "mycnet.locks");
   void context.node.get(coordination); // Throws if there is none.
-  requireEnabled(context, "node.elect", locks, "mycnet.locks");
   context.program.relyOn(locks, "elections");
   context.program.relyOn(coordination, "elections");
   context.host.emit(tableUsed, `election/${name}`);
@@ -88,8 +88,8 @@ export function scheduleCronJob(
     "the last argument must be the handler function",
   );
   validateStrictly<CronOptions>("node.cron", options, rules.cron);
+  requirePlugin(context, "node.cron", cron, "mycnet.cron");
   void context.node.get(coordination); // Throws if there is none.
-  requireEnabled(context, "node.cron", cron, "mycnet.cron");
   context.program.relyOn(cron, "cron jobs");
   context.program.relyOn(coordination, "cron jobs");
   let job: CronJob | undefined;
@@ -123,7 +123,7 @@ export function storeOwner(
 
 /** Keeps reloads from stopping the engine of a store's tier. */
 export function relyOnStores(context: MethodContext, { tier }: StoreOptions): void {
-  requireEnabled(context, "node.store", sharedStores, "mycnet.stores");
+  requirePlugin(context, "node.store", sharedStores, "mycnet.stores");
   context.program.relyOn(sharedStores, "shared stores");
   context.program.relyOn(tier === "latent" ? spores : coordination, "shared stores");
 }
@@ -138,7 +138,7 @@ export function openPresence<S extends Schema<unknown, unknown>>(
   const { node, program, lifecycle } = context;
   const isSchema = schema?.["~standard"] !== undefined;
   checkArgument(isSchema, "presence", "the second argument must be the schema of the values");
-  requireEnabled(context, "node.presence", sharedStores, "mycnet.stores");
+  requirePlugin(context, "node.presence", sharedStores, "mycnet.stores");
   if (stores?.presence === undefined) {
     throw new MycnetError("plugin_missing", "node.presence needs the mycnet.stores plugin");
   }

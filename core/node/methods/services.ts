@@ -9,6 +9,7 @@ import {
   MycnetError,
   type ServeOptions,
   type ServiceDefinition,
+  services,
   type Serving,
   textOf,
   validateOptions,
@@ -17,7 +18,7 @@ import {
 import { checkArgument } from "../arguments.ts";
 import * as rules from "../option_rules.ts";
 import { programClient } from "../program_client.ts";
-import type { MethodContext } from "./context.ts";
+import { type MethodContext, requirePlugin } from "./context.ts";
 
 /** Implements `node.serve`. */
 export function serveService<M extends Methods, E extends ErrorSchemas>(
@@ -34,6 +35,7 @@ export function serveService<M extends Methods, E extends ErrorSchemas>(
     const message = `requires: must be "quorum", not ${textOf(requires)}`;
     throw new MycnetError("invalid_argument", message);
   }
+  requirePlugin(context, "node.serve", services, "services");
   return context.catalog.serve(context, definition, handlers, options);
 }
 
@@ -46,6 +48,7 @@ export function serviceClient<M extends Methods, E extends ErrorSchemas>(
   validateOptions(context.host, "node.client", options ?? undefined, rules.client);
   checkArgument(!isSessionType(definition), "client", "this is a session type; use node.session");
   checkArgument(!isWorkflow(definition), "client", "this is a workflow; use node.workflow");
+  requirePlugin(context, "node.client", services, "services");
   return programClient(context.program, definition, options) as unknown as Client<
     ServiceDefinition<M, E>
   >;

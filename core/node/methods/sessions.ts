@@ -48,7 +48,7 @@ export function sessionTypeClient(
   definition: SessionDefinition,
 ): KeyedClient {
   checkSessionType("node.session", definition);
-  requirePlugin(context, "node.session", replicationLog, "replication-log");
+  requirePlugin(context, "node.session", replicationLog, "sessions");
   return programClient(context.program, definition, { keyed: true });
 }
 

@@ -21,6 +21,7 @@
  * configuration change, does not leave and goes unnoticed.
  */
 import {
+  clientMembership,
   definePlugin,
   discovery,
   gossipTags,
@@ -29,7 +30,6 @@ import {
   maybe,
   type Membership,
   membership,
-  MycnetError,
   nodeControl,
   peers,
   type Plugin,
@@ -120,44 +120,8 @@ const plugin: Plugin<Membership> = definePlugin({
     ...(keyringPath === undefined ? {} : { read: [keyringPath], write: [keyringPath] }),
   }),
   async setup(scope) {
-    if (scope.needs.settings.type === "hyphae") return absentMembership();
+    if (scope.needs.settings.type === "hyphae") return clientMembership;
     return await (await memberModule()).startMember(scope);
   },
 });
 export default plugin;
-
-const refused = (): MycnetError =>
-  new MycnetError(
-    "permission_denied",
-    "hyphae nodes do not take part in gossip: use a sclerotia or rhizomorph node",
-  );
-
-/**
- * The membership of a hyphae, which has no gossip key. It has no members, and refuses all commands
- * that gossip.
- */
-function absentMembership(): Membership {
-  const nothing: Disposable = { [Symbol.dispose]() {} };
-  return {
-    members: () => [],
-    member: () => undefined,
-    join: () => Promise.reject(refused()),
-    leave: () => Promise.resolve(),
-    forceLeave: () => Promise.reject(refused()),
-    setTags: () => {
-      throw refused();
-    },
-    event: () => {
-      throw refused();
-    },
-    query: () => {
-      throw refused();
-    },
-    onMember: () => nothing,
-    onMembers: () => nothing,
-    onEvent: () => nothing,
-    onQuery: () => nothing,
-    keyring: () => Promise.reject(refused()),
-    distanceMs: () => undefined,
-  };
-}

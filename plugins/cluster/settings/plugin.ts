@@ -32,6 +32,7 @@ import {
   settingsChanged,
   stringUpTo,
 } from "../../../core/mod.ts";
+import type { NodeConfig } from "../../../core/node/config/options.ts";
 import { checkFormat, type Format } from "../../shared/storage/formats.ts";
 import { blockCodec, blockCodecNames, loadBlockCodec } from "../../shared/encoding/block_codecs.ts";
 import { keyPermissions } from "../../shared/storage/sealing.ts";
@@ -325,6 +326,18 @@ export async function hasKeys(stateDir: string): Promise<boolean> {
   } catch (error) {
     if (error instanceof Deno.errors.NotCapable) return false;
     throw error;
+  }
+}
+
+/** Returns the type that the plugin will find. It reports a folder that cannot be read itself. */
+export async function nodeTypeOf(
+  { id, type, stateDir = ".mycnet" }: NodeConfig = {},
+  baseDir: string,
+): Promise<NodeType> {
+  try {
+    return type ?? (await readState(resolve(baseDir, stateDir), id)).type ?? "sclerotia";
+  } catch {
+    return "sclerotia";
   }
 }
 

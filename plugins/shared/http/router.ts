@@ -217,7 +217,7 @@ export type RawQueryInput<Name extends string> = AdminRouteInput<
 type Sent<Input, Output> = unknown extends Input ? Output : Input;
 
 /**
- * Declares a built-in route, and keeps its types for plugins/admin_api.ts. The public
+ * Declares a built-in route, and keeps its types for plugins/catalog/admin_api.ts. The public
  * {@linkcode route} drops them, so that a program can put any route in the place of another.
  */
 export const typedRoute = route as <

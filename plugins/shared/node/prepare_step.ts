@@ -1,4 +1,4 @@
-/** The interface of a step in plugins/prepare.ts. */
+/** The interface of a step in plugins/catalog/prepare.ts. */
 import type { Host } from "../../../core/mod.ts";
 import type { MycnetConfig, NodeConfig } from "../../../core/node/config/options.ts";
 

@@ -43,7 +43,7 @@ clusterTest("the executable embeds every built-in plugin and command", async () 
   const output = [...compiling.stdout, ...compiling.stderr].join("\n");
   assert.ok(status.success, output);
   const embedded = embeddedFiles(output);
-  const loaded = ["plugins/mod.ts", "cli/commands/mod.ts"].flatMap(modulesOf);
+  const loaded = ["plugins/catalog/mod.ts", "cli/commands/mod.ts"].flatMap(modulesOf);
   for (const path of ["mod.ts", ...loaded]) {
     assert.ok(isEmbedded(embedded, path), `${path} is not embedded in:\n${embedded.join("\n")}`);
   }

@@ -1,6 +1,6 @@
 // Starts every built-in plugin from source, with the permissions of `deno task compile`.
 import assert from "node:assert/strict";
-import { builtIns } from "../../../plugins/mod.ts";
+import { builtIns } from "../../../plugins/catalog/mod.ts";
 import { ask, running, TestCluster } from "../../harness/cluster.ts";
 import { freePort } from "../../harness/ports.ts";
 import { nodeArguments, rootPath, startDeno, taskPermissions } from "../../harness/processes.ts";

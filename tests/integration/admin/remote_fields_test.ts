@@ -5,7 +5,7 @@ import { capability, definePlugin, type Plugin } from "../../../core/kernel/plug
 import { settingsPlugin } from "../../../plugins/cluster/settings/plugin.ts";
 import { checkRemoteChange } from "../../../core/node/config/remote_changes.ts";
 import { remoteFieldsOf } from "../../../core/node/config/remote_fields.ts";
-import { builtIns } from "../../../plugins/mod.ts";
+import { builtIns } from "../../../plugins/catalog/mod.ts";
 
 const fields = z.strictObject({
   timeout: z.number().optional(),

@@ -11,10 +11,8 @@ import { z } from "zod";
 let count = 0;
 z.config({ postProcessor: () => count++ });
 await import("./mod.ts");
-const { catalog } = await import("./plugins/mod.ts");
-for (const name of [...catalog.required, ...Object.keys(catalog.defaults({}))]) {
-  await catalog.builtIns[name]();
-}
+const { catalog } = await import("./plugins/catalog/mod.ts");
+await catalog.resolve({}, { baseDir: "/" });
 console.log(String(count));
 `;
 

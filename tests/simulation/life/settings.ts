@@ -1,7 +1,7 @@
 /** Draws changes of the configuration from its schema, so a new setting is reloaded too. */
 import { durationPattern, parseDuration } from "../../../core/kernel/config.ts";
 import type { MycnetConfig, Node } from "../../../mod.ts";
-import { catalog } from "../../../plugins/mod.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
 import type { Random } from "../../../simulation.ts";
 import { examples, excluded } from "./setting_values.ts";
 

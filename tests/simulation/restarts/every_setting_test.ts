@@ -4,7 +4,7 @@ import { z } from "zod";
 import { sameRaw, withValue } from "../../../core/kernel/config.ts";
 import { capability, definePlugin } from "../../../core/kernel/plugin.ts";
 import { defineQueue, defineService, defineSession } from "../../../mod.ts";
-import { catalog } from "../../../plugins/mod.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNodeWith } from "../../../core/node/create_node.ts";
-import { catalog } from "../../../plugins/mod.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario, work } from "../harness.ts";

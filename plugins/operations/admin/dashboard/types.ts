@@ -6,7 +6,7 @@
 /// <reference lib="dom.iterable" />
 import type { VNode } from "preact";
 import type { ClusterHistory } from "../history.ts";
-import type { ResultOf, RouteName } from "../../../admin_api.ts";
+import type { ResultOf, RouteName } from "../../../catalog/admin_api.ts";
 import type {
   AdminScope,
   LogLine,
@@ -41,7 +41,7 @@ export type {
   ResultOf,
   RouteName,
   ViewTypes,
-} from "../../../admin_api.ts";
+} from "../../../catalog/admin_api.ts";
 
 export type JobInfo = ResultOf<"GET /api/v1/queues/:queue/job">;
 export type RunPage = ResultOf<"GET /api/v1/workflows/:workflow/run">;

@@ -1,7 +1,7 @@
 /** A type test: the command line's requests follow the route declarations. It is never run. */
 import { z } from "zod";
 import type { AdminClient } from "../../../../cli/admin_client.ts";
-import type { ResultOf, RouteName } from "../../../../plugins/admin_api.ts";
+import type { ResultOf, RouteName } from "../../../../plugins/catalog/admin_api.ts";
 import { json } from "../../../../plugins/shared/http/problem.ts";
 import type { JsonOf, RoutesOf } from "../../../../plugins/shared/http/route_types.ts";
 import { route, typedGroup, typedRoute } from "../../../../plugins/shared/http/router.ts";

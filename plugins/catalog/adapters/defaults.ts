@@ -20,10 +20,10 @@ import {
   type Services,
   type services,
   withMembers,
-} from "../../core/mod.ts";
+} from "../../../core/mod.ts";
 import type { ExtendedContract } from "./added_members.ts";
 import { completePeers } from "./peers.ts";
-import { withRanges } from "../shared/coordination/ranges.ts";
+import { withRanges } from "../../shared/coordination/ranges.ts";
 import { completeStore } from "./store.ts";
 
 type PluginScope = Scope<unknown, Needs>;

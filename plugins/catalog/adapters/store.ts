@@ -12,8 +12,8 @@ import {
   type Store,
   type store,
   withMembers,
-} from "../../core/mod.ts";
-import { appendingStores } from "../shared/journal/tail.ts";
+} from "../../../core/mod.ts";
+import { appendingStores } from "../../shared/journal/tail.ts";
 
 type BasicStore = Provided<typeof store>;
 

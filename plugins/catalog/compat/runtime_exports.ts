@@ -7,22 +7,22 @@ import {
   type Plugin,
   type Services,
   services,
-} from "../../core/mod.ts";
+} from "../../../core/mod.ts";
 // @ts-types="./opaque.d.ts"
-import builtInServices from "../communication/services/plugin.ts";
+import builtInServices from "../../communication/services/plugin.ts";
 
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Bulk,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   bulk,
-} from "../../core/contracts/bulk.ts";
+} from "../../../core/contracts/bulk.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Messenger,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   messenger,
-} from "../../core/contracts/messenger.ts";
+} from "../../../core/contracts/messenger.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   announcedGossip,
@@ -64,7 +64,7 @@ export {
   peerUp,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   sequencedMessages,
-} from "../../core/contracts/peers.ts";
+} from "../../../core/contracts/peers.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type AnySchema,
@@ -102,7 +102,7 @@ export {
   services,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type UploadItems,
-} from "../../core/contracts/services.ts";
+} from "../../../core/contracts/services.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Databases,
@@ -118,19 +118,19 @@ export {
   type SqlStatement,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type SqlValue,
-} from "../../core/contracts/store.ts";
+} from "../../../core/contracts/store.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type HealthSource,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   healthSources,
-} from "../../core/contracts/telemetry.ts";
+} from "../../../core/contracts/telemetry.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Timer,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type Topic,
-} from "../../core/kernel/host.ts";
+} from "../../../core/kernel/host.ts";
 export {
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type JsonSchema,
@@ -138,7 +138,7 @@ export {
   type SchemaIssue,
   /** @deprecated Import it from `@mycnet/runtime/plugin`. */
   type SchemaResult,
-} from "../../core/kernel/schema.ts";
+} from "../../../core/kernel/schema.ts";
 export type {
   /** @deprecated Import it from `@mycnet/protocols/negotiation`. */
   ProfileOverrides,

@@ -1,13 +1,13 @@
 /** Chooses the plugins, identity and seeds of the client node that `connect` starts. */
 import { resolve } from "node:path";
-import type { Host } from "../core/mod.ts";
-import type { ClientPlan } from "../core/node/catalog.ts";
-import { mergeConfig, type MycnetConfig } from "../core/node/config/options.ts";
-import { temporaryIdentity } from "./cluster/identity/temporary.ts";
-import { clientConfig, hasDiscovery, isInsecure } from "./connect/client_config.ts";
-import { seedsOf } from "./connect/seeds.ts";
-import { operatorTags } from "./shared/certificates/operator.ts";
-import { activeStateDir } from "./shared/http/token_files.ts";
+import type { Host } from "../../../core/mod.ts";
+import type { ClientPlan } from "../../../core/node/catalog.ts";
+import { mergeConfig, type MycnetConfig } from "../../../core/node/config/options.ts";
+import { temporaryIdentity } from "../../cluster/identity/temporary.ts";
+import { clientConfig, hasDiscovery, isInsecure } from "./client_config.ts";
+import { seedsOf } from "./seeds.ts";
+import { operatorTags } from "../../shared/certificates/operator.ts";
+import { activeStateDir } from "../../shared/http/token_files.ts";
 
 /** Implements `PluginCatalog.planClient`. */
 export async function planClient(

@@ -14,9 +14,9 @@ import {
   settings,
   transport,
   withMembers,
-} from "../../core/mod.ts";
-import { type SelfLink, selfLink } from "../cluster/peers/self_link.ts";
-import { AddressAdvertiser, type LocalAddress } from "../cluster/peers/address_advertiser.ts";
+} from "../../../core/mod.ts";
+import { type SelfLink, selfLink } from "../../cluster/peers/self_link.ts";
+import { AddressAdvertiser, type LocalAddress } from "../../cluster/peers/address_advertiser.ts";
 
 type BasicPeers = Provided<typeof peers>;
 type Lookup = Pick<Kernel, "live">;

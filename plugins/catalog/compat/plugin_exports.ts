@@ -12,15 +12,15 @@ import {
   type Providers,
   type Slot,
   type TableChanges,
-} from "../../core/mod.ts";
-import { restartBlockers } from "../../core/node/deprecated_slots.ts";
+} from "../../../core/mod.ts";
+import { restartBlockers } from "../../../core/node/deprecated_slots.ts";
 
 export {
   drainHooks,
   handoverHooks,
   restartBlockers,
   stopBlockers,
-} from "../../core/node/deprecated_slots.ts";
+} from "../../../core/node/deprecated_slots.ts";
 
 /**
  * The type of `scope.needs`.

@@ -12,8 +12,8 @@ import {
   memberStates,
   transport,
   withMembers,
-} from "../../core/mod.ts";
-import { insecureTransports } from "../shared/network/insecure_transports.ts";
+} from "../../../core/mod.ts";
+import { insecureTransports } from "../../shared/network/insecure_transports.ts";
 import { addedMembers, type ExtendedContract, renamedMethods } from "./added_members.ts";
 
 /** Creates the adapter for a node's kernel. */

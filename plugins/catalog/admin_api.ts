@@ -3,43 +3,43 @@
  * command line and the dashboard name a route as `GET /api/v1/queues/:queue`, and the compiler checks
  * their input and their use of the result. Import this file only for its types.
  */
-import type { stateRoutes } from "./cluster/coordination/raft/state_routes.ts";
-import type { coordinationRoutes } from "./cluster/coordination/routes.ts";
-import type { invitationRoutes } from "./cluster/identity/invitations.ts";
-import type { removalRoutes } from "./cluster/identity/removal.ts";
-import type { membershipRoutes } from "./cluster/membership/swim/routes.ts";
-import type { FileOperation } from "./communication/bulk/files/routes.ts";
-import type { authorizeRoutes } from "./communication/services/authorization/admin_routes.ts";
-import type { routingRoutes } from "./communication/services/rules/admin_routes.ts";
-import type { backupRoutes } from "./data/backups/routes.ts";
-import type { queueRoutes } from "./data/queues/routes.ts";
-import type { logRoutes } from "./data/replication_log/reports.ts";
-import type { sessionBulkRoutes } from "./data/sessions/bulk/routes.ts";
-import type { lossRoutes } from "./data/sessions/data/losses.ts";
-import type { dataRoutes } from "./data/sessions/data_access.ts";
-import type { dropRoutes } from "./data/sessions/drop.ts";
-import type { consumerRoutes } from "./data/sessions/history/consumer_routes.ts";
-import type { historyRoutes } from "./data/sessions/history/routes.ts";
-import type { sessionRoutes } from "./data/sessions/host/telemetry.ts";
-import type { indexRoutes } from "./data/sessions/indexes/routes.ts";
-import type { migrationRoutes } from "./data/sessions/schema/routes.ts";
-import type { storeRoutes } from "./data/stores/routes/routes.ts";
-import type { transactionRoutes } from "./data/transactions/operations.ts";
-import type { workflowRoutes } from "./data/workflows/routes.ts";
-import type { vmRoutes } from "./memory/machines/vm/routes.ts";
-import type { memoryRoutes } from "./memory/replication/views.ts";
-import type { clusterRoutes } from "./operations/admin/cluster.ts";
-import type { eventsRoute } from "./operations/admin/events.ts";
-import type { maintenanceRoutes } from "./operations/admin/maintenance/node_maintenance.ts";
-import type { rollingRestartRoutes } from "./operations/admin/maintenance/rolling_restart_routes.ts";
-import type { pageRoutes } from "./operations/admin/pages.ts";
-import type { routes } from "./operations/admin/routes.ts";
-import type { failoverRoutes } from "./operations/failovers/server.ts";
-import type { partitionRoutes } from "./operations/faults/partition.ts";
-import type { upgradeRoutes } from "./operations/upgrade/plugin.ts";
-import type { sporeRoutes } from "./spores/plugin.ts";
-import type { CertificatesRoute } from "./cluster/identity/renewal/plugin.ts";
-import type { builtInViews } from "./operations/admin/views/local_node.ts";
+import type { stateRoutes } from "../cluster/coordination/raft/state_routes.ts";
+import type { coordinationRoutes } from "../cluster/coordination/routes.ts";
+import type { invitationRoutes } from "../cluster/identity/invitations.ts";
+import type { removalRoutes } from "../cluster/identity/removal.ts";
+import type { membershipRoutes } from "../cluster/membership/swim/routes.ts";
+import type { FileOperation } from "../communication/bulk/files/routes.ts";
+import type { authorizeRoutes } from "../communication/services/authorization/admin_routes.ts";
+import type { routingRoutes } from "../communication/services/rules/admin_routes.ts";
+import type { backupRoutes } from "../data/backups/routes.ts";
+import type { queueRoutes } from "../data/queues/routes.ts";
+import type { logRoutes } from "../data/replication_log/reports.ts";
+import type { sessionBulkRoutes } from "../data/sessions/bulk/routes.ts";
+import type { lossRoutes } from "../data/sessions/data/losses.ts";
+import type { dataRoutes } from "../data/sessions/data_access.ts";
+import type { dropRoutes } from "../data/sessions/drop.ts";
+import type { consumerRoutes } from "../data/sessions/history/consumer_routes.ts";
+import type { historyRoutes } from "../data/sessions/history/routes.ts";
+import type { sessionRoutes } from "../data/sessions/host/telemetry.ts";
+import type { indexRoutes } from "../data/sessions/indexes/routes.ts";
+import type { migrationRoutes } from "../data/sessions/schema/routes.ts";
+import type { storeRoutes } from "../data/stores/routes/routes.ts";
+import type { transactionRoutes } from "../data/transactions/operations.ts";
+import type { workflowRoutes } from "../data/workflows/routes.ts";
+import type { vmRoutes } from "../memory/machines/vm/routes.ts";
+import type { memoryRoutes } from "../memory/replication/views.ts";
+import type { clusterRoutes } from "../operations/admin/cluster.ts";
+import type { eventsRoute } from "../operations/admin/events.ts";
+import type { maintenanceRoutes } from "../operations/admin/maintenance/node_maintenance.ts";
+import type { rollingRestartRoutes } from "../operations/admin/maintenance/rolling_restart_routes.ts";
+import type { pageRoutes } from "../operations/admin/pages.ts";
+import type { routes } from "../operations/admin/routes.ts";
+import type { failoverRoutes } from "../operations/failovers/server.ts";
+import type { partitionRoutes } from "../operations/faults/partition.ts";
+import type { upgradeRoutes } from "../operations/upgrade/plugin.ts";
+import type { sporeRoutes } from "../spores/plugin.ts";
+import type { CertificatesRoute } from "../cluster/identity/renewal/plugin.ts";
+import type { builtInViews } from "../operations/admin/views/local_node.ts";
 import type {
   ItemsOf,
   JsonOf,
@@ -47,7 +47,7 @@ import type {
   ParamNames,
   RoutesOf,
   RouteType,
-} from "./shared/http/route_types.ts";
+} from "../shared/http/route_types.ts";
 
 type PluginRoute =
   | CertificatesRoute

@@ -1,8 +1,13 @@
 /** Finds the addresses at which a script reaches its project's nodes. */
-import { type Host, isRecord, withTimeout } from "../../core/mod.ts";
-import type { MycnetConfig } from "../../core/node/config/options.ts";
-import { adminNotePath, adminTokenPath, readNote, readToken } from "../shared/http/token_files.ts";
-import { clusterPaths, entriesIn } from "../shared/storage/state_files.ts";
+import { type Host, isRecord, withTimeout } from "../../../core/mod.ts";
+import type { MycnetConfig } from "../../../core/node/config/options.ts";
+import {
+  adminNotePath,
+  adminTokenPath,
+  readNote,
+  readToken,
+} from "../../shared/http/token_files.ts";
+import { clusterPaths, entriesIn } from "../../shared/storage/state_files.ts";
 import { instancesIn } from "./client_config.ts";
 
 /** How long a node on this machine gets to name its addresses, in ms. */

@@ -1,7 +1,7 @@
 /** Derives the configuration of a script's client node from that of its project. */
-import { type DeclaredPlugin, isRecord } from "../../core/mod.ts";
-import type { MycnetConfig } from "../../core/node/config/options.ts";
-import { temporaryLabel } from "../shared/node/temporary_clients.ts";
+import { type DeclaredPlugin, isRecord } from "../../../core/mod.ts";
+import type { MycnetConfig } from "../../../core/node/config/options.ts";
+import { temporaryLabel } from "../../shared/node/temporary_clients.ts";
 
 const discoveryPlugins: readonly unknown[] = ["dns", "etcd", "consul", "kubernetes"];
 /** The built-in plugins whose settings a client needs, so that it fits into the cluster. */
@@ -68,7 +68,12 @@ export function clientConfig(
 ): MycnetConfig {
   const plugins: Record<string, DeclaredPlugin> = {};
   // Without certificates, Raft is a default only beside gossip, which a client does not run.
-  if (isInsecure(project) && project.plugins?.swim) plugins.raft = {};
+  // A project without defaults may run it as a need of other plugins.
+  if (isInsecure(project) && (project.plugins?.swim || project.defaults === false)) {
+    plugins.raft = {};
+  }
+  // A project without defaults need not switch off `tls`, which cannot run without keys.
+  if (project.defaults === false && isInsecure(project)) plugins.tls = false;
   for (const [id, declared] of Object.entries(project.plugins ?? {})) {
     if (declared === false && keptPlugins.includes(id)) plugins[id] = false;
   }

@@ -1,0 +1,157 @@
+/**
+ * Decides which plugins a node runs, and why.
+ *
+ * It starts with the required plugins, the defaults and the declared ones. Then it adds what they
+ * need or bring, until nothing is missing. A plugin that is switched off is never added.
+ */
+import type { NodeType } from "@mycnet/protocols/identity";
+import {
+  type BuiltIns,
+  type Entry,
+  mergeDeclarations,
+  MycnetError,
+  type PluginReason,
+  type PluginsConfig,
+  resolveDeclaration,
+} from "../../core/mod.ts";
+import type { ResolvedEntry, ResolveOptions } from "../../core/node/catalog.ts";
+import type { MycnetConfig } from "../../core/node/config/options.ts";
+import { lazyModule } from "../shared/node/lazy_module.ts";
+import type { BuiltIn, PluginTable } from "./built_in.ts";
+import { hasCoordination } from "./conditions.ts";
+
+/** Applies a table of plugins to configurations. */
+export class Resolver {
+  readonly builtIns: BuiltIns;
+  readonly #rows: ReadonlyMap<string, BuiltIn>;
+
+  constructor(table: PluginTable) {
+    this.#rows = new Map(Object.entries(table));
+    this.builtIns = Object.fromEntries(
+      Array.from(this.#rows, ([name, { load }]) => [name, lazyModule(load)]),
+    );
+  }
+
+  /** The names of the plugins that cannot be switched off. */
+  get required(): string[] {
+    return this.#namesWhere((it) => it.isRequired === true);
+  }
+
+  /** See `PluginCatalog.resolve`. */
+  async resolve(
+    config: MycnetConfig,
+    type: NodeType,
+    options: ResolveOptions,
+  ): Promise<ResolvedEntry[]> {
+    const { plugins: declared = {} } = config;
+    const disabled = this.required.find((it) => declared[it] === false);
+    if (disabled !== undefined) throw cannotBe("disabled", disabled);
+    const defaults = this.#namesWhere((row, name) =>
+      row.isRequired || (this.isDefault(name, config) && (row.types?.includes(type) ?? true))
+    );
+    const declaration = mergeDeclarations(withDefaultConfig(defaults), declared);
+    const entries = (await this.#load(declaration, options)).map((entry): ResolvedEntry => {
+      if (Object.hasOwn(declared, entry.id)) return { ...entry, reason: { kind: "declared" } };
+      const kind = this.#rows.get(entry.id)!.isRequired ? "required" : "default";
+      return { ...entry, reason: { kind } };
+    });
+    for (const { id, plugin } of entries.filter((it) => this.#rows.get(it.id)?.isSealed)) {
+      if (plugin !== (await this.builtIns[id]()).default) throw cannotBe("replaced", id);
+    }
+    // The loop also visits the entries that it adds.
+    for (const entry of entries) {
+      for (const name of this.#wantedBy(entry, entries)) {
+        if (!this.#mayAdd(name, config, entries)) continue;
+        const [added] = await this.#load(withDefaultConfig([name]), options);
+        const reason: PluginReason = { kind: "needed", by: entry.id };
+        entries.push({ ...added, reason });
+      }
+    }
+    return entries;
+  }
+
+  /** See `PluginCatalog.checkNeeds`. */
+  checkNeeds(entries: readonly Entry[], config: MycnetConfig): void {
+    for (const entry of entries) {
+      const [name] = this.#lackedBy(entry, entries);
+      if (name === undefined) continue;
+      const message = `"${entry.id}" needs the plugin "${name}", or one in its place`;
+      throw new MycnetError("plugin_missing", message, { remedy: this.remedyFor(name, config) });
+    }
+  }
+
+  /** See `PluginCatalog.providerOf`. */
+  providerOf(capability: string): string | undefined {
+    return this.#namesWhere((it) => it.defaultFor?.id === capability)[0];
+  }
+
+  /** See `PluginCatalog.isDefault`. */
+  isDefault(name: string, config: MycnetConfig): boolean {
+    if (config.defaults === false) return false;
+    return this.#rows.get(name)?.isDefault?.(config) ?? false;
+  }
+
+  /** See `PluginCatalog.remedyFor`. */
+  remedyFor(name: string, config: MycnetConfig): string {
+    if (config.plugins?.[name] === false) return `Remove "${name}": false from mycnet.plugins.`;
+    // The data plugins are defaults beside Raft.
+    const needsRaft = config.defaults !== false && !hasCoordination(config) &&
+      this.#rows.get(name)?.isDefault === hasCoordination;
+    return needsRaft ? this.remedyFor("raft", config) : `Add "${name}": {} to mycnet.plugins.`;
+  }
+
+  #namesWhere(holds: (row: BuiltIn, name: string) => boolean): string[] {
+    return [...this.#rows].filter(([name, row]) => holds(row, name)).map(([name]) => name);
+  }
+
+  async #load(declaration: PluginsConfig, { baseDir, load }: ResolveOptions): Promise<Entry[]> {
+    const { builtIns } = this;
+    // Each import waits for files, so the built-in ones start together.
+    const names = Object.keys(declaration).filter((it) =>
+      this.#rows.has(it) && declaration[it] !== false
+    );
+    await Promise.allSettled(names.map((it) => builtIns[it]()));
+    return await resolveDeclaration(declaration, { builtIns, base: baseDir, load });
+  }
+
+  /** Returns the built-in plugins that should run with an entry. */
+  #wantedBy(entry: Entry, entries: readonly Entry[]): string[] {
+    const { brings = [], namedBy } = this.#rows.get(entry.plugin.name) ?? {};
+    const named = namedBy?.(entry.config).filter((it) => this.#rows.has(it)) ?? [];
+    return [...this.#lackedBy(entry, entries), ...brings, ...named];
+  }
+
+  /** Returns the built-in plugins without which an entry cannot work, and that nothing replaces. */
+  #lackedBy({ plugin }: Entry, entries: readonly Entry[]): string[] {
+    const isProvided = (id: string): boolean => entries.some((it) => it.plugin.provides.id === id);
+    const providers = Object.values(plugin.needs)
+      .filter((it) => it.arity === "one" && !isProvided(it.id))
+      .flatMap((it) => this.providerOf(it.id) ?? []);
+    const named = this.#rows.get(plugin.name)?.needs ?? [];
+    return [...providers, ...named.filter((it) => !this.#isPresent(it, entries))];
+  }
+
+  /** True if a built-in plugin is among the entries, or another stands in for it. */
+  #isPresent(name: string, entries: readonly Entry[]): boolean {
+    const { defaultFor, isReplacedBy } = this.#rows.get(name)!;
+    return entries.some(({ id, plugin }) =>
+      id === name || (isReplacedBy?.(plugin) ?? plugin.provides.id === defaultFor?.id)
+    );
+  }
+
+  #mayAdd(name: string, config: MycnetConfig, entries: readonly Entry[]): boolean {
+    if (config.plugins?.[name] === false || this.#isPresent(name, entries)) return false;
+    // Beside the defaults, a plugin whose condition fails has to be declared, as Raft without keys.
+    return config.defaults === false || (this.#rows.get(name)!.isDefault?.(config) ?? true);
+  }
+}
+
+function withDefaultConfig(names: readonly string[]): PluginsConfig {
+  return Object.fromEntries(names.map((it) => [it, {}]));
+}
+
+function cannotBe(change: "disabled" | "replaced", id: string): MycnetError {
+  const message = `mycnet.plugins.${id}: cannot be ${change}, because the node depends on it`;
+  const remedy = "Remove this entry. Give a plugin of your own another id.";
+  return new MycnetError("config_invalid", message, { remedy });
+}
