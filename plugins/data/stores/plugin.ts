@@ -1,54 +1,30 @@
 /** The `mycnet.stores` plugin: shared stores, in the coordination engine or in spores. */
 import {
-  coordination,
+  adminRoutes,
+  type Coordination,
   definePlugin,
   emptyConfig,
-  live,
-  memberStates,
+  type Host,
+  type LiveList,
   type Plugin,
-  type Presence,
-  type Schema,
-  type Scope,
-  settings,
-  type SharedStore,
   type SharedStores,
   sharedStores,
-  spores,
+  type StoreOwner,
   tableUsed,
 } from "../../../core/mod.ts";
 import { checkName } from "../../shared/coordination/names.ts";
-import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
-import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
 import { storeOpened, storeTable } from "../../shared/stores/tables.ts";
 import { OpenedSchemas } from "./routes/opened_schemas.ts";
+import { LatentTables } from "../../shared/stores/latent_tables.ts";
+import { RestoreGate } from "./restore_gate.ts";
+import { storeRoutes } from "./routes/routes.ts";
+import { TableStore } from "./table_store.ts";
+import { limitTombstones } from "./tombstone_limit.ts";
+import { startPresence } from "./presence/part.ts";
+import { needs } from "./needs.ts";
 
-const needs = {
-  engines: live(coordination),
-  served: live(servedStoreEngines),
-  settings: live(settings),
-  states: live(memberStates),
-  spores: live(spores),
-};
-
-/** The scope of this plugin, for its parts. */
-export type StoresScope = Scope<unknown, typeof needs>;
-
-const methods: MethodKinds<SharedStore<Schema<unknown, unknown>>> = {
-  get: "promise",
-  record: "promise",
-  list: "promise",
-  set: "promise",
-  delete: "promise",
-  write: "promise",
-  update: "promise",
-  watch: "watch",
-  watchAll: "watch",
-};
-
-const callerModule = lazyModule(() => import("./caller.ts"));
-const presenceModule = lazyModule(() => import("./presence/part.ts"));
+/** How often a watch checks for the engine that replaces a stopped one, in ms. */
+const pollIntervalMs = 100;
 
 const plugin: Plugin<SharedStores> = definePlugin({
   name: "mycnet.stores",
@@ -56,45 +32,56 @@ const plugin: Plugin<SharedStores> = definePlugin({
   provides: sharedStores,
   needs,
   config: emptyConfig,
-  async setup(scope): Promise<SharedStores> {
-    const { host, needs, own, lasting } = scope;
+  setup(scope): SharedStores {
+    const { host, needs, own, contribute, lasting } = scope;
     const schemas = lasting("store schemas", () => new OpenedSchemas());
     own(host.on(storeOpened, ({ tier, name, schema }) => schemas.remember(tier, name, schema)));
-    const [node] = needs.settings;
-    const part = await deferOnClient(
-      scope,
-      node,
-      callerModule,
-      (it) => it.startCaller(scope, schemas),
-    );
-    const presence = await deferOnClient(
-      scope,
-      node,
-      presenceModule,
-      (it) => it.startPresence(scope),
-    );
+    needs.served.each((served) => {
+      const routes = storeRoutes(host, served, schemas.ofTier(served.tier));
+      return contribute(adminRoutes, routes);
+    });
+
+    let gate: RestoreGate | undefined;
+    own({ [Symbol.dispose]: () => gate?.[Symbol.dispose]() });
+    const gated = (engine: Coordination): RestoreGate => {
+      if (gate?.engine === engine) return gate;
+      gate?.[Symbol.dispose]();
+      return gate = new RestoreGate(host, engine);
+    };
+    const openPresence = startPresence(scope);
     return {
-      presence(owner, topic, schema): Presence<typeof schema> {
+      presence(owner, topic, schema) {
         checkName(topic);
-        const kinds: MethodKinds<Presence<typeof schema>> = {
-          track: "promise",
-          list: "promise",
-          watch: "watch",
-        };
-        return deferMethods(presence, kinds, (open) => open(owner, topic, schema));
+        return openPresence(owner, topic, schema);
       },
       open(owner, name, schema, options) {
         const tier = options.tier ?? "primary";
         if (tier === "primary") host.emit(tableUsed, storeTable(name));
         host.emit(storeOpened, { name, tier, schema });
-        checkName(name);
-        return deferMethods<SharedStores, SharedStore<typeof schema>>(
-          part,
-          methods,
-          (it) => it.open(owner, name, schema, options),
-        );
+        if (options.tier === "latent") {
+          const engine = () =>
+            new LatentTables(host, owner.spores(), options.bound === true, limitTombstones);
+          return new TableStore(host, engine, name, schema);
+        }
+        const replaced = (signal: AbortSignal) => nextEngine(host, owner, needs.engines, signal);
+        return new TableStore(host, () => gated(owner.coordination()), name, schema, replaced);
       },
     };
   },
 });
 export default plugin;
+
+/** Waits for the engine that a reload starts. Returns false if the node stops or the signal aborts. */
+async function nextEngine(
+  host: Host,
+  owner: StoreOwner,
+  engines: LiveList<Coordination>,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const isWanted = () => !owner.isStopping() && !signal.aborted;
+  while (isWanted()) {
+    await host.sleep(pollIntervalMs, signal).catch(() => {});
+    if (engines.size > 0) break;
+  }
+  return isWanted();
+}

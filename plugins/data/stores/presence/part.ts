@@ -7,13 +7,13 @@ import {
   type Spores,
   textOf,
 } from "../../../../core/mod.ts";
-import type { StoresScope } from "../plugin.ts";
+import type { StoresScope } from "../needs.ts";
 import { RemotePages } from "./remote_pages.ts";
 import { Roster } from "./roster.ts";
 import { type NodePresence, PresenceTopic } from "./topic.ts";
 import { Tracker } from "./tracker.ts";
 
-/** Starts the part. It does nothing until a topic is opened. */
+/** Returns the function that opens a topic. Nothing starts before its first call. */
 export function startPresence(scope: StoresScope): NonNullable<SharedStores["presence"]> {
   let node: NodePresence | undefined;
   return (owner, topic, schema) => {
