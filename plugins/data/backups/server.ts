@@ -14,7 +14,7 @@ import type { S3Options } from "../../shared/backup/s3/client.ts";
 import { isS3Url, parseS3Url } from "../../shared/backup/s3/location.ts";
 import type { Destination } from "./destination.ts";
 import { folderDestination } from "./folder.ts";
-import type { BackupsScope } from "./plugin.ts";
+import type { BackupsScope } from "./needs.ts";
 import { restoreBackup, unpause } from "./restore.ts";
 import { backupRoutes } from "./routes.ts";
 import type { BackupDependencies } from "./run.ts";

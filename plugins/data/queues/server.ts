@@ -13,7 +13,7 @@ import { Connection } from "./connection.ts";
 import { HeldCalls } from "../../shared/shards/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import { JobStarts } from "./job_starts.ts";
-import type { QueuesScope } from "./plugin.ts";
+import type { QueuesScope } from "./needs.ts";
 import { PublishedQueues } from "./published_queues.ts";
 import { queueRoutes } from "./routes.ts";
 import { Worker } from "./worker.ts";

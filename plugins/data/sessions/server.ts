@@ -27,7 +27,7 @@ import { lagMetric } from "./history/type_history.ts";
 import { SessionHost } from "./host/session_host.ts";
 import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
 import { indexRoutes } from "./indexes/routes.ts";
-import type { SessionsScope } from "./plugin.ts";
+import type { SessionsScope } from "./needs.ts";
 import { migrationRoutes } from "./schema/routes.ts";
 
 /** What the rest of the plugin uses of this part. */

@@ -6,7 +6,9 @@
  * With sessions only, one of their shards holds the decision instead (shard_commits.ts).
  * keyed_run.ts adds the row of an idempotency key (key_rows.ts) to a transaction.
  */
+import { xidTag } from "@mycnet/protocols/transactions";
 import {
+  adminRoutes,
   coordination,
   definePlugin,
   emptyConfig,
@@ -14,96 +16,104 @@ import {
   healthSources,
   identity,
   live,
+  type LiveList,
+  memberState,
   memberStates,
   metricsSources,
   MycnetError,
+  peerDown,
   type Plugin,
   type RecoverableParticipant,
   reloadGuards,
-  type Scope,
   sessionBranches,
   sessions,
   type Transactions,
   transactions,
 } from "../../../core/mod.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
-import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
-import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
-import type { Recovery } from "./recovery.ts";
-
-const needs = {
-  identity,
-  engines: live(coordination),
-  states: live(memberStates),
-  sessions: live(sessionBranches),
-  hosts: live(sessions),
-  commitParts: live(commitParts),
-  receivers: live(outboxReceivers),
-  upgrades: live(upgrade),
-};
-
-/** The scope of this plugin, for its parts. */
-export type TransactionsScope = Scope<unknown, typeof needs>;
-
-const methods: MethodKinds<Omit<Transactions, "register">> = {
-  run: "promise",
-  pending: "promise",
-  resolve: "promise",
-};
-
-const serverModule = lazyModule(() => import("./server.ts"));
+import type { CommitSetup } from "./commit.ts";
+import { Coordinator } from "./coordinator.ts";
+import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";
+import { listPending, resolvePending, transactionRoutes } from "./operations.ts";
+import { TransactionRecords } from "./records.ts";
+import { Recovery } from "./recovery.ts";
 
 /** Provides distributed transactions by two-phase commit. */
 const plugin: Plugin<Transactions> = definePlugin({
   name: "transactions",
   summary: "Runs transactions across sessions and databases by two-phase commit.",
   provides: transactions,
-  needs,
+  needs: {
+    identity,
+    engines: live(coordination),
+    states: live(memberStates),
+    sessions: live(sessionBranches),
+    hosts: live(sessions),
+    receivers: live(outboxReceivers),
+    upgrades: live(upgrade),
+  },
   config: emptyConfig,
-  async setup(scope): Promise<Transactions> {
-    const { needs, contribute } = scope;
-    const part = await deferOnClient(
-      scope,
-      needs.identity.self,
-      serverModule,
-      (it) => it.startServer(scope),
-      () => startAll(needs.commitParts),
+  setup({ host, needs, signal, own, contribute }): Transactions {
+    const engine = () => first(needs.engines, "coordination");
+    const records = new TransactionRecords(host, engine);
+    const self = needs.identity.self.id;
+    const setup: CommitSetup = {
+      host,
+      records,
+      signal,
+      self,
+      cluster: xidTag(needs.identity.self.cluster),
+    };
+    const recovery: Recovery = own(
+      new Recovery({
+        ...setup,
+        isActive: (id) => coordinator.isActive(id),
+        isOwn: (id) => coordinator.isOwn(id),
+        isGone: (node) => ["dead", "left"].includes(memberState(needs.states, node)!),
+      }),
     );
-    const waitingNames = new Set<string>();
-    contribute(reloadGuards, { uses: [coordination, sessions, outboxReceivers, upgrade] });
-    contribute(
-      healthSources,
-      () => part.current === undefined ? { status: "healthy" } : healthOf(part.current.recovery),
+    if (needs.identity.self.type === "sclerotia") {
+      let hosted: AsyncDisposable | undefined;
+      const start = () => void (hosted ??= needs.hosts.each(hostKeys));
+      needs.engines.each((it) => whenKeysEnabled(host, it, start));
+    }
+    const coordinator = own(
+      new Coordinator({
+        ...setup,
+        receivers: needs.receivers,
+        isRegistered: (participant) => recovery.has(participant),
+        sessions: (context) => first(needs.sessions, "sessions")(context),
+        enableKeys: async () =>
+          await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade")),
+      }),
     );
-    contribute(metricsSources, {
-      category: "failover",
-      read: () => ({ transaction_recoveries: part.current?.recovery.recovered ?? 0 }),
-    });
-    return {
-      ...deferMethods(part, methods, ({ run, pending, resolve }) => ({ run, pending, resolve })),
-      register(participant) {
-        const { name } = checked(participant);
-        if (part.current !== undefined) return part.current.register(participant);
-        if (waitingNames.has(name)) {
-          throw new MycnetError(
-            "duplicate_handler",
-            `a participant "${name}" is already registered`,
-          );
-        }
-        const registration = new DisposableStack();
-        waitingNames.add(name);
-        registration.defer(() => void waitingNames.delete(name));
-        part.notify((it) => {
-          if (!registration.disposed) registration.use(it.register(participant));
-        });
-        return registration;
+    own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));
+    const provided: Transactions = {
+      run: (body, options) => coordinator.run(body, options),
+      register: (participant) => recovery.register(checked(participant)),
+      pending: () => listPending(setup),
+      resolve: async (id, outcome) => {
+        await resolvePending(setup, id, outcome);
+        recovery.sweepSoon();
       },
     };
+    contribute(adminRoutes, transactionRoutes(provided));
+    contribute(reloadGuards, { uses: [coordination, sessions, outboxReceivers, upgrade] });
+    contribute(healthSources, () => healthOf(recovery));
+    contribute(metricsSources, {
+      category: "failover",
+      read: () => ({ transaction_recoveries: recovery.recovered }),
+    });
+    return provided;
   },
 });
 export default plugin;
+
+function first<T>([provider]: LiveList<T>, name: string): T {
+  if (provider !== undefined) return provider;
+  throw new MycnetError("plugin_missing", `the transaction needs a running ${name} plugin`);
+}
 
 function checked(participant: RecoverableParticipant): RecoverableParticipant {
   const name: unknown = participant?.name;

@@ -5,88 +5,28 @@
  * client.ts starts and manages runs from any node.
  */
 import {
-  coordination,
   definePlugin,
   emptyConfig,
-  identity,
   invalidOption,
-  live,
-  maybe,
   option,
-  peers,
   type Plugin,
-  policy,
   queues,
   reloadGuards,
-  replicationLog,
-  type RunClient,
-  type RunCollection,
-  type Scope,
-  services,
-  sessions,
-  settings,
-  tracer,
   transactions,
   validateStrictly,
   type Workflows,
   workflows,
 } from "../../../core/mod.ts";
-import { auditLogs } from "../../shared/node/audit.ts";
-import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
-import { commitParts, deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
+import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { engineHosts } from "../../shared/shards/engine.ts";
-import { suspects } from "../../shared/calls/suspects.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
+import { Tracing } from "../../shared/calls/tracing.ts";
+import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { runReceiver } from "./receiver.ts";
+import { runClient, runCollection } from "./client.ts";
+import { Connection } from "./connection.ts";
+import { needs } from "./needs.ts";
 
-const needs = {
-  identity,
-  peers,
-  policy,
-  services,
-  suspects,
-  sessions: maybe(sessions),
-  settings: maybe(settings),
-  engineHosts: live(engineHosts),
-  transactions: live(transactions),
-  queues: live(queues),
-  watchedJobs: live(watchedJobs),
-  upgrades: live(upgrade),
-  logs: live(replicationLog),
-  engines: live(coordination),
-  tracers: live(tracer),
-  commitParts: live(commitParts),
-  audits: live(auditLogs),
-};
-
-/** The scope of this plugin, for its parts. */
-export type WorkflowsScope = Scope<unknown, typeof needs>;
-
-const runMethods: MethodKinds<Omit<RunClient, "id">> = {
-  start: "promise",
-  result: "promise",
-  execute: "promise",
-  signal: "promise",
-  request: "promise",
-  getStatus: "promise",
-  get: "promise",
-  cancel: "promise",
-  retry: "promise",
-  skip: "promise",
-  delete: "promise",
-  subscribe: "iterator",
-};
-
-const collectionMethods: MethodKinds<RunCollection> = {
-  status: "promise",
-  retryMany: "promise",
-  cancelMany: "promise",
-  deleteMany: "promise",
-  list: "iterator",
-};
-
-const callerModule = lazyModule(() => import("./caller.ts"));
 const serverModule = lazyModule(() => import("./server.ts"));
 
 /** Hosts and starts durable workflows. */
@@ -97,21 +37,17 @@ const plugin: Plugin<Workflows> = definePlugin({
   needs,
   config: emptyConfig,
   async setup(scope): Promise<Workflows> {
-    const { needs, contribute } = scope;
-    const caller = await deferOnClient(
-      scope,
-      needs.identity.self,
-      callerModule,
-      (it) => it.startCaller(scope),
-    );
+    const { host, needs, signal, own, contribute } = scope;
+    const connection = new Connection(host, needs, signal);
+    const tracing = new Tracing();
+    own(tracing.follow(needs.tracers));
+    contribute(outboxReceivers, runReceiver(connection, tracing));
     const server = await deferOnClient(
       scope,
       needs.identity.self,
       serverModule,
-      (it, { connection, tracing }) => it.startServer(scope, connection, tracing),
-      () => startAll(needs.commitParts).then(() => caller.get()),
+      (it) => it.startServer(scope, connection, tracing),
     );
-    contribute(commitParts, () => caller.get());
     contribute(reloadGuards, { uses: [transactions, queues, upgrade] });
     return {
       host(definition, body, options = {}) {
@@ -127,11 +63,8 @@ const plugin: Plugin<Workflows> = definePlugin({
         }
         return server.register((it) => it.host(definition, body, options));
       },
-      run(definition, id) {
-        const methods = deferMethods(caller, runMethods, (it) => it.run(definition, id));
-        return Object.assign(methods, { id }) as never;
-      },
-      runs: ({ name }) => deferMethods(caller, collectionMethods, (it) => it.runs(name)),
+      run: (definition, id) => runClient(connection, definition, id) as never,
+      runs: ({ name }) => runCollection(connection, name),
     };
   },
 });

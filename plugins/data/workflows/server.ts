@@ -18,7 +18,7 @@ import { followKey } from "../../shared/coordination/follow_key.ts";
 import { HeldCalls } from "../../shared/shards/held_calls.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
-import type { WorkflowsScope } from "./plugin.ts";
+import type { WorkflowsScope } from "./needs.ts";
 import { Connection } from "./connection.ts";
 import { runCacheBytes } from "./host/run_cache_size.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";

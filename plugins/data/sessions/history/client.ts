@@ -15,7 +15,7 @@ import {
 import { runUndo } from "../../../shared/views/undo_views.ts";
 import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
 import { finalizedOpener } from "../data/finalized.ts";
-import type { SessionsScope } from "../plugin.ts";
+import type { SessionsScope } from "../needs.ts";
 import { historyEntryOf } from "./entries.ts";
 import { Follower } from "./follower.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";

@@ -20,7 +20,7 @@ import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { ConsumerClaim } from "../../../shared/shards/history_requests.ts";
 import type { OpenClient } from "../data/client.ts";
 import { untilFinalized } from "../data/finalized.ts";
-import type { SessionsScope } from "../plugin.ts";
+import type { SessionsScope } from "../needs.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
 import { clusterInstanceId } from "./cluster_instance.ts";
 import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";

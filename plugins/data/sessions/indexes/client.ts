@@ -26,15 +26,16 @@ import {
   type SessionQueryOptions,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import {
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
 } from "../../../shared/queries/query_admission.ts";
+import { entryOf } from "../data/listing.ts";
+import { inVersion } from "../data/state_conversion.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
-import type { LiveQueries } from "./live_queries.ts";
-import type * as Reading from "./reading.ts";
+import { LiveQueries } from "./live_queries.ts";
+import { queryPage } from "./pages.ts";
 import type { EntriesInput, IndexHosts, OpenIndexHosts, PageInput } from "./requests.ts";
 import { type IndexSpec, labelOf, specsOf } from "./spec.ts";
 
@@ -61,7 +62,6 @@ export interface IndexClientDependencies {
   readonly host: Host;
   readonly log: ReplicationLog;
   readonly open: OpenIndexHosts;
-  readonly reading: DeferredPart<typeof Reading>;
   readonly admission: QueryAdmission;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
@@ -108,8 +108,6 @@ export class IndexClient {
     const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
       const input = pageInputOf(entries, options);
       return await this.#run(definition, `queries of ${label}`, options, async (hosts) => {
-        const { reading } = this.#dependencies;
-        const { entryOf, inVersion, queryPage } = reading.current ?? await reading.get();
         const { sessions: stored, next } = await queryPage(hosts, input, spec.unique);
         const sessions = await inVersion(hosts, spec.stateVersion, stored);
         return {
@@ -182,7 +180,7 @@ export class IndexClient {
     { timeout, signal }: SessionQueryOptions,
   ): AsyncIterableIterator<SessionEntry<unknown>[]> {
     const timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
-    const { signal: stopped, reading } = this.#dependencies;
+    const { signal: stopped } = this.#dependencies;
     const ended = new AbortController();
     const pages = this.#follow(definition.name, input, timeoutMs, ended.signal);
     const listeners = new DisposableStack();
@@ -205,9 +203,7 @@ export class IndexClient {
         if (signal?.aborted) throw abortedError(signal);
         ended.signal.throwIfAborted();
         const { done, value } = await pages.next();
-        return done
-          ? { done }
-          : { value: value.map((it) => reading.current!.entryOf(definition, it)) };
+        return done ? { done } : { value: value.map((it) => entryOf(definition, it)) };
       },
       close: () => end(),
     });
@@ -217,8 +213,7 @@ export class IndexClient {
     type: string,
     ...query: Parameters<LiveQueries["follow"]>
   ): ReturnType<LiveQueries["follow"]> {
-    const { host, log, open, reading } = this.#dependencies;
-    const { LiveQueries } = reading.current ?? await reading.get();
+    const { host, log, open } = this.#dependencies;
     const live = this.#live.getOrInsertComputed(type, () => {
       return new LiveQueries({
         host,

@@ -1,0 +1,44 @@
+/** The dependencies of the `mycnet.workflows` plugin. */
+import {
+  coordination,
+  identity,
+  live,
+  maybe,
+  peers,
+  policy,
+  queues,
+  replicationLog,
+  type Scope,
+  services,
+  sessions,
+  settings,
+  tracer,
+  transactions,
+} from "../../../core/mod.ts";
+import { auditLogs } from "../../shared/node/audit.ts";
+import { engineHosts } from "../../shared/shards/engine.ts";
+import { suspects } from "../../shared/calls/suspects.ts";
+import { upgrade } from "../../shared/node/cluster_format.ts";
+import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
+
+export const needs = {
+  identity,
+  peers,
+  policy,
+  services,
+  suspects,
+  sessions: maybe(sessions),
+  settings: maybe(settings),
+  engineHosts: live(engineHosts),
+  transactions: live(transactions),
+  queues: live(queues),
+  watchedJobs: live(watchedJobs),
+  upgrades: live(upgrade),
+  logs: live(replicationLog),
+  engines: live(coordination),
+  tracers: live(tracer),
+  audits: live(auditLogs),
+};
+
+/** The scope of this plugin, for its parts. */
+export type WorkflowsScope = Scope<unknown, typeof needs>;
