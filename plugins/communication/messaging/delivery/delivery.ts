@@ -11,7 +11,7 @@
  * outbox. The `Delivery` contract states the guarantees, and protocols/delivery implements them.
  */
 import { decodeNotices, lanes, Senders } from "@mycnet/protocols/delivery";
-import { messageClassOf, type MessageFields } from "@mycnet/protocols/frame";
+import { messageClassOf } from "@mycnet/protocols/frame";
 import { isNodeId } from "@mycnet/protocols/identity";
 import {
   abortedError,
@@ -136,15 +136,15 @@ export class NodeDelivery implements Delivery, Disposable {
       receive: (message) => this.#receive(message),
     });
     const use = this.#registrations;
-    use.use(peers.acks((link, payload) => this.receiveNotices(link, payload)));
+    use.use(peers.acks((link, payload) => this.#receiveNotices(link, payload)));
     use.use(peers.handle(sequencedMessages, {
-      message: (link, fields, body, type) => this.receiveMessage(link, fields, body, type),
+      message: (link, fields, body, type) => this.#incoming.message(link, fields, body, type),
     }));
     use.use(host.on(linkUp, (link) => this.#outgoing.get(link.peer.id)?.linkUp()));
     use.use(host.on(memberEvent, ({ type, member }) => {
       if (type === "joined" || type === "recovered") this.#outgoing.get(member.id)?.peerRecovered();
     }));
-    use.use(host.on(linkDown, ({ link }) => this.linkDown(link)));
+    use.use(host.on(linkDown, ({ link }) => this.#linkDown(link)));
     if (databases.exists(fileName)) this.#openStore();
   }
 
@@ -521,13 +521,7 @@ export class NodeDelivery implements Delivery, Disposable {
     }
   }
 
-  /** Handles a sequenced message. */
-  receiveMessage(link: PeerLink, fields: MessageFields, body: Uint8Array, type: number): void {
-    this.#incoming.message(link, fields, body, type);
-  }
-
-  /** Forgets a link that has closed. */
-  linkDown(link: PeerLink): void {
+  #linkDown(link: PeerLink): void {
     this.#incoming.linkDown(link);
     const { id } = link.peer;
     const peer = this.#outgoing.get(id);
@@ -539,7 +533,7 @@ export class NodeDelivery implements Delivery, Disposable {
   }
 
   /** Handles the payload of a `link.ack` frame. */
-  receiveNotices(link: PeerLink, payload: Uint8Array): void {
+  #receiveNotices(link: PeerLink, payload: Uint8Array): void {
     const notices = decodeNotices(payload);
     if (notices === undefined) {
       this.#counters.refused++;

@@ -1,6 +1,5 @@
 /** Keeps a node from leaving with guaranteed messages that were never handled. */
 import type { Absence, Handover, Holder, Holding, Host } from "../../../../core/mod.ts";
-import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import type { NodeDelivery } from "./delivery.ts";
 
 /** A recipient that acknowledges nothing for this long is an obstacle, in ms. */
@@ -10,11 +9,11 @@ const stalledMs = 5000;
 export class OutboxHolder implements Holder {
   readonly stage = "output";
   readonly #host: Host;
-  readonly #delivery: DeferredPart<NodeDelivery>;
+  readonly #delivery: NodeDelivery;
   /** When a leave began. The node keeps sending, so later messages wait for the drain at its end. */
   #leaveMs = Infinity;
 
-  constructor(host: Host, delivery: DeferredPart<NodeDelivery>) {
+  constructor(host: Host, delivery: NodeDelivery) {
     this.#host = host;
     this.#delivery = delivery;
   }
@@ -24,8 +23,7 @@ export class OutboxHolder implements Holder {
   }
 
   async handOver({ operation, timeoutMs, signal }: Handover): Promise<void> {
-    if (this.#delivery.hasWaitingCalls) await this.#delivery.flushed();
-    if (operation === "drain") await this.#delivery.current?.delivered(timeoutMs);
+    if (operation === "drain") await this.#delivery.delivered(timeoutMs);
     if (operation !== "leave") return;
     this.#leaveMs = this.#host.now();
     signal.addEventListener("abort", () => this.#leaveMs = Infinity);
@@ -33,8 +31,7 @@ export class OutboxHolder implements Holder {
 
   #undelivered(): Holding[] {
     const nowMs = this.#host.now();
-    const backlogs =
-      this.#delivery.current?.backlogs().filter((it) => it.oldestMs <= this.#leaveMs) ?? [];
+    const backlogs = this.#delivery.backlogs().filter((it) => it.oldestMs <= this.#leaveMs);
     return backlogs.map(({ node, messages, progressMs }) => ({
       name: `${count(messages, "guaranteed message")} for "${node}"`,
       obstacle: nowMs - progressMs < stalledMs
@@ -45,7 +42,7 @@ export class OutboxHolder implements Holder {
   }
 
   #deadLetters(): Holding[] {
-    const letters = this.#delivery.current?.deadLetters(0).count ?? 0;
+    const letters = this.#delivery.deadLetters(0).count;
     if (letters === 0) return [];
     const name = count(letters, "dead letter");
     const blocker = `only this node has ${name}; run \`mycnet outbox retry all\` or ` +
