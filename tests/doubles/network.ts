@@ -16,7 +16,6 @@ import {
 import { MycnetError } from "../../core/kernel/errors.ts";
 import type { NodeDescription, NodeType } from "@mycnet/protocols/identity";
 import { defaultCapabilities } from "@mycnet/protocols/negotiation";
-import * as pathManagers from "../../plugins/cluster/peers/paths/managers.ts";
 import { FakeHost } from "./kernel.ts";
 import { connectionPair, type FakeConnection } from "./connections.ts";
 import type { Link } from "../../plugins/cluster/peers/links/link.ts";
@@ -188,7 +187,6 @@ export class FakeNode {
     );
     host.on(linkRefused, ({ code, by }) => void events.push(`refused ${code} by ${by}`));
     this.peers = new NodePeers({
-      pathManagers: { current: pathManagers, notify: (call) => call(pathManagers) },
       host,
       self: this.self,
       config: configOf(options.config),

@@ -6,73 +6,25 @@
  * (raft/client.ts). Locks, elections, cron jobs and stores are built on it. A write commits once a
  * majority of the voters has it on disk, so only the majority side of a partition makes progress.
  */
-import { z } from "zod";
 import {
   adminRoutes,
   type Coordination,
   coordination,
   definePlugin,
-  duration,
-  identity,
-  live,
   liveConfig,
-  maybe,
-  messenger,
-  peers,
+  peerDown,
+  peerHealth,
+  type Peers,
   type Plugin,
-  policy,
-  type Scope,
-  services,
-  settings,
-  store,
 } from "../../../core/mod.ts";
-import { lastNames } from "../../shared/certificates/last_names.ts";
-import { deferMethods, type MethodKinds } from "../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
+import { GroupClient } from "./raft/client.ts";
+import { followOffers } from "./raft/offers.ts";
+import { config } from "./raft/config.ts";
+import { needs, type RaftScope } from "./raft/needs.ts";
 
-const config = z.strictObject({
-  voters: z.union([z.literal(1), z.literal(3), z.literal(5), z.literal(7)]).optional()
-    .describe(
-      "Number of Raft voters. Default: 5, or 3 or 1 in a cluster with fewer full nodes.",
-    ),
-  bootstrap: z.boolean().optional()
-    .describe(
-      "Bootstrap the Raft group if the cluster has none. Set it on one node only. Default: " +
-        "the first node created by `mycnet init` bootstraps.",
-    ),
-  found: z.boolean().default(false)
-    .meta({ description: "Deprecated: use `bootstrap`.", deprecated: true }),
-  replaceAfter: duration("10m", { minMs: 1000 })
-    .describe("How long a Raft member may be unreachable before another full node replaces it."),
-});
-
-const needs = {
-  identity,
-  policy,
-  messenger,
-  peers,
-  services,
-  settings,
-  store: maybe(store),
-  lastNames: live(lastNames),
-};
-
-/** The scope of this plugin, for its parts. */
-export type RaftScope = Scope<z.output<typeof config>, typeof needs>;
-
-const methods: MethodKinds<Omit<Coordination, "id" | "supportsRanges">> = {
-  commit: "promise",
-  lease: "promise",
-  read: "promise",
-  readTables: "promise",
-  raiseRevision: "promise",
-  status: "promise",
-  watch: "watch",
-};
-
-const callerModule = lazyModule(() => import("./raft/caller.ts"));
 const fullNodeModule = lazyModule(() => import("./raft/full_node.ts"));
 const routesModule = lazyModule(() => import("./routes.ts"));
 
@@ -84,27 +36,42 @@ const plugin: Plugin<Coordination> = definePlugin({
   needs,
   config: config.meta({ "x-remote": ["voters", "bootstrap", "found", "replaceAfter"] }),
   async setup(scope) {
-    const { id, needs, contribute } = scope;
+    const { needs, contribute } = scope;
     const config = liveConfig(scope);
     const { identity, store } = needs;
-    const part = await deferOnClient(
-      scope,
-      identity.self,
-      callerModule,
-      (it) => it.startCaller(scope),
-    );
-    const engine: Coordination = part.current?.client ?? {
-      id,
-      supportsRanges: true,
-      ...deferMethods(part, methods, (it) => it.client),
-    };
+    const { client, hears } = connectToGroup(scope);
     await deferOnClient(scope, identity.self, routesModule, (it) => {
-      contribute(adminRoutes, it.coordinationRoutes(scope, engine));
+      contribute(adminRoutes, it.coordinationRoutes(scope, client));
     });
-    contribute(servedStoreEngines, { tier: "primary", engine, signal: scope.signal });
-    if (identity.self.type !== "sclerotia" || store === undefined) return engine;
-    await (await fullNodeModule()).startFullNode(scope, { ...await part.get(), config, store });
-    return engine;
+    contribute(servedStoreEngines, { tier: "primary", engine: client, signal: scope.signal });
+    if (identity.self.type !== "sclerotia" || store === undefined) return client;
+    await (await fullNodeModule()).startFullNode(scope, { config, client, store, hears });
+    return client;
   },
 });
 export default plugin;
+
+/** Creates the group's client, and tells it of the members' links and offers. */
+function connectToGroup(
+  { id, host, needs, own }: RaftScope,
+): { client: GroupClient; hears(node: string): boolean } {
+  const { identity, peers, services } = needs;
+  const isLinked = (node: string) => peers.link(node) !== undefined;
+  // `link` returns no unhealthy link, so the node answers.
+  const hears = (node: string) => node === identity.self.id || isLinked(node);
+  const connect: Peers["connect"] = (node, options) => peers.connect(node, options);
+  const node = identity.self.id;
+  const datacenterOf = (it: string) => (it === node ? identity.self : peers.get(it))?.datacenter;
+  const client = own(
+    new GroupClient({ id, host, services, node, hears, isLinked, connect, datacenterOf }),
+  );
+  own(host.on(peerDown, ({ peer }) => {
+    if (peer.type === "sclerotia") client.disconnected(peer.id);
+  }));
+  // The supervisor reports this node's own offer.
+  own(followOffers(host, services, (id, offers) => id === node || client.offered(id, offers)));
+  own(host.on(peerHealth, ({ peer, vitals }) => {
+    if (peer.type === "sclerotia" && vitals.health === "unhealthy") client.lost(peer.id);
+  }));
+  return { client, hears };
+}

@@ -55,7 +55,7 @@ import {
   healthMetrics,
   type NetworkMeasures,
 } from "./metrics.ts";
-import { type PathManagers, Paths } from "./paths/paths.ts";
+import { Paths } from "./paths/paths.ts";
 import { freeSlot, LinkPool, type Peer } from "./peer.ts";
 import { PeerView } from "./peer_view.ts";
 import { relayAdvice, withAdvice } from "./relay_advice.ts";
@@ -124,7 +124,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
   readonly #errors = new ErrorCounts();
 
   /** Dials nothing until it gets a hint or a `connect` call. */
-  constructor(setup: NodePeersSetup & { readonly pathManagers: PathManagers }) {
+  constructor(setup: NodePeersSetup) {
     this.#setup = setup;
     const { host, self, config } = setup;
     const { signal } = this.#stop;
@@ -132,7 +132,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     const { transports, interfaces = () => [] } = setup;
     const listed = () => config.paths.addresses;
     this.#advertiser = new AddressAdvertiser({ host, transports, interfaces, listed });
-    this.#paths = this.#createPaths(setup.pathManagers);
+    this.#paths = this.#createPaths();
     this.#book = new AddressBook(() => config.maxHints);
     this.#table = new PeerTable({
       host,
@@ -570,7 +570,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
     return this.close("shutting_down", "the node is stopping");
   }
 
-  #createPaths(managers: PathManagers): Paths {
+  #createPaths(): Paths {
     const setup = this.#setup;
     return new Paths({
       host: setup.host,
@@ -597,7 +597,7 @@ export class NodePeers implements RelayedPeers, AsyncDisposable {
       grow: (peer) => void (this.#stop.signal.aborted || this.#pool.grow(peer)),
       proofs: () => this.#connections.proofs(),
       refusal: (...check) => this.#connections.refusal(...check),
-    }, managers);
+    });
   }
 
   /** Waits until a node id is known. @throws `unknown_peer` on timeout. */

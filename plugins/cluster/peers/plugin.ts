@@ -45,8 +45,6 @@ import {
 } from "../../../core/mod.ts";
 import { insecureTransports, insecurity } from "../../shared/network/insecure_transports.ts";
 import type { DialOutStates } from "../../shared/network/reachability.ts";
-import { deferOnClient } from "../../shared/node/deferred_part.ts";
-import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { ownNames } from "../../shared/node/removed_nodes.ts";
 import { isTemporary } from "../../shared/node/temporary_clients.ts";
 import { availableCompressions } from "./links/compression.ts";
@@ -59,8 +57,6 @@ import { NodePeers } from "./peers.ts";
 import { warnOfUnknownTransports } from "./transport_choice.ts";
 import { firstLink, Uplinks } from "./uplinks.ts";
 import type { LocalAddress } from "./address_advertiser.ts";
-
-const pathsModule = lazyModule(() => import("./paths/managers.ts"));
 
 /** The plugin that manages links to other nodes over all running transports. */
 const plugin: Plugin<Peers> = definePlugin({
@@ -115,7 +111,7 @@ const plugin: Plugin<Peers> = definePlugin({
     ],
   }),
   permissions: () => ({ sys: ["networkInterfaces"] }),
-  async setup(scope): Promise<Peers> {
+  setup(scope): Peers | Promise<Peers> {
     const { host } = scope;
     const config = liveConfig(scope);
     const { settings, identity, databases, transports, sources, states, gossips } = scope.needs;
@@ -129,7 +125,6 @@ const plugin: Plugin<Peers> = definePlugin({
     checkTransports();
     scope.own(host.on(settingsChanged, checkTransports));
     const node = new NodePeers({
-      pathManagers: await deferOnClient(scope, self, pathsModule, (it) => it),
       host,
       self,
       config,

@@ -10,7 +10,7 @@ import {
 } from "../../../../core/mod.ts";
 import { sweepExpiredKeys } from "../expiry_sweeper.ts";
 import { KeptLease } from "../../../shared/coordination/kept_lease.ts";
-import type { RaftScope } from "../raft.ts";
+import type { RaftScope } from "./needs.ts";
 import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
 import {
   clusterPaths,

@@ -13,14 +13,13 @@ import {
   type PathInfo,
   routeChanged,
 } from "../../../../core/mod.ts";
-import type { DeferredPart } from "../../../shared/node/deferred_part.ts";
 import type { Link } from "../links/link.ts";
-import type { AcceptedPaths } from "./accepted.ts";
+import { AcceptedPaths } from "./accepted.ts";
 import { mismatch } from "./admission.ts";
 import type { SwitchableConnection } from "./switchable_connection.ts";
 import { Channel } from "./channel.ts";
 import type { PathsContext } from "./context.ts";
-import type { DialledPaths } from "./dialled.ts";
+import { DialledPaths } from "./dialled.ts";
 import type { ResumableLink, RouteChange } from "./group.ts";
 import { networkKeyOf } from "./networks.ts";
 import { ResumableConnection } from "./resumable.ts";
@@ -29,9 +28,6 @@ import { ResumableConnection } from "./resumable.ts";
 const regular = { checks: 3, fadeMs: 5000 };
 /** Moves of several links within this time are one route change, in ms. */
 const sameChangeMs = 1000;
-
-/** The managers of paths, which a client may not have loaded. */
-export type PathManagers = Pick<DeferredPart<typeof import("./managers.ts")>, "current" | "notify">;
 
 /** A resumable link, with its recent traffic. */
 interface Tracked extends ResumableLink {
@@ -47,7 +43,6 @@ export class Paths implements Disposable {
   /** The number of times that the links to a peer have moved to another path. */
   routeChanges = 0;
   readonly #context: PathsContext;
-  readonly #managers: PathManagers;
   readonly #links = new Map<Link, Tracked>();
   /** Accepted links by token. */
   readonly #tokens = new Map<string, Tracked>();
@@ -56,8 +51,7 @@ export class Paths implements Disposable {
   #lastChange = new WeakMap<object, { readonly text: string; readonly atMs: number }>();
   #closed = false;
 
-  constructor(context: PathsContext, managers: PathManagers) {
-    this.#managers = managers;
+  constructor(context: PathsContext) {
     this.#context = context;
   }
 
@@ -92,11 +86,7 @@ export class Paths implements Disposable {
       checkedAtMs: 0,
     };
     this.#links.set(link, member);
-    if (!dialled) {
-      this.#tokens.set(member.token, member);
-      // The dialler may soon open a path.
-      this.#managers.notify(() => {});
-    }
+    if (!dialled) this.#tokens.set(member.token, member);
     this.#groupOf(member)?.group.add(member);
     // Calls use a new link at once, so it cannot wait for regular traffic of its own.
     if (dialled && this.#find(id, this.#accepted).some(({ group }) => group.answering)) {
@@ -184,16 +174,10 @@ export class Paths implements Disposable {
   #protect(member: Tracked): void {
     const { host, config } = this.#context;
     if (this.#closed || !config.enabled) return;
-    const managers = this.#managers.current;
-    if (managers === undefined) {
-      return this.#managers.notify(() => {
-        if (this.#links.has(member.link)) this.#protect(member);
-      });
-    }
     let paths = this.#dialled.get(member.groupKey);
     if (paths === undefined) {
       const { id } = member.link.peer;
-      paths = new managers.DialledPaths(this.#context, id, (change) => this.#changed(change));
+      paths = new DialledPaths(this.#context, id, (change) => this.#changed(change));
       this.#dialled.set(member.groupKey, paths);
       this.#populate(paths, member);
     }
@@ -255,11 +239,9 @@ export class Paths implements Disposable {
     let open = 0;
     for (const { group } of this.#accepted.values()) open += group.channels.size;
     if (open >= context.maxChannels) return "too many path channels (node.maxConnections)";
-    const managers = this.#managers.current;
-    if (managers === undefined) return "this node is not ready for paths yet";
     let paths = this.#accepted.get(member.groupKey);
     if (paths === undefined) {
-      paths = new managers.AcceptedPaths(context, (change) => this.#changed(change));
+      paths = new AcceptedPaths(context, (change) => this.#changed(change));
       this.#accepted.set(member.groupKey, paths);
       this.#populate(paths, member);
     }

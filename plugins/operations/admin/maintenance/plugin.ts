@@ -35,25 +35,11 @@ import {
   rollingRestarts,
   services,
 } from "../../../../core/mod.ts";
-import { copyData, deferMethods, type MethodKinds } from "../../../shared/node/deferred_methods.ts";
 import { deferOnClient } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
-import type { NodeMaintenance } from "./node_maintenance.ts";
+import { maintenanceRoutes, NodeMaintenance } from "./node_maintenance.ts";
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
-
-const methods: MethodKinds<Omit<NodeMaintenance, "rollingRestarts" | "answer">> = {
-  nodes: "promise",
-  report: "promise",
-  drain: "promise",
-  restart: "promise",
-  leave: "promise",
-  requestLeave: "promise",
-  cancelLeave: "promise",
-  hold: "promise",
-};
-
-const maintenanceModule = lazyModule(() => import("./node_maintenance.ts"));
 
 /** The plugin. It is always present. */
 const plugin: Plugin<Maintenance> = definePlugin({
@@ -79,29 +65,24 @@ const plugin: Plugin<Maintenance> = definePlugin({
     const stopped = anySignal(signal, closing);
     let isDrained = false;
     own(host.on(drained, () => void (isDrained = true)));
-    const part = await deferOnClient(scope, self, maintenanceModule, (it) => {
-      const started = new it.NodeMaintenance({
-        ...needs,
-        departures,
-        self,
-        host,
-        stopped,
-        isDrained: () => isDrained,
-      });
-      contribute(adminRoutes, it.maintenanceRoutes(started, self.id));
-      return started;
+    const node = new NodeMaintenance({
+      ...needs,
+      departures,
+      self,
+      host,
+      stopped,
+      isDrained: () => isDrained,
     });
-    const node = deferMethods(part, methods, (it) => it);
+    contribute(adminRoutes, maintenanceRoutes(node, self.id));
     own(needs.peers.handle(messageTypes["node.upkeep"], {
       request: (exchange, _fields, body) => {
-        const request = copyData(body);
-        part.notify((it) => it.answer(exchange, request));
+        node.answer(exchange, body);
         return { item() {}, end() {}, closed() {}, writable() {} };
       },
     }));
     contribute(metricsSources, {
       category: "failover",
-      read: () => ({ rolling_restarts: part.current?.rollingRestarts ?? 0 }),
+      read: () => ({ rolling_restarts: node.rollingRestarts }),
     });
     const current = () => ({ maintenance: node, services: needs.services.list() });
     await deferOnClient(scope, self, restartRoutesModule, (it) => {

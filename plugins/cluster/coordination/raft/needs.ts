@@ -1,0 +1,29 @@
+/** The dependencies of the `raft` plugin. */
+import {
+  identity,
+  live,
+  maybe,
+  messenger,
+  peers,
+  policy,
+  type Scope,
+  services,
+  settings,
+  store,
+} from "../../../../core/mod.ts";
+import { lastNames } from "../../../shared/certificates/last_names.ts";
+import type { RaftConfig } from "./config.ts";
+
+export const needs = {
+  identity,
+  policy,
+  messenger,
+  peers,
+  services,
+  settings,
+  store: maybe(store),
+  lastNames: live(lastNames),
+};
+
+/** The scope of this plugin, for its parts. */
+export type RaftScope = Scope<RaftConfig, typeof needs>;
