@@ -23,41 +23,13 @@
 import {
   clientMembership,
   definePlugin,
-  discovery,
-  gossipTags,
-  identity,
-  live,
-  maybe,
   type Membership,
   membership,
-  nodeControl,
-  peers,
   type Plugin,
-  type Scope,
-  settings,
-  sockets,
-  store,
-  transport,
 } from "../../../core/mod.ts";
-import { lastNames } from "../../shared/certificates/last_names.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { swimConfig, type SwimPluginConfig } from "./swim/config.ts";
-
-const needs = {
-  settings,
-  identity,
-  peers,
-  sockets,
-  store,
-  control: maybe(nodeControl),
-  transports: live(transport),
-  words: live(gossipTags),
-  sources: live(discovery),
-  lastNames: live(lastNames),
-};
-
-/** The scope of this plugin, for its parts. */
-export type SwimScope = Scope<SwimPluginConfig, typeof needs>;
+import { swimConfig } from "./swim/config.ts";
+import { needs } from "./swim/needs.ts";
 
 const memberModule = lazyModule(() => import("./swim/member.ts"));
 

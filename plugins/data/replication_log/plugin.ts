@@ -5,51 +5,23 @@
  * `@mycnet/protocols/replication` has the rules that make both safe.
  */
 import {
-  coordination,
-  databases,
   definePlugin,
   healthSources,
   type HostedLog,
-  identity,
-  live,
   liveConfig,
-  maybe,
   metricFamilies,
-  nodeControl,
-  peers,
   type Plugin,
-  policy,
   type ReplicationLog,
   replicationLog,
-  type Scope,
-  settings,
-  store,
 } from "../../../core/mod.ts";
-import { lastNames } from "../../shared/certificates/last_names.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
-import { config, type LogConfig } from "./config.ts";
+import { config } from "./config.ts";
 import { FollowedLogs } from "./followed_logs.ts";
+import { needs } from "./needs.ts";
 
 /** The unreachable logs that health names. */
 const maxReasons = 8;
-
-const needs = {
-  identity,
-  policy,
-  peers,
-  coordination,
-  store: maybe(store),
-  disk: maybe(databases),
-  settings: maybe(settings),
-  control: maybe(nodeControl),
-  lastNames: live(lastNames),
-  work: live(runningWork),
-};
-
-/** The scope of this plugin, for its parts. */
-export type LogScope = Scope<LogConfig, typeof needs>;
 
 /** The capability, with a view of the hosted logs for the checks of simulations. */
 interface InspectableLog extends ReplicationLog {

@@ -11,7 +11,7 @@ import type { LogConfig } from "./config.ts";
 import { diskHealth } from "./disk_space.ts";
 import type { FollowedLogs } from "./followed_logs.ts";
 import { Logs } from "./logs.ts";
-import type { LogScope } from "./plugin.ts";
+import type { LogScope } from "./needs.ts";
 import { logFamilies, logHealth, logHoldings, logRoutes, unavailableShards } from "./reports.ts";
 
 /** Starts the part. */

@@ -6,7 +6,7 @@ import { AdminApp } from "./app.ts";
 import { clusterRoutes } from "./cluster.ts";
 import { eventsRoute } from "./events.ts";
 import { pageRoutes } from "./pages.ts";
-import type { AdminPluginScope } from "./plugin.ts";
+import type { AdminPluginScope } from "./needs.ts";
 import { routes } from "./routes.ts";
 import { hostCheck } from "../../shared/http/server.ts";
 import type { EndpointView } from "./summaries.ts";

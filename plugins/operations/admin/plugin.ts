@@ -11,47 +11,30 @@
  * - With `listen: false` it opens no socket and serves only in-process requests.
  */
 import { resolve } from "node:path";
-import { z } from "zod";
 import {
   type Admin,
   admin,
-  adminRoutes,
-  bindField,
-  boundedInt,
   createLogger,
   definePlugin,
-  delivery,
-  duration,
   formatHostPort,
   healthSources,
   type Host,
   type HostPort,
-  isLoopback,
   isWildcard,
-  live,
-  memberStates,
   type Needs,
-  nodeControl,
   parseHostPort,
-  peers,
   type Plugin,
   privatePaths,
   type Scope,
-  services,
   type Settings,
-  settings,
-  stringUpTo,
-  views,
 } from "../../../core/mod.ts";
-import { deferOnClient, deferredParts, startAll } from "../../shared/node/deferred_part.ts";
+import { deferOnClient, startAll } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { loopStalls } from "../../shared/node/loop_stalls.ts";
 import { ignoreFolder } from "../../shared/storage/state_files.ts";
 import { Access, ownToken } from "./access.ts";
 import {
   adminNotePath,
   adminTokenPath,
-  isToken,
   loadToken,
   makeToken,
   noteAddress,
@@ -59,69 +42,13 @@ import {
   tokenFiles,
 } from "../../shared/http/token_files.ts";
 import { AdminServer } from "../../shared/http/server.ts";
-import { applicationSources } from "../../shared/views/application_status.ts";
-
-const config = z.strictObject({
-  bindAddress: bindField().default("127.0.0.1:7080")
-    .describe("The address to listen on. Port 0 picks a free port."),
-  insecure: z.boolean().default(false)
-    .describe(
-      "Allows a non-loopback address. The endpoint uses plain HTTP, so tokens can be intercepted.",
-    ),
-  allowedHosts: z.array(stringUpTo(253)).max(32).default([])
-    .describe("Host names accepted in the Host header, in addition to localhost."),
-  token: z.string()
-    .refine(isToken, "must be 16 to 512 letters, digits and -._~+/=")
-    .optional()
-    .describe("The admin bearer token. Prefer tokenPath, which keeps it out of the configuration."),
-  tokenPath: z.string().optional()
-    .describe(
-      "The file that contains the admin token. Default: admin.token in the node's state folder.",
-    ),
-  tokens: z.record(
-    z.string().regex(
-      /^(?!admin$)[\w-]{1,32}$/,
-      "must be 1 to 32 letters, digits, _ or -, and must not be admin",
-    ),
-    z.strictObject({
-      scope: z.enum(["read", "operate"]).default("read").describe(
-        "The token's scope: `read` or `operate`.",
-      ),
-      tokenPath: z.string().describe(
-        "The file that contains the token. It is created at startup if missing, and reloaded " +
-          "every second.",
-      ),
-    }),
-  ).default({}).describe(
-    "Additional tokens, by name. The timeline shows the name with each action.",
-  ),
-  rate: z.strictObject({
-    perSecond: z.number().positive().default(100).describe(
-      "The sustained rate, in requests per second.",
-    ),
-    burst: boundedInt(1).default(500).describe("The maximum burst, in requests."),
-  }).prefault({}).describe("The rate limit for each additional token and for browser sessions."),
-  bodyTimeout: duration("10s", { minMs: 1 }).describe("The timeout for receiving a request body."),
-  drainTimeout: duration("5s", { maxMs: 25_000 })
-    .describe("How long to wait for in-flight requests when the endpoint stops."),
-  listen: z.boolean().default(true)
-    .describe("If false, opens no socket and serves only in-process requests."),
-}).superRefine(({ bindAddress, insecure, listen }, context) => {
-  if (!listen || insecure) return;
-  const { host } = parseHostPort(bindAddress);
-  if (isLoopback(host)) return;
-  context.addIssue({
-    code: "custom",
-    path: ["bindAddress"],
-    message: `${bindAddress} is not a loopback address, and the admin endpoint uses plain HTTP; ` +
-      "set insecure to true, or listen on loopback behind a TLS proxy",
-  });
-});
+import { type AdminConfig, config } from "./config.ts";
+import { needs } from "./needs.ts";
 
 /** Returns the admin token: configured, read from a file, or generated. */
 async function tokenOf(
   host: Host,
-  { token, tokenPath, listen }: z.output<typeof config>,
+  { token, tokenPath, listen }: AdminConfig,
   { stateDir, baseDir, id }: Settings,
 ): Promise<string> {
   if (token !== undefined) return token;
@@ -138,7 +65,7 @@ async function tokenOf(
  * Loads the tokens into `access`. After the first request, their files are reloaded every second.
  */
 async function keepTokens(
-  scope: Scope<z.output<typeof config>, Needs>,
+  scope: Scope<AdminConfig, Needs>,
   settings: Settings,
   access: Access,
 ): Promise<void> {
@@ -186,23 +113,6 @@ function reachable({ host, port }: HostPort): string {
   const loopback = host.includes(":") ? "::1" : "127.0.0.1";
   return formatHostPort(isWildcard(host) ? loopback : host, port);
 }
-
-const needs = {
-  settings,
-  control: nodeControl,
-  peers: live(peers),
-  services: live(services),
-  delivery: live(delivery),
-  views: live(views),
-  routes: live(adminRoutes),
-  parts: live(deferredParts),
-  states: live(memberStates),
-  stalls: live(loopStalls),
-  application: live(applicationSources),
-};
-
-/** The scope of this plugin, for its parts. */
-export type AdminPluginScope = Scope<z.output<typeof config>, typeof needs>;
 
 const endpointModule = lazyModule(() => import("./endpoint.ts"));
 

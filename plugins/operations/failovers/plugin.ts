@@ -6,46 +6,25 @@
  */
 import {
   callRetried,
-  coordination,
   definePlugin,
   emptyConfig,
   type Failovers,
   failovers,
   type Host,
-  live,
   memberEvent,
   memberState,
-  memberStates,
   metricsSources,
   peerDown,
   peerHealth,
-  peers,
   peerUp,
   type Plugin,
-  type Scope,
   type Services,
-  services,
-  settings,
   tookOver,
-  transactions,
-  views,
 } from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { Incidents } from "./incidents.ts";
-
-const needs = {
-  settings,
-  peers,
-  services,
-  views,
-  engine: coordination,
-  states: live(memberStates),
-  transactions: live(transactions),
-};
-
-/** The scope of this plugin, for its parts. */
-export type FailoversScope = Scope<unknown, typeof needs>;
+import { needs } from "./needs.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 
@@ -87,7 +66,7 @@ const plugin: Plugin<Failovers> = definePlugin({
         session_migrations: migrations,
       }),
     });
-    return { list: () => part.use((it) => it.list()) };
+    return { list: async () => await (await part.get()).list() };
   },
 });
 export default plugin;

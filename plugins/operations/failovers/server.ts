@@ -2,7 +2,7 @@
 import { adminRoutes, type Failovers, type Peers } from "../../../core/mod.ts";
 import type { FailoversView } from "../../shared/views/failover_views.ts";
 import { findHeldWork, type PendingDependencies } from "./pending.ts";
-import type { FailoversScope } from "./plugin.ts";
+import type { FailoversScope } from "./needs.ts";
 import { Reporter, type ReporterDependencies } from "./reporter.ts";
 import { groupReports, recordOf, reportsTable } from "./reports.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";

@@ -31,7 +31,7 @@ import {
   type Sockets,
   textOf,
 } from "../../../../core/mod.ts";
-import type { SwimScope } from "../swim.ts";
+import type { SwimScope } from "./needs.ts";
 import { catchUpAfterJoins } from "./catch_up.ts";
 import type { SwimPluginConfig } from "./config.ts";
 import { DialBack, GatedPort } from "./dial_back.ts";

@@ -2,7 +2,7 @@
 import { resolve } from "node:path";
 import { FairShareQuota, MycnetError } from "../../../../core/mod.ts";
 import type { Principal } from "@mycnet/protocols/identity";
-import type { Files, FilesScope } from "../files.ts";
+import type { FilesScope } from "./needs.ts";
 import { Folder, PrivateFiles } from "./folder.ts";
 import { FolderReader, Sender } from "./sender.ts";
 import { FolderMaker, Receiver } from "./receiver.ts";
@@ -44,7 +44,7 @@ function checkAllowed(
 }
 
 /** Shares a folder until the plugin stops. */
-export async function shareFolder(scope: FilesScope, root: string): Promise<Files> {
+export async function shareFolder(scope: FilesScope, root: string): Promise<{ root: string }> {
   const { config, host, needs, signal } = scope;
   const { messenger, bulk } = needs;
   const own = new PrivateFiles(() => needs.privates, () => host.now());

@@ -1,6 +1,6 @@
 /** The part of the `http-gateway` plugin that answers operators' calls. */
 import { type AdminVisitor, MycnetError, requestIdHeader } from "../../../../core/mod.ts";
-import type { HttpGatewayScope } from "../http.ts";
+import type { HttpGatewayScope } from "./needs.ts";
 import { callOptions } from "./call_options.ts";
 import { type Caller, HttpCalls } from "./calls.ts";
 import { gatewayKeys } from "./idempotency.ts";

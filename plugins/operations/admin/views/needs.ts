@@ -13,6 +13,7 @@ import {
   nodeRemoval,
   peers,
   policy,
+  type Scope,
   services,
   settings,
 } from "../../../../core/mod.ts";
@@ -36,3 +37,6 @@ export const needs = {
   discoveries: live(discovery),
   engines: live(coordination),
 };
+
+/** The scope of this plugin, for its parts. */
+export type ViewsScope = Scope<unknown, typeof needs>;

@@ -19,7 +19,7 @@ import {
 import { act, counters, digest, type ViewsDependencies, viewsOf } from "./local_node.ts";
 import type { NodeFacts } from "./cluster_view.ts";
 import { historyLength, levels } from "../../../../core/node/recorder.ts";
-import type { ViewsScope } from "./plugin.ts";
+import type { ViewsScope } from "./needs.ts";
 import { type Sample, Sampler, stepMs } from "./sampler.ts";
 import { digestMs, maxPolledPerRound, roundMs, servesViews, Survey } from "./survey.ts";
 import { digestSchema, latestThatFit, linesSchema, type Question, questionSchema } from "./wire.ts";

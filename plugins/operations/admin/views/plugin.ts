@@ -19,7 +19,6 @@ import {
   failureOf,
   linkUp,
   type Plugin,
-  type Scope,
   tableUsed,
   type Views,
   views,
@@ -28,9 +27,6 @@ import { deferOnClient, startAll } from "../../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../../shared/node/lazy_module.ts";
 import { maxListed, maxTables } from "./limits.ts";
 import { needs } from "./needs.ts";
-
-/** The scope of this plugin, for its parts. */
-export type ViewsScope = Scope<unknown, typeof needs>;
 
 const viewsModule = lazyModule(() => import("./node_views.ts"));
 

@@ -1,0 +1,33 @@
+/** The dependencies of the `replication-log` plugin. */
+import {
+  coordination,
+  databases,
+  identity,
+  live,
+  maybe,
+  nodeControl,
+  peers,
+  policy,
+  type Scope,
+  settings,
+  store,
+} from "../../../core/mod.ts";
+import { lastNames } from "../../shared/certificates/last_names.ts";
+import { runningWork } from "../../shared/shards/running_work.ts";
+import type { LogConfig } from "./config.ts";
+
+export const needs = {
+  identity,
+  policy,
+  peers,
+  coordination,
+  store: maybe(store),
+  disk: maybe(databases),
+  settings: maybe(settings),
+  control: maybe(nodeControl),
+  lastNames: live(lastNames),
+  work: live(runningWork),
+};
+
+/** The scope of this plugin, for its parts. */
+export type LogScope = Scope<LogConfig, typeof needs>;
