@@ -1,6 +1,5 @@
 /**
- * The parts of a plugin that a client may never need: hosting, serving operators, and the calling
- * side of features other than services.
+ * The parts of a plugin that a client rarely needs: hosting, and serving operators.
  *
  * A client loads and starts a part on first use. Other nodes do so during the plugin's setup:
  * `node.host` must throw at once for a mistake, and an install may replace their files long before
@@ -34,12 +33,6 @@ const preloadMs = 60_000;
 /** Functions that start a client's parts. Whatever reads all routes calls them first. */
 export const deferredParts: Slot<() => Promise<unknown>> = slot("mycnet.deferred-parts");
 
-/**
- * Those parts that contribute what a commit uses synchronously, such as `tx.session` and the
- * receivers of outboxes. A part that runs commits starts after them.
- */
-export const commitParts: Slot<() => Promise<unknown>> = slot("mycnet.commit-parts");
-
 /** Starts the parts that have not started yet. A part logs its own failure. */
 export async function startAll(parts: Iterable<() => Promise<unknown>>): Promise<void> {
   await Promise.allSettled(Array.from(parts, (start) => start()));
@@ -52,7 +45,6 @@ export class DeferredPart<T> {
   readonly #scope: PartScope;
   readonly #start: () => Promise<T>;
   #starting: Promise<T> | undefined;
-  #waitingCalls = 0;
 
   constructor(scope: PartScope, start: () => Promise<T>) {
     this.#scope = scope;
@@ -67,37 +59,15 @@ export class DeferredPart<T> {
     return this.#starting;
   }
 
-  /** Whether a call of {@linkcode use} waits for the start. */
-  get hasWaitingCalls(): boolean {
-    return this.#waitingCalls > 0;
-  }
-
-  /** Runs `call` at once if the part has started, and otherwise after its start. Calls keep their order. */
-  use<R>(call: (part: T) => Promise<R>): Promise<R> {
-    if (this.current !== undefined && !this.hasWaitingCalls) return call(this.current);
-    this.#waitingCalls++;
-    return this.get().then((part) => {
-      this.#waitingCalls--;
-      return call(part);
-    }, (error) => {
-      this.#waitingCalls--;
-      throw error;
-    });
-  }
-
-  /** Like {@linkcode use}, for a call that nobody awaits. Its failure is logged. */
+  /** Passes an event to the part, which starts if it has not. A failure is logged. */
   notify(call: (part: T) => void): void {
+    if (this.current !== undefined) return call(this.current);
     const { host, signal } = this.#scope;
-    this.use((part) => Promise.resolve(call(part))).catch((error) => {
+    this.get().then(call).catch((error) => {
       if (!signal.aborted) {
         host.log.debug("A part of a plugin missed an event.", errorFields(error));
       }
     });
-  }
-
-  /** Waits until the waiting calls have been made or have failed. It does not start the part. */
-  async flushed(): Promise<void> {
-    await Promise.allSettled([this.#starting]);
   }
 
   /**
@@ -133,14 +103,12 @@ export class DeferredPart<T> {
 /**
  * Returns a part of a plugin, which has started unless this node is a client.
  * @param start is synchronous, so the plugin cannot stop while the part adds to its scope.
- * @param startOthers starts the parts that this one needs. `start` gets its result.
  */
-export async function deferOnClient<M, T, O = undefined>(
+export async function deferOnClient<M, T>(
   scope: PartScope,
-  node: { readonly type: NodeType } | undefined,
+  node: { readonly type: NodeType },
   load: LazyModule<M>,
-  start: (module: M, others: O) => T,
-  startOthers?: () => Promise<O>,
+  start: (module: M) => T,
 ): Promise<DeferredPart<T>> {
   // Other plugins may rely on a part that has started, so a reload starts it again at once.
   const started = scope.lasting("started parts", () => new Set<LazyModule<unknown>>());
@@ -152,12 +120,11 @@ export async function deferOnClient<M, T, O = undefined>(
         remedy: "If the package was updated while this node ran, restart the node.",
       });
     });
-    const others = await startOthers?.() as O;
     if (scope.signal.aborted) throw new MycnetError("closed", "this node is stopping or reloading");
     started.add(load);
-    return start(module, others);
+    return start(module);
   });
-  if (node?.type !== "hyphae" || started.has(load)) {
+  if (node.type !== "hyphae" || started.has(load)) {
     await part.get();
     return part;
   }
