@@ -182,8 +182,7 @@ export function checkLayers(
       }
       const below = layerOf(target);
       const folderOf = (path: string) => layers[layer].holds.exec(path)?.[1];
-      // A deferred part takes the type of its scope from its plugin.
-      const isOtherPlugin = layers[below]?.name === "plugins" && !typeOnly &&
+      const isOtherPlugin = layers[below]?.name === "plugins" &&
         byPath.get(target)?.hasDefaultExport;
       if (relative && layers[layer].name === "templates") {
         say(`imports "${target}" by path: a template uses only public exports`);
@@ -222,7 +221,7 @@ export function checkLayers(
   return findings;
 }
 
-/** Finds circles of imports, types included; an `import()` breaks a circle. Each is told once. */
+/** Finds circles of imports, types and `import()` included. Each is told once. */
 export function checkCycles(files: readonly ScannedFile[], members: readonly Member[]): Finding[] {
   const findings: Finding[] = [];
   const byPath = new Map(files.map((it) => [it.path, it]));
@@ -231,8 +230,8 @@ export function checkCycles(files: readonly ScannedFile[], members: readonly Mem
   const visit = (path: string) => {
     state.set(path, "open");
     trail.push(path);
-    for (const { specifier, dynamic } of byPath.get(path)?.imports ?? []) {
-      if (specifier === undefined || dynamic) continue;
+    for (const { specifier } of byPath.get(path)?.imports ?? []) {
+      if (specifier === undefined) continue;
       const target = resolveImport(members, path, specifier);
       if (target === undefined || !byPath.has(target)) continue;
       if (state.get(target) === "open") {

@@ -254,7 +254,12 @@ Deno.test("a circle of imports is seen, and told with its way round", () => {
     /a\.ts -> b\.ts -> c\.ts -> a\.ts/,
   );
   sees(cyclesOf({ "a.ts": 'import "./a.ts";' }), /a\.ts -> a\.ts/);
-  sees(cyclesOf({ "a.ts": 'import "./b.ts";', "b.ts": 'await import("./a.ts");' }));
+  const deferring = { "a.ts": 'await import("./b.ts");' };
+  sees(
+    cyclesOf({ ...deferring, "b.ts": 'import type { X } from "./a.ts";' }),
+    /a\.ts -> b\.ts -> a\.ts/,
+  );
+  sees(cyclesOf({ ...deferring, "b.ts": 'import type { X } from "./c.ts";', "c.ts": "" }));
 });
 
 Deno.test("what reads the world behind the host's back is seen in all its disguises", () => {
