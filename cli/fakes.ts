@@ -105,6 +105,10 @@ export class FakeRuntime implements CliRuntime {
     return Promise.resolve({ type: "object" });
   }
 
+  plugins(): Promise<never[]> {
+    return Promise.resolve([]);
+  }
+
   permissions(config: string | undefined, module?: string): Promise<Record<string, unknown>> {
     return Promise.resolve({ read: [config ?? "none", ...module === undefined ? [] : [module]] });
   }

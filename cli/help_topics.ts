@@ -16,7 +16,7 @@ export const commandGroups: Readonly<Record<string, readonly string[]>> = {
     "backup",
     "rolling-restart",
   ],
-  "Set up a cluster": ["demo", "init", "invite", "join", "manifest", "config"],
+  "Set up a cluster": ["demo", "init", "invite", "join", "manifest", "config", "plugins"],
   "Watch it": ["top", "events", "failovers", "services", "peers", "members"],
   "Maintain and recover it": ["drain", "leave", "remove", "upgrade", "restore", "coordination"],
   "Manage data and traffic": [

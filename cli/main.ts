@@ -15,12 +15,13 @@ import {
   MycnetError,
   type Permissions,
   type Plugin,
+  prepareEntries,
   resolveDeclaration,
   runtimeVersion,
   untrappedNow,
   type UsedPlugin,
 } from "../core/mod.ts";
-import { checkShape } from "../core/node/config/options.ts";
+import { checkShape, mergeConfig, type NodeConfig } from "../core/node/config/options.ts";
 import { findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";
 import { createNodeWith, resolveEntries } from "../core/node/create_node.ts";
@@ -30,7 +31,7 @@ import { launchedSignals, takeLauncherPid } from "./launcher.ts";
 import { type CliProgram, denoIo, Output, runCli } from "./mod.ts";
 import { withPortOffset } from "./port_offset.ts";
 import type { Invocation } from "./program.ts";
-import type { DialToJoin, StartOptions } from "./runtime.ts";
+import type { DialToJoin, ListedPlugin, StartOptions } from "./runtime.ts";
 
 /** Loads the plugin instances that a configuration file names with `use`, mostly the user's own. */
 async function instancesOf(builtIns: BuiltIns, path: string): Promise<Record<string, UsedPlugin>> {
@@ -84,7 +85,7 @@ export function cliRuntime(
     invocation,
     program: async () => (await import("./program.ts")).nodeProgram(invocation, denoIo()),
     startNode: ({ config, node, cwd, log, logLevel, supervised, readyAfter, signal, ...over }) =>
-      createNodeWith(catalog, {
+      createNodeWith(catalog.withPlugins(pluginsOfOptions(over)), {
         cwd,
         log,
         logLevel,
@@ -97,6 +98,7 @@ export function cliRuntime(
         ...(node === undefined ? {} : { node }),
       }),
     schema: (config) => schemaOf(catalog, config),
+    plugins: (path, node) => pluginsOf(catalog, path, node),
     permissions: async (path, module) => ({
       ...await permissionsOf({ catalog }, path, module),
     }),
@@ -176,6 +178,11 @@ export function overlay(
   };
 }
 
+/** Returns the plugins that the options configure. They count as declared. */
+function pluginsOfOptions({ adminAddress, seeds = [] }: Overlay): string[] {
+  return [...adminAddress === undefined ? [] : ["admin"], ...seeds.length > 0 ? ["static"] : []];
+}
+
 /** Changes the configuration of the first instance of a plugin. */
 function configure(
   entries: readonly Entry[],
@@ -253,4 +260,25 @@ export async function permissionsOf(
     { read: absolute(read), write: absolute(write) },
     { read: [...file === undefined ? [] : [file.path], ...modules] },
   ]);
+}
+
+/** Implements `CliRuntime.plugins`. It refuses what a start would refuse, and starts nothing. */
+async function pluginsOf(
+  catalog: PluginCatalog,
+  path: string | undefined,
+  node: NodeConfig,
+): Promise<ListedPlugin[]> {
+  const file = path === undefined ? undefined : await findConfig(path);
+  const declared = file === undefined ? {} : checkShape(file.value, `${file.path}: mycnet`);
+  const config = mergeConfig(declared, { node });
+  const baseDir = file === undefined ? Deno.cwd() : dirname(file.path);
+  const entries = await resolveEntries(catalog, config, baseDir);
+  catalog.checkNeeds(entries, config);
+  const reasons = new Map(entries.map((it) => [it.id, it.reason]));
+  return prepareEntries([...entries, { id: "node", plugin: control }]).map(({ id, plugin }) => ({
+    id,
+    plugin: plugin.name,
+    provides: plugin.provides.id,
+    reason: reasons.get(id),
+  }));
 }

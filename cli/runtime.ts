@@ -1,5 +1,6 @@
 /** The command line's interface to the rest of the runtime, implemented in main.ts. */
 import type { Connection, Host, LogLevel, LogSink, NodeControl } from "../core/mod.ts";
+import type { NodeConfig } from "../core/node/config/options.ts";
 import type { Invocation } from "./program.ts";
 
 /** Options for starting a node. */
@@ -72,6 +73,9 @@ export type DialToJoin = (options: {
   readonly authorities?: string;
 }) => Promise<Connection>;
 
+/** A plugin that runs, or that a configuration would run. */
+export type ListedPlugin = Omit<ReturnType<NodeControl["plugins"]>[number], "startMs">;
+
 /** The runtime that the commands use. */
 export interface CliRuntime {
   /** The version of the runtime, as in deno.json. */
@@ -95,6 +99,12 @@ export interface CliRuntime {
     config: string | undefined,
     module?: string,
   ): Promise<Readonly<Record<string, unknown>>>;
+  /**
+   * Returns the plugins that a configuration would run, in start order.
+   * @param config the absolute path of a configuration file; undefined for defaults.
+   * @param node overrides its `node` settings.
+   */
+  plugins(config: string | undefined, node: NodeConfig): Promise<readonly ListedPlugin[]>;
   /** Connects to a node in order to join it. Rejects as `Transport.dial`. */
   readonly dialToJoin: DialToJoin;
   /** Returns the command line that starts this program for a node, up to the command's name. */

@@ -65,7 +65,12 @@ export {
   type RunningPlugin,
 } from "./kernel/kernel.ts";
 export { didYouMean, nearest } from "./kernel/nearest.ts";
-export { declaredPermissions, type Entry, mergePermissions } from "./kernel/plan.ts";
+export {
+  declaredPermissions,
+  type Entry,
+  mergePermissions,
+  prepare as prepareEntries,
+} from "./kernel/plan.ts";
 export {
   type Capability,
   capability,

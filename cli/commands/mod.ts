@@ -19,6 +19,7 @@ export const builtInCommands: Commands = {
   "events": () => import("./monitoring/history.ts").then((it) => it.events),
   "logs": () => import("./monitoring/history.ts").then((it) => it.logs),
   "config": () => import("./cluster/config.ts").then((it) => it.config),
+  "plugins": () => import("./cluster/plugins.ts").then((it) => it.plugins),
   "dashboard": () => import("./monitoring/dashboard.ts").then((it) => it.dashboard),
   "peers": () => import("./monitoring/status.ts").then((it) => it.peers),
   "members": () => import("./cluster/gossip.ts").then((it) => it.members),

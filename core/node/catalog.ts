@@ -68,8 +68,8 @@ export interface PluginCatalog {
   isDefault(name: string, config: MycnetConfig): boolean;
   /** Says which line of a configuration makes a built-in plugin run. */
   remedyFor(name: string, config: MycnetConfig): string;
-  /** Returns a catalog with further plugins, which count as declared. */
-  withPlugins(plugins: readonly Plugin<unknown>[]): PluginCatalog;
+  /** Returns a catalog in which further plugins, or the names of built-in ones, count as declared. */
+  withPlugins(plugins: readonly (Plugin<unknown> | string)[]): PluginCatalog;
   /** Runs once before any plugin starts, e.g. to obtain keys. Returns defaults for `mycnet.node`. */
   prepare?(
     config: MycnetConfig,

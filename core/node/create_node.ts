@@ -212,6 +212,7 @@ export async function createNodeWith(
   const parts = { catalog, kernel, host, program, joiner, owned, missing };
   const running = new Node({
     ...parts,
+    plugins: facts.plugins,
     supervised: options.supervised ?? false,
     reconfigure: (config, how) =>
       apply(() => mergeConfig(over, checkShape(config, "mycnet")), baseDir, undefined, how),

@@ -53,12 +53,14 @@ import {
   type Middleware,
   type MissingHandler,
   MycnetError,
+  type NodeControl,
   nodeControl,
   type NodeHealth,
   parseDuration,
   type Participant,
   type PeerInfo,
   peers,
+  type PluginReason,
   type Presence,
   type PrimaryRegion,
   publicGateway,
@@ -160,6 +162,7 @@ export interface NodeDependencies {
   readonly program: Program;
   readonly joiner: Joiner;
   readonly missing: MissingPlugins;
+  readonly plugins: NodeControl["plugins"];
   readonly reconfigure: (config: MycnetConfig, options: ReloadOptions) => Promise<BootReport>;
   /** Whether a supervisor restarts this process, unless the settings say so themselves. */
   readonly supervised: boolean;
@@ -185,6 +188,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #program: Program;
   readonly #events: NodeEvents;
   readonly #reconfigure: NodeDependencies["reconfigure"];
+  readonly #plugins: NodeDependencies["plugins"];
   readonly #membership: Membership;
   readonly #sessionClients = new WeakMap<SessionDefinition, KeyedClient>();
   #self: NodeDescription | undefined;
@@ -216,6 +220,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.#host = parts.host;
     this.#program = parts.program;
     this.#reconfigure = parts.reconfigure;
+    this.#plugins = parts.plugins;
     this.#supervised = parts.supervised;
     const states = () => parts.kernel.live(memberStates);
     this.#events = new NodeEvents(parts.host, (id) => memberState(states(), id));
@@ -1080,8 +1085,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * }
    * ```
    */
-  plugins(): readonly RunningPlugin[] {
-    return this.#kernel.running();
+  plugins(): readonly (RunningPlugin & { readonly reason?: PluginReason })[] {
+    return this.#plugins();
   }
 
   /**

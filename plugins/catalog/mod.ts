@@ -1,5 +1,5 @@
 /** Joins the built-in plugins to core, which imports none of them. Start reading at table.ts. */
-import { type BuiltIns, type Plugin, seedTlsRandom } from "../../core/mod.ts";
+import { type BuiltIns, seedTlsRandom } from "../../core/mod.ts";
 import type { PluginCatalog } from "../../core/node/catalog.ts";
 import { nodeTypeOf, settingsPlugin } from "../cluster/settings/plugin.ts";
 import { serveForProgram } from "../communication/services/program_service.ts";
@@ -15,11 +15,9 @@ import { table } from "./table.ts";
 /** As a lazy module, it runs once, and before a simulation starts. */
 const warmUp = lazyModule(seedTlsRandom);
 
-/** @param own the program's plugins, which count as declared. */
-function catalogWith(own: readonly Plugin<unknown>[]): PluginCatalog {
-  const rows = own.map((it) => [it.name, { load: () => Promise.resolve({ default: it }) }]);
-  const resolver = new Resolver({ ...table, ...Object.fromEntries(rows) });
-  const declared = Object.fromEntries(own.map((it) => [it.name, true]));
+/** @param named the plugins that count as declared, whatever the configuration. */
+function catalogOf(resolver: Resolver, named: readonly string[]): PluginCatalog {
+  const declared = Object.fromEntries(named.map((it) => [it, true]));
   return {
     builtIns: resolver.builtIns,
     required: resolver.required,
@@ -33,7 +31,11 @@ function catalogWith(own: readonly Plugin<unknown>[]): PluginCatalog {
     providerOf: (capability) => resolver.providerOf(capability),
     isDefault: (name, config) => resolver.isDefault(name, config),
     remedyFor: (name, config) => resolver.remedyFor(name, config),
-    withPlugins: (plugins) => catalogWith([...own, ...plugins]),
+    withPlugins(plugins) {
+      const own = plugins.filter((it) => typeof it !== "string");
+      const names = plugins.map((it) => typeof it === "string" ? it : it.name);
+      return catalogOf(resolver.with(own), [...named, ...names]);
+    },
     prepare,
     warmUp,
     standalone,
@@ -46,7 +48,7 @@ function catalogWith(own: readonly Plugin<unknown>[]): PluginCatalog {
 }
 
 /** The plugin catalog that the entry points pass to core. */
-export const catalog: PluginCatalog = catalogWith([]);
+export const catalog: PluginCatalog = catalogOf(new Resolver(table), []);
 
 /** The loader of every built-in plugin, by name. */
 export const builtIns: BuiltIns = catalog.builtIns;

@@ -10,6 +10,7 @@ import {
   type Entry,
   mergeDeclarations,
   MycnetError,
+  type Plugin,
   type PluginReason,
   type PluginsConfig,
   resolveDeclaration,
@@ -35,6 +36,12 @@ export class Resolver {
   /** The names of the plugins that cannot be switched off. */
   get required(): string[] {
     return this.#namesWhere((it) => it.isRequired === true);
+  }
+
+  /** Returns a resolver that also knows a program's own plugins by their names. */
+  with(own: readonly Plugin<unknown>[]): Resolver {
+    const rows = own.map((it) => [it.name, { load: () => Promise.resolve({ default: it }) }]);
+    return own.length === 0 ? this : new Resolver(Object.fromEntries([...this.#rows, ...rows]));
   }
 
   /** See `PluginCatalog.resolve`. */

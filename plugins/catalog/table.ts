@@ -16,7 +16,6 @@ import {
   delivery,
   failovers,
   invitations,
-  isRecord,
   latentExchange,
   locks,
   maintenance,
@@ -128,7 +127,7 @@ export const table: PluginTable = {
     isDefault: always,
     defaultFor: services,
     needs: ["latent"],
-    namedBy: balancersOf,
+    namedBy: balancersOfServices,
   },
   "upkeep": {
     load: () => import("../operations/admin/maintenance/plugin.ts"),
@@ -282,7 +281,7 @@ export const table: PluginTable = {
   "least_connections": { load: () => import("../balancers/least_connections.ts") },
   "load": { load: () => import("../balancers/load.ts") },
   "locality": { load: () => import("../balancers/locality.ts") },
-  "operation": { load: () => import("../balancers/operation.ts") },
+  "operation": { load: () => import("../balancers/operation.ts"), namedBy: balancersOfMethods },
   "sticky": { load: () => import("../balancers/sticky.ts") },
   "weighted": { load: () => import("../balancers/weighted.ts") },
   "mycnet.learned": { load: () => import("../balancers/learned/plugin.ts") },
@@ -320,11 +319,14 @@ function isOwnExchange({ name, provides }: Plugin<unknown>): boolean {
 }
 
 /** Returns the balancers that the configuration of `services` names. */
-function balancersOf(config: unknown): string[] {
-  const { balancer, routes } = isRecord(config)
-    ? config
-    : { balancer: undefined, routes: undefined };
-  const ofServices = isRecord(routes) ? Object.values(routes) : [];
-  return [balancer, ...ofServices.map((it) => isRecord(it) ? it.balancer : undefined)]
-    .filter((it) => typeof it === "string");
+function balancersOfServices(config: unknown): string[] {
+  const { balancer, routes } = Object(config);
+  const ofRoutes = Object.values(routes ?? {}).map((it) => Object(it).balancer);
+  return [balancer, ...ofRoutes].filter((it) => typeof it === "string");
+}
+
+/** Returns the balancers that the configuration of `operation` names. */
+function balancersOfMethods(config: unknown): string[] {
+  const { methods, otherwise = "adaptive" } = Object(config);
+  return [otherwise, ...Object.values(methods ?? {})].filter((it) => typeof it === "string");
 }

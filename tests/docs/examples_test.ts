@@ -245,6 +245,15 @@ clusterTest(
   },
 );
 
+clusterTest("a node without defaults serves and calls beside a default one", async () => {
+  await using child = startExample("minimal_node/main.ts");
+  const [served, called, usual, minimal, missing] = await outputOf(child);
+  assert.deepEqual([served, called], ["minimal greets usual", "usual greets minimal"]);
+  const [usualCount, minimalCount] = [usual, minimal].map((it) => Number(/\d+/.exec(it)![0]));
+  assert.ok(minimalCount < usualCount / 2, `${minimal}; ${usual}`);
+  assert.match(missing, /Add "mycnet.locks": {} to mycnet.plugins/);
+});
+
 clusterTest("an authenticator of one's own decides who joins", async () => {
   await using child = startExample("own_authentication/main.ts");
   const [friend, stranger] = await outputOf(child);

@@ -110,6 +110,7 @@ function plugins({ id }) {
       table(plugins, {
         Instance: (it) => it.id,
         Provides: (it) => it.provides,
+        Why: ({ reason }) => reason?.by === undefined ? reason?.kind : `needed by ${reason.by}`,
         Health: ({ id }) =>
           reports[id] &&
           h("span.list", badge(reports[id].status), h("span.wrap", reports[id].reason)),
