@@ -12,7 +12,7 @@ export interface Import {
   readonly line: number;
   /** Only types travel: nothing of it is left at run time. */
   readonly typeOnly: boolean;
-  /** An `import()`: loaded when reached, so it makes no cycle at start. */
+  /** True for an `import()`. */
   readonly dynamic: boolean;
   /** The names between the braces of an import declaration. */
   readonly names: readonly string[];

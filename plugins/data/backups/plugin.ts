@@ -25,9 +25,9 @@ import { sessionShards } from "../../shared/backup/shard_requests.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
-import { OpenedStores } from "./opened_stores.ts";
 import { type BackupsConfig, config } from "./config.ts";
 import { needs } from "./needs.ts";
+import { OpenedStores } from "./opened_stores.ts";
 
 const takeRules: OptionRules<BackupOptions> = {
   signal: option.signal,

@@ -17,20 +17,20 @@ import {
   reloadGuards,
   sessions,
 } from "../../../core/mod.ts";
+import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
-import { runningWork } from "../../shared/shards/running_work.ts";
-import { checkWork } from "./check_work.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { runningWork } from "../../shared/shards/running_work.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
+import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
+import { checkWork } from "./check_work.ts";
 import { queueClient } from "./client.ts";
 import { Connection } from "./connection.ts";
+import { needs } from "./needs.ts";
 import { PublishedQueues } from "./published_queues.ts";
 import { jobReceiver } from "./receiver.ts";
-import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
 import { watchedJobsOf } from "./watched_jobs.ts";
-import { needs } from "./needs.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 

@@ -17,15 +17,15 @@ import {
   type Workflows,
   workflows,
 } from "../../../core/mod.ts";
+import { Tracing } from "../../shared/calls/tracing.ts";
+import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
-import { Tracing } from "../../shared/calls/tracing.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
-import { runReceiver } from "./receiver.ts";
 import { runClient, runCollection } from "./client.ts";
 import { Connection } from "./connection.ts";
 import { needs } from "./needs.ts";
+import { runReceiver } from "./receiver.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 
