@@ -1,9 +1,9 @@
 /** Matches the columns of a table with the fields of a state, and makes a session of each row. */
-import { didYouMean, printableJson, textOf } from "../../../core/mod.ts";
-import { toJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { didYouMean, MycnetError, printableJson, textOf } from "../../../core/mod.ts";
+import { fromJsonValue, toJsonValue } from "../../../plugins/shared/http/json_values.ts";
 import { checkNotRounded, checkSafeInteger, type Conventions } from "./import_scalars.ts";
 import type { Shape } from "./import_shapes.ts";
-import { adaptJson, badValue, readCell } from "./import_values.ts";
+import { badValue, readCell, readJsonValue } from "./import_values.ts";
 
 /** How to read the rows of a file. */
 export interface RowRules {
@@ -37,13 +37,36 @@ function findName(wanted: string, names: readonly string[]): string | undefined 
   throw new Error(`${a} may mean ${b} or ${c}; spell it exactly, or use --rename`);
 }
 
+/** True if one of the names is that of the keys' column. */
+export function hasKeyColumn({ keyColumn }: RowRules, names: readonly string[]): boolean {
+  return findName(keyColumn, names) !== undefined;
+}
+
+/**
+ * Checks that the options name only columns that the file has.
+ * @throws `usage`.
+ */
+export function checkNamedColumns(
+  { skipped, renamed }: Pick<RowRules, "skipped" | "renamed">,
+  names: readonly string[],
+): void {
+  const present = new Set(names.map(folded));
+  const named = { skip: skipped, rename: renamed.map(([column]) => column) };
+  for (const [option, columns] of Object.entries(named)) {
+    const absent = columns.find((it) => !present.has(folded(it)));
+    if (absent === undefined) continue;
+    const problem = `the file has no ${labelOf(absent)}${didYouMean(absent, [...names])}`;
+    throw new MycnetError("usage", `--${option}: ${problem}`);
+  }
+}
+
 /** The columns of a header, or the names in a row of JSON. */
 export class Columns {
   readonly #rules: RowRules;
   readonly #columns: readonly Column[];
   readonly #keyAt: number;
 
-  /** @throws if the key's column is missing, or a column has no field of its own. */
+  /** @throws if the key's column is missing, a column has no field, or a required field no column. */
   constructor(names: readonly string[], rules: RowRules) {
     const keyName = findName(rules.keyColumn, names);
     if (keyName === undefined) {
@@ -69,6 +92,15 @@ export class Columns {
       }
       sources.set(field, name);
     }
+    const missing = [...rules.shape.fields].filter((it) =>
+      !sources.has(it) && rules.shape.cannotLack(it)
+    );
+    if (missing.length > 0) {
+      throw new Error(
+        `the schema requires ${missing.map((it) => printableJson(it)).join(", ")}, which no ` +
+          "column fills; add the column, use --rename COLUMN=FIELD, or give the field a default",
+      );
+    }
   }
 
   /** Returns the line for a row of CSV. @throws with the column of a bad cell. */
@@ -86,11 +118,11 @@ export class Columns {
     );
   }
 
-  /** Returns the line for the values of a row of JSON. */
+  /** Returns the line for the values of a row of JSON, as `parseExactly` gives them. */
   lineOfValues(values: readonly unknown[]): string {
     return this.#lineOf(values, (value, shape, isRequired) => {
       const isAbsent = value === null && !isRequired && !shape.allows("null");
-      return isAbsent ? undefined : adaptJson(value, shape, this.#rules.conventions);
+      return isAbsent ? undefined : readJsonValue(value, "JSON", shape, this.#rules.conventions);
     });
   }
 
@@ -103,7 +135,7 @@ export class Columns {
     let key = "";
     for (const [at, { name, field, isRequired }] of this.#columns.entries()) {
       try {
-        if (at === this.#keyAt) key = keyOf(row[at]);
+        if (at === this.#keyAt) key = keyOf(fromJsonValue(row[at], "JSON", 2));
         const value = field === undefined
           ? undefined
           : read(row[at], shape.field(field), isRequired);

@@ -1,7 +1,7 @@
 /** Reads CSV of any length as the lines of an import. */
 import { Buffer, isUtf8 } from "node:buffer";
 import { MycnetError, type TextLine, textOf } from "../../../core/mod.ts";
-import { Columns, type RowRules } from "./import_columns.ts";
+import { checkNamedColumns, Columns, hasKeyColumn, type RowRules } from "./import_columns.ts";
 
 /** The parser gets bytes as Latin-1, so that a cell which is not UTF-8 fails alone. */
 type Cells = (string | null)[];
@@ -46,12 +46,19 @@ export async function* csvLines(
       if (row.cells.every((it) => !it?.trim()) || (dialect.hasHint && number === 1)) continue;
       const cells = row.cells.map((it, at) => it && decodeCell(it, at, dialect));
       if (columns !== undefined) yield { number, text: columns.lineOfCells(cells) };
-      else columns = new Columns(cells.map((it) => it?.trim() ?? ""), { ...given, conventions });
+      else columns = columnsOf(cells, { ...given, conventions });
     } catch (error) {
       if (columns !== undefined) yield { number, problem: textOf(error) };
       else throw new MycnetError("invalid_argument", `line ${number}: ${textOf(error)}`);
     }
   }
+}
+
+function columnsOf(header: Cells, rules: RowRules): Columns {
+  const names = header.map((it) => it?.trim() ?? "");
+  // A line without the keys' column is no header, which is the more useful error.
+  if (hasKeyColumn(rules, names)) checkNamedColumns(rules, names);
+  return new Columns(names, rules);
 }
 
 /** The delimiter is the most frequent one in the header. */

@@ -10,23 +10,32 @@ import {
 } from "../../../core/mod.ts";
 import type { SessionJson, TimerJson } from "../../../plugins/shared/backup/json.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../plugins/shared/http/json_values.ts";
-import { Columns, type RowRules } from "./import_columns.ts";
+import { checkNamedColumns, Columns, type RowRules } from "./import_columns.ts";
+import { parseExactly } from "./import_integers.ts";
 
 /** The rows of a file nearly always share a few sets of names. */
 const maxRememberedColumns = 256;
+const maxRememberedNames = 10_000;
+/** So many lines show whether a file is an export. */
+const sampleLines = 100;
+const exportNames = ["key", "stateVersion", "state", "timers"];
 /** When a parked timer is due in an export. */
 const never = "9999-12-31T00:00:00.000Z";
+
+/** TypeScript does not declare it yet. */
+const rawJson = (JSON as JSON & { rawJSON(text: string): unknown }).rawJSON;
 
 /** Converts the text of each line. One for which `convert` returns nothing is left out. */
 async function* converted(
   lines: AsyncIterable<TextLine>,
+  parse: (text: string) => unknown,
   convert: (json: Record<string, unknown>) => string | undefined,
 ): AsyncGenerator<TextLine> {
   for await (const line of lines) {
     const { number } = line;
     try {
       if ("problem" in line) throw new Error(line.problem);
-      const json = parseJson(line.text);
+      const json = parse(line.text);
       if (!isPlain(json)) throw new Error("expected a JSON object");
       const text = convert(json);
       if (text !== undefined) yield { number, text };
@@ -36,25 +45,69 @@ async function* converted(
   }
 }
 
-/** Converts objects whose members are a key and the fields of a state. */
-export function rowLines(lines: AsyncIterable<TextLine>, rules: RowRules): AsyncIterable<TextLine> {
+/**
+ * Passes on the lines of an export.
+ * @throws `usage` if its first lines are rows, of JSON or CSV.
+ */
+export async function* exportLines(lines: AsyncIterable<TextLine>): AsyncGenerator<TextLine> {
+  let sample: TextLine[] | undefined = [];
+  for await (const line of lines) {
+    if (sample === undefined) yield line;
+    else sample.push(line);
+    if (sample?.length !== sampleLines) continue;
+    yield* checkedSample(sample);
+    sample = undefined;
+  }
+  yield* checkedSample(sample ?? []);
+}
+
+function checkedSample(lines: readonly TextLine[]): readonly TextLine[] {
+  const forms = lines.map(formOf);
+  if (forms.includes("export") || !forms.includes("row")) return lines;
+  throw new MycnetError("usage", 'the file has rows, and no lines {"key": …, "state": …}', {
+    remedy: "Name the column of the keys with --key.",
+  });
+}
+
+function formOf(line: TextLine): "export" | "row" | "damaged" {
+  if ("problem" in line) return "damaged";
+  if (!line.text.startsWith("{")) return "row";
+  try {
+    const names = Object.keys(JSON.parse(line.text));
+    return names.every((it) => exportNames.includes(it)) ? "export" : "row";
+  } catch {
+    return "damaged";
+  }
+}
+
+/**
+ * Converts objects whose members are a key and the fields of a state.
+ * @throws `usage` at the end, for an option whose column no row has had.
+ */
+export async function* rowLines(
+  lines: AsyncIterable<TextLine>,
+  rules: RowRules,
+): AsyncGenerator<TextLine> {
   const known = new Map<string, Columns>();
-  return converted(lines, (json) => {
+  const seen = new Set<string>();
+  yield* converted(lines, parseExactly, (json) => {
     const names = Object.keys(json);
+    if (seen.size < maxRememberedNames) names.forEach((it) => seen.add(it));
     if (names.includes("")) throw new Error("a column has no name");
     if (known.size >= maxRememberedColumns) known.clear();
     const columns = known.getOrInsertComputed(
       JSON.stringify(names),
       () => new Columns(names, rules),
     );
-    return columns.lineOfValues(names.map((it) => fromJsonValue(json[it], it, 2)));
+    return columns.lineOfValues(Object.values(json));
   });
+  if (seen.size > 0 && seen.size < maxRememberedNames) checkNamedColumns(rules, [...seen]);
 }
 
 /**
  * Converts the sessions of one type in the output of `mycnet backup export`.
  * @param skipped the fields to leave out of each state.
- * @throws `not_found` if it has none.
+ * @throws `not_found` if it has none; `usage` if no state has had a skipped field.
  */
 export async function* backupLines(
   lines: AsyncIterable<TextLine>,
@@ -62,14 +115,18 @@ export async function* backupLines(
   skipped: readonly string[],
 ): AsyncGenerator<TextLine> {
   const types = new Set<unknown>();
-  yield* converted(lines, (json) => {
+  const unused = new Set(skipped);
+  yield* converted(lines, parseJson, (json) => {
     if (typeof json.kind !== "string") throw new Error("expected a line of `backup export`");
     if (json.kind !== "session") return undefined;
     types.add(json.type);
     if (json.type !== type) return undefined;
     const { key, stateVersion, state, timers = [] } = json as unknown as SessionJson;
     if (isPlain(state)) {
-      for (const name of skipped) delete state[name];
+      for (const name of skipped) {
+        if (Object.hasOwn(state, name)) unused.delete(name);
+        delete state[name];
+      }
     }
     return JSON.stringify({
       key,
@@ -78,11 +135,22 @@ export async function* backupLines(
       timers: timers.length > 0 ? timers.map(timerOf) : undefined,
     });
   });
-  if (types.has(type)) return;
-  const found = [...types].map((it) => printableJson(it)).join(", ") || "none";
-  throw new MycnetError("not_found", `the file has no sessions of "${type}"; its types: ${found}`, {
-    remedy: "Name the type in the file with --source-type.",
-  });
+  if (!types.has(type)) {
+    const found = [...types].map((it) => printableJson(it)).join(", ") || "none";
+    throw new MycnetError(
+      "not_found",
+      `the file has no sessions of "${type}"; its types: ${found}`,
+      {
+        remedy: "Name the type in the file with --source-type.",
+      },
+    );
+  }
+  const [absent] = unused;
+  if (absent === undefined) return;
+  throw new MycnetError(
+    "usage",
+    `--skip: no state in the file has a field ${printableJson(absent)}`,
+  );
 }
 
 function timerOf({ name, method, dueAt, parked, input, everyMs, attempts }: TimerJson): object {
@@ -114,7 +182,7 @@ export async function* arrayItems(
   const text = decodeText(Buffer.concat(pieces), "the JSON array", { code: "invalid_argument" });
   let items: unknown[];
   try {
-    items = parseJson(text) as unknown[];
+    items = parseExactly(text) as unknown[];
   } catch (error) {
     throw new MycnetError("invalid_argument", `the JSON array cannot be read: ${textOf(error)}`);
   }
@@ -123,14 +191,15 @@ export async function* arrayItems(
 
 function lineOfItem(number: number, item: unknown): TextLine {
   try {
-    return { number, text: JSON.stringify(item, refuseInfinity) };
+    return { number, text: JSON.stringify(item, asWritten) };
   } catch (error) {
     return { number, problem: textOf(error) };
   }
 }
 
-/** `JSON.stringify` would write null for it. */
-function refuseInfinity(name: string, value: unknown): unknown {
+/** `JSON.stringify` would refuse a long integer, and write null for infinity. */
+function asWritten(name: string, value: unknown): unknown {
+  if (typeof value === "bigint") return rawJson(String(value));
   if (typeof value !== "number" || Number.isFinite(value)) return value;
   throw new Error(`${printableJson(name)} is too large for a number`);
 }

@@ -44,6 +44,16 @@ export class Shape {
     return this.#objects.every((it) => (it.required as string[] | undefined)?.includes(name));
   }
 
+  /** True if no state is valid without a field. One of any type, or with a fallback, may be absent. */
+  cannotLack(name: string): boolean {
+    const field = this.field(name);
+    const takesAnything = anyTypes.every((it) => field.allows(it));
+    const hasFallback = this.#objects.some((it) =>
+      "default" in Object(Object(it.properties)[name])
+    );
+    return this.requires(name) && !takesAnything && !hasFallback;
+  }
+
   /** Returns the shape of a field. */
   field(name: string): Shape {
     const isDeclared = this.fields.has(name);

@@ -7,9 +7,10 @@ import {
   readLines,
   type TextLine,
 } from "../../../core/mod.ts";
+import { magic } from "../../../plugins/shared/backup/file.ts";
 import type { RowRules } from "./import_columns.ts";
 import { csvLines } from "./import_csv.ts";
-import { arrayItems, backupLines, rowLines } from "./import_json.ts";
+import { arrayItems, backupLines, exportLines, rowLines } from "./import_json.ts";
 import type { Conventions } from "./import_scalars.ts";
 import { Shape } from "./import_shapes.ts";
 
@@ -94,6 +95,11 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
       remedy: "Save it as CSV in UTF-8.",
     });
   }
+  if (head.startsWith(new TextDecoder().decode(magic))) {
+    throw new MycnetError("usage", `${input.file} is a backup`, {
+      remedy: `Run \`mycnet backup export FILE | mycnet sessions import ${input.type} -\`.`,
+    });
+  }
   if (!isJson && (options.key !== undefined || /\.[ct]sv$/i.test(input.file))) {
     checkOptions(options, "CSV", ["key", "rename", "skip", "time-zone", "decimal"]);
     const lines = csvLines(chunks, head, await rulesOf(input), maxLineBytes);
@@ -113,7 +119,7 @@ export async function openSource(input: ImportInput): Promise<ImportSource> {
     return { lines: backupLines(lines, type, skip), unit, unknownFields: "refuse" };
   }
   checkOptions(options, "an export; rows of CSV or JSON need --key", []);
-  return { lines, unit, unknownFields: unit === "item" ? "refuse" : "report" };
+  return { lines: exportLines(lines), unit, unknownFields: unit === "item" ? "refuse" : "report" };
 }
 
 /** Returns the start of a text as Latin-1, and all of it, without a byte order mark. */

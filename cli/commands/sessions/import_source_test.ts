@@ -238,3 +238,47 @@ Deno.test("the export of a backup gives the sessions of one type, with their tim
   }]);
   await assert.rejects(read(text, { file: "-" }), /its types: "old", "other"/);
 });
+
+Deno.test("a long integer of JSON is exact where the schema has a bigint", async () => {
+  const long = 9007199254740993n;
+  const list = z.array(z.bigint());
+  const schema = z.object({ big: z.bigint().optional(), list, n: z.number().optional() });
+  const row = `{"id": ${long}, "big": ${long}, "list": [-${long}], "n": 10000000000000000}`;
+  const options = { schema, key: "id", file: "-" };
+  for (const text of [row, `[${row}]`]) {
+    const [{ key, state }] = await read(text, options);
+    assert.deepEqual([key, state], [`${long}`, { big: long, list: [-long], n: 1e16 }]);
+  }
+  assert.deepEqual(await readCell(list, `[${long}]`), [long]);
+  const inexact = `{"id": 1, "list": [], "n": ${long}}`;
+  assert.match((await read(inexact, options))[0], /column "n": .*more digits/);
+  assert.deepEqual((await read(inexact, { ...options, skip: ["n"] }))[0].state, { list: [] });
+});
+
+Deno.test("a header must have the required columns, and those that options name", async () => {
+  const schema = z.object({ a: z.int(), any: z.unknown(), caught: z.int().catch(1) });
+  await assert.rejects(read("key\nk\n", { schema }), /line 1: the schema requires "a", which/);
+  await assert.rejects(read("key,a\n", { schema, skip: ["a"] }), /requires "a"/);
+  for (const text of ["key,a\nk,1\n", '{"key": "k", "a": 1}']) {
+    const options = { schema, key: "key", file: "-" };
+    assert.equal((await read(text, options))[0].key, "k");
+    await assert.rejects(read(text, { ...options, skip: ["b"] }), /--skip: .*no column "b"/);
+    await assert.rejects(read(text, { ...options, rename: ["b=any"] }), /--rename: .*column "b"/);
+  }
+  const backup = '{"kind": "session", "type": "user", "key": "k", "state": {"a": 1}}';
+  await assert.rejects(read(backup, { file: "-", skip: ["b"] }), /--skip: .*"b"/);
+});
+
+Deno.test("a file that needs another command line says which", async () => {
+  const remedies = {
+    '{"id": 1, "state": "open"}\n': /--key/,
+    '[{"id": 1}]': /--key/,
+    "id,name\n1,a\n": /--key/,
+    "MYCNETBK\x01\x00": /backup export/,
+  };
+  for (const [text, remedy] of Object.entries(remedies)) {
+    await assert.rejects(read(text, { file: "-" }), { remedy });
+  }
+  const withBadStart = await read('{"id": 1}\n{"key": "k", "state": 1}', { file: "-" });
+  assert.equal(withBadStart.length, 2);
+});

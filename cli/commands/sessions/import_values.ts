@@ -1,6 +1,7 @@
 /** Turns a cell of CSV, or a value of plain JSON, into what the state's schema takes in its place. */
 import { isPlain, printableJson, textOf } from "../../../core/mod.ts";
-import { fromJsonValue, parseJson } from "../../../plugins/shared/http/json_values.ts";
+import { fromJsonValue } from "../../../plugins/shared/http/json_values.ts";
+import { fitIntegers, parseExactly } from "./import_integers.ts";
 import {
   checkNotRounded,
   checkSafeInteger,
@@ -82,7 +83,7 @@ function readStructure(text: string, shape: Shape, conventions: Conventions): un
   const allowsObject = shape.allows("object");
   const mayBeJson = (allowsList && text[0] === "[") || (allowsObject && /^[{"]|^null$/.test(text));
   const json = mayBeJson ? readJson(text) : undefined;
-  if (json !== undefined) return adaptJson(fromJsonValue(json, "JSON", 2), shape, conventions);
+  if (json !== undefined) return readJsonValue(json, "JSON", shape, conventions);
   const items = allowsList && text[0] === "{" ? readTextArray(text) : undefined;
   return items && readItems(items, shape, conventions);
 }
@@ -93,8 +94,8 @@ function readJson(text: string): unknown {
   } catch {
     return undefined;
   }
-  // This refuses an integer that would lose digits.
-  return parseJson(text);
+  // This refuses JSON that is nested too deeply.
+  return parseExactly(text);
 }
 
 function readItems(items: TextArray, shape: Shape, conventions: Conventions): unknown {
@@ -139,8 +140,18 @@ function isAcceptedTime(text: string, pattern: unknown): boolean {
   return /T.*Z$/.test(text) || (typeof pattern === "string" && new RegExp(pattern).test(text));
 }
 
+/** Reads a result of `parseExactly`, which it changes. @param name is for errors. */
+export function readJsonValue(
+  json: unknown,
+  name: string,
+  shape: Shape,
+  conventions: Conventions,
+): unknown {
+  return adaptJson(fromJsonValue(fitIntegers(json, shape), name, 2), shape, conventions);
+}
+
 /** Gives JSON the dates, bigints, bytes and sets that the schema wants. It changes `value`. */
-export function adaptJson(value: unknown, shape: Shape, conventions: Conventions): unknown {
+function adaptJson(value: unknown, shape: Shape, conventions: Conventions): unknown {
   if (typeof value === "string") {
     const needsReading = !shape.allows("string") && shape.allows(...writtenAsText);
     return needsReading ? readText(value, shape, { ...conventions, isInJson: true }) : value;

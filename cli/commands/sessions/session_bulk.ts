@@ -3,13 +3,13 @@ import { Buffer } from "node:buffer";
 import { resolve } from "node:path";
 import { MycnetError, type SessionBulkReport, type TextLine, textOf } from "../../../core/mod.ts";
 import { BulkTally, type WriteOutcome } from "../../../plugins/shared/shards/bulk_requests.ts";
-import { DryImport } from "../../../plugins/shared/shards/dry_import.ts";
 import { eachPage } from "../../../plugins/shared/shards/paging.ts";
 import type { CommandContext } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { printable, printableJson } from "../../output.ts";
 import { countOf } from "../jobs/bulk_change.ts";
-import { maxLineBytes, openSource, sourceOptions } from "./import_source.ts";
+import { type Repeat, SeenKeys } from "./import_repeats.ts";
+import { type ImportSource, maxLineBytes, openSource, sourceOptions } from "./import_source.ts";
 import { parseCondition, whereOf } from "./index_conditions.ts";
 import { ask, showKey } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
@@ -24,6 +24,7 @@ export const bulkOptions = {
 
 type Context = CommandContext<typeof bulkOptions>;
 type Outcome = Exclude<WriteOutcome, "conflict">;
+type ImportLine = TextLine & { readonly repeat?: Repeat };
 
 /** A request has at most so many lines, and ends with the one that passes this length. */
 const batchLines = 4096;
@@ -84,13 +85,14 @@ async function exportSessions(context: Context, type: string): Promise<void> {
 async function importSessions(context: Context, type: string, file: string): Promise<void> {
   const { "dry-run": dryRun, overwrite } = context.options;
   const params = { type };
-  const { lines, unit, unknownFields } = await openSource({
+  const source = await openSource({
     type,
     file,
     chunks: chunksOf(context, file),
     options: context.options,
     readSchema: () => ask(context, "GET /api/v1/sessions/:type/state-schema", { params }),
   });
+  const { unit, unknownFields } = source;
   const query = {
     id: startOperation(context),
     dryRun,
@@ -100,14 +102,20 @@ async function importSessions(context: Context, type: string, file: string): Pro
   };
   const steps = new Steps(context);
   const tally = new BulkTally();
-  const dryImport = dryRun ? new DryImport(overwrite) : undefined;
-  await forEachReadingAhead(batchesOf(lines), async (batch) => {
+  // As in release 6, the last line of an export wins if it may overwrite.
+  const keeps = overwrite && unknownFields === "report" ? "last" : "first";
+  await forEachReadingAhead(batchesOf(withRepeats(source, keeps)), async (batch) => {
     const body = { lines: batch.map((it) => "text" in it ? it.text : "") };
     const answer = await steps.run(() =>
       ask(context, "POST /api/v1/sessions/:type/import", { params, query, body })
     );
     for (const [at, line] of batch.entries()) {
-      tally.add(`${unit} ${line.number}`, outcomeOfLine(line, answer.outcomes[at], dryImport));
+      const outcome = outcomeOfLine(line, answer.outcomes[at], dryRun);
+      tally.add(`${unit} ${line.number}`, outcome);
+      if (outcome !== "changed" || line.repeat?.isSameState !== false) continue;
+      context.out.note(
+        `Line ${line.number} replaces line ${line.repeat.earlier}, which has the same key.`,
+      );
     }
     for (const [name, count] of Object.entries(answer.unknownFields ?? {})) {
       tally.addUnknownField(name, count);
@@ -115,6 +123,21 @@ async function importSessions(context: Context, type: string, file: string): Pro
     steps.showProgress(countOf(batch.at(-1)!.number, `${unit}s`));
   });
   finish(context, dryRun ? "to import" : "imported", tally.report(query.id));
+}
+
+/** Marks each line that repeats a key. Unless the last is kept, another state is a problem. */
+export async function* withRepeats(
+  { lines, unit }: Pick<ImportSource, "lines" | "unit">,
+  keeps: "first" | "last",
+): AsyncGenerator<ImportLine> {
+  const seen = new SeenKeys(keeps);
+  for await (const line of lines) {
+    const { number } = line;
+    const repeat = "text" in line ? seen.add(number, line.text) : undefined;
+    if (repeat === undefined) yield line;
+    else if (repeat.isSameState || keeps === "last") yield { ...line, repeat };
+    else yield { number, problem: `${unit} ${repeat.earlier} has the same key with another state` };
+  }
 }
 
 /** Handles one item at a time, and reads the next one meanwhile. */
@@ -135,16 +158,16 @@ async function forEachReadingAhead<T>(
 }
 
 /** Adds what only the file shows to a shard's outcome. */
-export function outcomeOfLine(line: TextLine, outcome: Outcome, dryImport?: DryImport): Outcome {
+export function outcomeOfLine(line: ImportLine, outcome: Outcome, dryRun = false): Outcome {
   if ("problem" in line) return { reason: line.problem };
   if (typeof outcome !== "string") {
     // Schemas of different libraries have only their messages in common.
     const needsHint = /\bdate\b/i.test(outcome.reason) && plainDate.test(line.text);
     return needsHint ? { reason: `${outcome.reason}; ${dateHint}` } : outcome;
   }
-  if (dryImport === undefined) return outcome;
-  const { key, state } = JSON.parse(line.text);
-  return dryImport.add(key, JSON.stringify(state), outcome);
+  if (!dryRun || line.repeat === undefined) return outcome;
+  // The shard has not stored the earlier line.
+  return line.repeat.isSameState ? "unchanged" : "changed";
 }
 
 async function* chunksOf({ io }: Context, file: string): AsyncGenerator<Uint8Array> {
@@ -155,8 +178,8 @@ async function* chunksOf({ io }: Context, file: string): AsyncGenerator<Uint8Arr
   }
 }
 
-async function* batchesOf(lines: AsyncIterable<TextLine>): AsyncGenerator<TextLine[]> {
-  let batch: TextLine[] = [];
+async function* batchesOf(lines: AsyncIterable<ImportLine>): AsyncGenerator<ImportLine[]> {
+  let batch: ImportLine[] = [];
   let length = 0;
   for await (const line of lines) {
     const bytes = "text" in line ? Buffer.byteLength(line.text) : 0;

@@ -3,16 +3,21 @@ import { Buffer } from "node:buffer";
 import { z } from "zod";
 import { formatIssues } from "../../../core/kit/parsing.ts";
 import { readLines } from "../../../core/kit/text_lines.ts";
-import { DryImport } from "../../../plugins/shared/shards/dry_import.ts";
-import { outcomeOfLine } from "./session_bulk.ts";
+import { outcomeOfLine, withRepeats } from "./session_bulk.ts";
 
 const lineOf = (state) => ({ number: 1, text: JSON.stringify({ key: "k", state }) });
 
-Deno.test("a dry run names a line that repeats a key with another state", () => {
-  const dryImport = new DryImport(false);
-  const outcomes = [1, 1, 2].map((it) => outcomeOfLine(lineOf(it), "changed", dryImport));
-  assert.deepEqual(outcomes.slice(0, 2), ["changed", "unchanged"]);
-  assert.match(outcomes[2].reason, /same key/);
+Deno.test("a key that comes twice has the same outcome in a dry run", async () => {
+  const states = [{ a: 1, b: 2 }, { b: 2, a: 1 }, { a: 2, b: 1 }];
+  const lines = states.map((it, at) => ({ ...lineOf(it), number: at + 1 }));
+  const outcomesOf = (keeps) =>
+    Array.fromAsync(
+      withRepeats({ lines, unit: "line" }, keeps),
+      (it) => outcomeOfLine(it, "changed", true),
+    );
+  const reason = "line 1 has the same key with another state";
+  assert.deepEqual(await outcomesOf("first"), ["changed", "unchanged", { reason }]);
+  assert.deepEqual(await outcomesOf("last"), ["changed", "unchanged", "changed"]);
 });
 
 Deno.test("a plain ISO date gets a hint", () => {

@@ -9,6 +9,7 @@ import {
 import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
 import { readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { BulkTally } from "../../../shared/shards/bulk_requests.ts";
 import { decodeState } from "../../../shared/shards/stored_state.ts";
 import { concurrentShards } from "../data/client.ts";
@@ -33,6 +34,8 @@ const exportLines = 8192;
 const exportBytes = 4 * 1024 * 1024;
 /** Fits the largest state with every character escaped. */
 const maxImportBytes = 32 * 1024 * 1024;
+/** The format from which all hosts describe their schema, and can refuse unknown fields. */
+const strictImportFormat = 7;
 
 const flag = () => z.stringbool().default(false);
 const operation = () => ({
@@ -76,6 +79,12 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
     { params, visitor, request: { signal } }: AdminRouteInput,
     opener = openFinalized,
   ) => opener(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
+  const strictShardsFor = async (input: AdminRouteInput) => {
+    const shards = await shardsFor(input);
+    const { format = strictImportFormat } = log.routes(shards.type);
+    if (format >= strictImportFormat) return shards;
+    throw notFinalized(strictImportFormat, "importing a file that is not an export");
+  };
   return typedGroup(path, [
     typedRoute("GET", `${path}/:type/export`, {
       summary: "Returns the next sessions with their timers, in the form that an import takes.",
@@ -86,7 +95,7 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
     typedRoute("GET", `${path}/:type/state-schema`, {
       summary: "Returns the schema of a type's state, by which an import reads cells.",
       scope: "operate",
-      handler: async (input) => oldestSchema(await shardsFor(input, open)),
+      handler: async (input) => oldestSchema(await strictShardsFor(input)),
     }),
     typedRoute("POST", `${path}/:type/import`, {
       summary: "Creates a session for each line of JSON, and returns the outcome of each.",
@@ -97,7 +106,7 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
         const { id, dryRun, overwrite, unknownFields } = input.query;
         const { lines } = await readChecked(input.request, importBody);
         const writer = new BulkWriter(
-          await shardsFor(input),
+          unknownFields === "refuse" ? await strictShardsFor(input) : await shardsFor(input),
           { id, name: "import", dryRun, unknownFields },
           host.id(),
           shardMs,
