@@ -121,7 +121,8 @@ export interface FollowContext {
   restart(): void;
   /**
    * Lets the feed go past a key of this batch that the handler cannot take. Health reports the key,
-   * and the handler gets its current state again later, until it succeeds.
+   * and the handler gets its current state again later, until it succeeds. `onListed` may name any
+   * key that it cannot remove.
    * @param cause the error or text that operators see.
    * @throws `too_large` beyond 100 keys of a shard; `not_finalized` during an upgrade from release 6.
    */
@@ -133,10 +134,14 @@ export interface FollowContext {
   clusterId(): Promise<string>;
   /**
    * Returns what a copy must hold of this listing: the number of handled changes of each shard that
-   * has answered, and whether `onListed` has returned.
+   * has answered, whether `onListed` has returned, and the keys that are set aside.
    * @internal
    */
-  handled(): { readonly counts: readonly number[]; readonly isListed: boolean };
+  handled(): {
+    readonly counts: readonly number[];
+    readonly isListed: boolean;
+    readonly setAside: readonly string[];
+  };
 }
 
 /** Handles a batch of changes. If it throws, it gets them again in smaller batches. */

@@ -54,6 +54,9 @@ function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
     const earlier = reports.get(plugin);
     if (earlier === undefined || worse(earlier.status, report.status) !== earlier.status) {
       reports.set(plugin, report);
+    } else if (report.status === earlier.status && report.status !== "healthy") {
+      const reasons = new Set([earlier.reason, report.reason].filter((it) => it !== undefined));
+      if (reasons.size > 0) reports.set(plugin, { ...earlier, reason: [...reasons].join("; ") });
     }
     status = worse(status, report.status);
   }

@@ -68,6 +68,8 @@ export interface PageRequest {
   readonly maxBytes: number;
   /** The keys that are set aside, and whose current states it wants. */
   readonly retry?: readonly string[] | undefined;
+  /** True if it waits at the next change, and so wants those states as `FeedPage.ahead`. */
+  readonly retriesFirst?: boolean | undefined;
   /** Shortens the wait for a change, in ms. */
   readonly waitMs?: number | undefined;
 }
@@ -78,6 +80,10 @@ export interface FeedPage {
   readonly records: readonly (readonly [key: string, record: Uint8Array])[];
   /** The sessions that are delivered again. */
   readonly current?: readonly CurrentSession[] | undefined;
+  /** Retried sessions that go before the changes, although they are as of a later position. */
+  readonly ahead?:
+    | { readonly position: number; readonly sessions: readonly CurrentSession[] }
+    | undefined;
   /** A key that an operator wants set aside. */
   readonly toSetAside?: string | undefined;
   readonly cursor: FeedCursor;

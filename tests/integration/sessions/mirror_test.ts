@@ -5,6 +5,7 @@ import pg from "pg";
 import postgres from "postgres";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
+import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
 import { mirrorToPostgres } from "../../../postgres.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -236,7 +237,10 @@ postgresTest("a mirror tells a refused row from an outage, also in a repeat", as
     assert.deepEqual(await write({ b: 1, c: 3 }, 2), ["b"]);
     // A lock timeout, a deadlock, a full disk, and too many connections.
     for (const code of ["55P03", "40P01", "53100", "53300"]) {
-      await assert.rejects(write({ error: code }, 4), { code });
+      await assert.rejects(write({ error: code }, 4), (it) => {
+        assert.deepEqual([it.cause?.code, it.details], [code, { reason: "outage" }]);
+        return true;
+      });
     }
     assert.deepEqual(await write({ error: "P0001" }, 4), ["error"]);
     await assert.rejects(write({ d: 4 }, 5, "other"), /another cluster.*takeOverFrom: "c"/);
@@ -250,7 +254,10 @@ async function startMirror(fixture, database) {
   const single = defineSession("item", { ...itemParts, shards: 1 });
   await hostItems(node, single);
   stack.use(mirrorToPostgres(node, single, clientsOf(fixture)[database]));
+  let open;
+  stack.use(node.with(sessionShards, (it) => void (open = it)));
   return {
+    ask: async (request, input) => (await open("item")).ask(0, request, input),
     run: (text) => admin(text, database),
     store: (states) =>
       node.sessions(single).importMany(
@@ -318,4 +325,46 @@ postgresTest("a mirror waits for a user's lock, and sets nothing aside", async (
   await untilRows({ a: 2, b: 3 });
   const [{ progress }] = await run("SELECT progress FROM mycnet_mirrors");
   assert.deepEqual(JSON.parse(progress).refused, []);
+});
+
+const name = "postgres.item";
+const failureOf = async (ask) => (await ask("historyStatus", null)).consumers[0].failure;
+
+postgresTest(
+  "a listing deletes the rows around those that a foreign key holds",
+  async (fixture) => {
+    const { run, store, untilRows, ask } = await startMirror(fixture, "two");
+    await store({ a: 1 });
+    await untilRows({ a: 1 });
+    await run(`CREATE TABLE notes (key text REFERENCES item);
+    INSERT INTO item SELECT n, '0', now(), 'earlier' FROM generate_series(1000, 2200) n;
+    INSERT INTO notes SELECT generate_series(1000, 1100)`);
+    await run("VACUUM FULL item");
+    await store({ a: 2 });
+    const held = Array.from({ length: 101 }, (_, at) => [1000 + at, 0]);
+    await untilRows({ a: 2, ...Object.fromEntries(held) });
+    await waitFor("the row beyond the limit", async () => /"1100"/.test(await failureOf(ask)));
+    const keys = await ask("keysSetAside", { name });
+    assert.deepEqual([keys.length, keys[0].key], [100, "1000"]);
+    assert.match(keys[0].reason, /foreign key/);
+    await run("DELETE FROM notes");
+    await store({ a: 3 });
+    await untilRows({ a: 3 });
+  },
+);
+
+postgresTest("a listing keeps the row of a key that an operator has set aside", async (fixture) => {
+  const { run, store, untilRows, ask } = await startMirror(fixture, "one");
+  await store({ a: 1 });
+  await untilRows({ a: 1 });
+  await run(`CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS
+      $$ BEGIN RAISE USING ERRCODE = 'U0001'; END $$;
+    CREATE TRIGGER fail BEFORE INSERT ON item FOR EACH ROW WHEN (NEW.key = 'a')
+      EXECUTE FUNCTION fail();
+    INSERT INTO item VALUES ('stale', '0', now(), 'earlier')`);
+  await run("VACUUM FULL item");
+  await store({ b: 2 });
+  await waitFor("the key's failure", async () => /at the key "a"/.test(await failureOf(ask)));
+  await ask("setAside", { name, key: "a" });
+  await untilRows({ a: 1, b: 2 });
 });

@@ -7,6 +7,7 @@ import {
   formatRecord,
   upgrade,
 } from "../../../plugins/shared/node/cluster_format.ts";
+import { MycnetError } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
 import { scenario } from "../harness.ts";
@@ -207,4 +208,71 @@ scenario("no key is set aside until the upgrade is finalized", once, async (sim)
   await sim.run(20_000);
   assert.deepEqual([...keys], ["k0", "k1", "k3"]);
   assert.match(await healthOf(node), /1 key is set aside/);
+});
+
+async function shardsOf(node) {
+  let open;
+  await using _found = node.with(sessionShards, (it) => void (open = it));
+  return await open("note");
+}
+
+scenario("each troubled consumer is named, with the way past its key", once, async (sim) => {
+  const node = await alone(sim, single);
+  await importNumbers(node, 1);
+  node.follow(note, "aside", ([{ key }], { setAside }) => setAside(key, "refused"));
+  node.follow(note, "stuck", () => Promise.reject(new Error("long ".repeat(200))));
+  const outage = new MycnetError("unavailable", "down", { details: { reason: "outage" } });
+  node.follow(note, "down", () => Promise.reject(outage));
+  await sim.run(10_000);
+  const health = await healthOf(node);
+  assert.match(health, /aside\W+of\W+note\W+is incomplete/);
+  assert.match(health, /set-aside note stuck --add KEY/);
+  assert.match(health, /down\W+of\W+note\W+fails;/);
+  const { consumers } = await (await shardsOf(node)).ask(0, "historyStatus", null);
+  const failures = Object.fromEntries(consumers.map((it) => [it.name, it.failure]));
+  assert.match(failures.stuck, /^at the key "k0": long.*set-aside note stuck --add k0`$/);
+  assert.equal(failures.down, "down");
+  await sim.run(6 * 60_000);
+  const later = await healthOf(node);
+  assert.match(later, /set-aside note stuck --add KEY/);
+  assert.match(later, /down\W+of\W+note/);
+});
+
+scenario("a shard that waits at its limit still retries its keys", once, async (sim) => {
+  const node = await alone(sim, single);
+  const seen = [];
+  node.follow(note, "copy", (changes, { setAside }) => {
+    for (const { key, state } of changes) {
+      if (state.n < 1000) setAside(key, "too small");
+      else seen.push(`${key}=${state.n}`);
+    }
+  });
+  await sim.run(1000);
+  await importNumbers(node, 101);
+  await sim.run(10_000);
+  assert.match(await healthOf(node), /fails/);
+  for (const n of [1000, 5, 1001]) await node.session(note, "k7").set(n);
+  await node.session(note, "last").set(2000);
+  await sim.run(120_000);
+  assert.deepEqual(seen, ["k7=1001", "last=2000"]);
+  assert.match(await healthOf(node), /100 keys are set aside/);
+});
+
+scenario("nothing passes an unconvertible key before that is stored", once, async (sim) => {
+  const twoShards = { history: "1h", shards: 2 };
+  const cluster = await ProgramCluster.start(sim, "a", hosting(typeWith(twoShards)));
+  const before = await shardsOf(cluster.node("a"));
+  // The first shard stores its progress with each report, which would hide the fault.
+  const [bad, good] = [..."abcdefgh"].filter((it) => before.shardOf(it) === 1);
+  await cluster.node("a").session(note, bad).set(Number.MAX_SAFE_INTEGER);
+  await cluster.node("a").session(note, good).set(1);
+  const newer = typeWith({ ...twoShards, stateVersion: 2 });
+  await cluster.deploy("a", hosting(newer));
+  const shards = await shardsOf(cluster.node("a"));
+  let stored;
+  cluster.node("a").follow(newer, "copy", async () => {
+    stored ??= await shards.ask(1, "keysSetAside", { name: "copy" });
+  });
+  await sim.run(20_000);
+  assert.deepEqual(stored.map((it) => it.key), [bad]);
 });

@@ -11,12 +11,12 @@ import {
   type Consumer,
   type FollowContext,
   type Host,
+  keyProblem,
   MycnetError,
   parseDuration,
   raceTimeout,
   type SessionDefinition,
   statedReason,
-  textOf,
 } from "../../../../core/mod.ts";
 import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
 import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
@@ -24,6 +24,7 @@ import type { IndexHosts } from "../indexes/requests.ts";
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";
 import { FeedShard } from "./feed_shard.ts";
+import { addCommand, type Failure, isOutage, listCommand, textOfFailure } from "./problems.ts";
 
 /** The pauses of a consumer that fails. */
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
@@ -39,7 +40,6 @@ const roundBytes = 4 * 1024 * 1024;
 const maxBatchChanges = 1000;
 /** After a failure, each successful batch lets the next be larger by this factor. */
 const batchGrowth = 1.25;
-const maxFailureLength = 500;
 
 /** The dependencies of {@linkcode Feed}. */
 export interface FeedDependencies {
@@ -59,7 +59,7 @@ export interface FeedDependencies {
   restart(): void;
   /** Aborts the signal, and lets the next candidate run the consumer. */
   resign(): void;
-  onFailure(error: unknown, key?: string): void;
+  onFailure(failure: Failure): void;
   onSetAside(key: string, cause: unknown): void;
 }
 
@@ -83,7 +83,7 @@ export class Feed {
   readonly #releases = new Condition();
   /** The shards whose last page was full. They share a round's bytes without the quiet ones. */
   readonly #backlogged = new Set<FeedShard>();
-  readonly #failures = new Map<Subject, string>();
+  readonly #failures = new Map<Subject, Failure>();
   #batchChanges = maxBatchChanges;
   /** The number of batches that have failed in a row. */
   #failedBatches = 0;
@@ -100,11 +100,18 @@ export class Feed {
   /** Why it is held up or incomplete at the moment. */
   get failure(): string | undefined {
     const [first] = this.#failures.values();
+    if (first !== undefined) return textOfFailure(first);
     const count = this.shards.reduce((sum, it) => sum + it.setAside.size, 0);
-    if (first !== undefined || count === 0) return first;
+    if (count === 0) return undefined;
     const { definition, consumer } = this.#dependencies;
     return `${count === 1 ? "1 key is" : `${count} keys are`} set aside; ` +
-      `see \`mycnet sessions set-aside ${definition.name} ${consumer.name}\``;
+      `see ${listCommand(definition.name, consumer.name)}`;
+  }
+
+  /** How to get past a key that fails alone, if one does. It does not name the key. */
+  get remedy(): string | undefined {
+    const shard = this.shards.find((it) => this.#failures.get(it)?.blame !== undefined);
+    return shard && this.#remedyFor(shard);
   }
 
   /** True if it has no failure besides keys that are set aside. */
@@ -150,11 +157,13 @@ export class Feed {
   async #read(shard: FeedShard): Promise<void> {
     const { host, shards, signal, restart } = this.#dependencies;
     if (shard.blocked !== undefined) await backOff(host, retries, shard.blocked.failures, signal);
+    if (shard.mustStore) await this.#store(shard);
     const shareOf = (readers: number): number => Math.ceil(roundBytes / Math.max(8, readers));
     const evenShare = shareOf(shards.all.length);
     const maxBytes = this.#backlogged.has(shard) ? shareOf(this.#backlogged.size) : evenShare;
     const { due: retry, nextDueInMs: waitMs } = shard.setAside;
-    const input = { ...this.progressOf(shard), maxBytes, retry, waitMs };
+    const retriesFirst = shard.blocked !== undefined;
+    const input = { ...this.progressOf(shard), maxBytes, retry, retriesFirst, waitMs };
     const page = await shards.ask(shard.number, "readChanges", input);
     if (page === null) return restart();
     shard.unconfirmed.clear();
@@ -163,7 +172,7 @@ export class Feed {
     const bytes = items.reduce((sum, it) => sum + it.bytes, 0);
     if (bytes >= evenShare) this.#backlogged.add(shard);
     else this.#backlogged.delete(shard);
-    if (page.toSetAside !== undefined) {
+    if (page.toSetAside !== undefined && !shard.setAside.isFull) {
       this.#setAside(shard, page.toSetAside, "an operator has set it aside");
     }
     shard.startPage(items, page.cursor);
@@ -171,6 +180,14 @@ export class Feed {
     if (shard.items.length > 0) this.#pending.add(shard);
     this.#arrivals.changed();
     await this.#releases.until(() => !this.#pending.has(shard), signal);
+  }
+
+  /** Returns once a shard has stored its progress. */
+  async #store(shard: FeedShard): Promise<void> {
+    const { shards, signal, restart } = this.#dependencies;
+    if (!await shards.ask(shard.number, "acknowledge", this.progressOf(shard))) restart();
+    signal.throwIfAborted();
+    shard.mustStore = false;
   }
 
   get #isAnnouncementDue(): boolean {
@@ -183,10 +200,13 @@ export class Feed {
     const { host, consumer: { onListed, onResumed }, signal, resign } = this.#dependencies;
     const callback = this.#isListed ? onResumed : onListed;
     try {
+      const refusals = new Map<string, unknown>();
       await this.#runCallback(
-        () => callback?.(this.#contextOf([], new Map())),
+        () => callback?.(this.#contextOf(undefined, refusals)),
         (error) => this.#noteFailure("announcement", error),
-      );
+      ).finally(() => this.#setAsideUnlisted(refusals));
+      // Nothing names these keys again once the listing counts as complete.
+      await Promise.all(this.shards.filter((it) => it.mustStore).map((it) => this.#store(it)));
     } catch (error) {
       if (signal.aborted) return;
       this.#noteFailure("announcement", error);
@@ -202,6 +222,16 @@ export class Feed {
     this.#announcement = "done";
     this.#failures.delete("announcement");
     this.#report();
+  }
+
+  #setAsideUnlisted(refusals: ReadonlyMap<string, unknown>): void {
+    for (const [key, cause] of refusals) {
+      const shard = this.shards[this.#dependencies.shards.shardOf(key)];
+      // An operator may have taken the last place meanwhile.
+      shard.setAside.checkRoom([key], this.#dependencies.format(), cause);
+      this.#setAside(shard, key, cause);
+      shard.mustStore = true;
+    }
   }
 
   /** Hands the next batch over. */
@@ -240,7 +270,7 @@ export class Feed {
 
   /** Runs the handler, and moves past the batch if it succeeds. */
   async #handle(batch: readonly FeedItem[]): Promise<void> {
-    const [{ change: first, problem }] = batch;
+    const [{ change: first, problem, aheadTo }] = batch;
     const refusals = new Map<string, unknown>();
     const context = this.#contextOf(batch, refusals);
     if (problem === undefined) {
@@ -256,11 +286,12 @@ export class Feed {
     for (const [shard, items] of this.#byShard(batch)) {
       for (const key of new Set(items.map((it) => it.change.key))) {
         if (refusals.has(key)) this.#setAside(shard, key, refusals.get(key));
-        else if (shard.setAside.has(key)) this.#takeBack(shard, key);
+        else if (shard.setAside.has(key)) this.#takeBack(shard, key, aheadTo);
       }
       if (problem === undefined) shard.handled += items.length;
       shard.complete(items.length);
-      this.#clearFailure(shard);
+      if (problem !== undefined) shard.storeBeforeNextItem();
+      if (shard.blocked === undefined) this.#clearFailure(shard);
     }
     this.#clearFailure("handler");
   }
@@ -269,20 +300,30 @@ export class Feed {
     return Map.groupBy(batch, (it) => this.shards[it.change.shard]);
   }
 
-  /** @param refusals collects the keys that the callback sets aside, with their causes. */
-  #contextOf(batch: readonly FeedItem[], refusals: Map<string, unknown>): FollowContext {
+  /**
+   * @param batch is undefined for `onListed`, which may set any key aside.
+   * @param refusals collects the keys that the callback sets aside, with their causes.
+   */
+  #contextOf(
+    batch: readonly FeedItem[] | undefined,
+    refusals: Map<string, unknown>,
+  ): FollowContext {
     const { claim: { epoch }, claims: { listing }, shards, format } = this.#dependencies;
     const { signal, isFromStart, restart, clusterId } = this.#dependencies;
     const handled: FollowContext["handled"] = () => ({
       counts: this.shards.map((it) => it.handled),
       isListed: this.#isListed,
+      setAside: this.shards.flatMap((it) => it.setAside.keys),
     });
     const setAside: FollowContext["setAside"] = (key, cause) => {
-      const shard = batch.find((it) => it.change.key === key)?.change.shard;
-      if (shard === undefined) {
+      const isForeign = batch !== undefined && !batch.some((it) => it.change.key === key);
+      if (isForeign) {
         const message = `setAside: the key ${JSON.stringify(key)} is not in this batch`;
         throw new MycnetError("invalid_argument", message);
       }
+      const problem = batch === undefined ? keyProblem(key) : undefined;
+      if (problem !== undefined) throw new MycnetError("invalid_argument", `setAside: ${problem}`);
+      const shard = shards.shardOf(key);
       const keys = [...new Set(refusals.keys()).add(key)];
       const ofShard = keys.filter((it) => shards.shardOf(it) === shard);
       this.shards[shard].setAside.checkRoom(ofShard, format(), cause);
@@ -301,14 +342,24 @@ export class Feed {
     } else if (shard.setAside.has(key)) {
       this.#setAside(shard, key, error);
       shard.complete(1);
+      // The change that the shard waits at must get its turn after the retries.
+      if (shard.blocked !== undefined) return;
     } else {
       shard.blocked ??= { sinceMs: host.now(), failures: 0 };
       shard.blocked.failures++;
       this.#failures.delete("handler");
-      this.#noteFailure(shard, error, key);
+      const blame = isOutage(error) ? undefined : { key, remedy: this.#remedyFor(shard, key) };
+      this.#noteFailure(shard, error, blame);
       if (host.now() - shard.blocked.sinceMs >= maxBlockedMs) resign();
     }
     for (const it of this.#byShard(batch).keys()) it.dropPage();
+  }
+
+  #remedyFor(shard: FeedShard, key?: string): string {
+    const { definition: { name: type }, consumer: { name } } = this.#dependencies;
+    return shard.setAside.isFull
+      ? `To make room for the key, fix one of those in ${listCommand(type, name)}`
+      : `To go past the key, run ${addCommand(type, name, key)}`;
   }
 
   #setAside(shard: FeedShard, key: string, cause: unknown): void {
@@ -318,8 +369,8 @@ export class Feed {
     if (isNew) this.#report();
   }
 
-  #takeBack(shard: FeedShard, key: string): void {
-    shard.setAside.delete(key);
+  #takeBack(shard: FeedShard, key: string, aheadTo: number | undefined): void {
+    shard.takeBack(key, aheadTo);
     this.#report();
   }
 
@@ -355,11 +406,9 @@ export class Feed {
     }
   }
 
-  #noteFailure(subject: Subject, error: unknown, key?: string): void {
-    const place = key === undefined ? "" : `at the key ${JSON.stringify(key)}: `;
-    const text = place + textOf(error);
-    this.#failures.set(subject, text.slice(0, maxFailureLength).toWellFormed());
-    this.#dependencies.onFailure(error, key);
+  #noteFailure(subject: Subject, error: unknown, blame?: Failure["blame"]): void {
+    this.#failures.set(subject, { error, blame });
+    this.#dependencies.onFailure({ error, blame });
     this.#report();
   }
 

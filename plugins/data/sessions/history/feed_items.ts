@@ -22,6 +22,8 @@ export interface FeedItem {
   readonly isCurrent: boolean;
   /** See `CurrentSession.redelivery`. */
   readonly redelivery?: string | undefined;
+  /** Set for a retry that passes a waiting change: the position that its state includes. */
+  readonly aheadTo?: number | undefined;
   /** Why its state cannot be migrated. No handler gets such a change. */
   readonly problem: Error | undefined;
 }
@@ -52,11 +54,12 @@ export async function itemsOf(
   const version = definition.session.stateVersion ?? 1;
   const problems = new Map<string, Error>();
   const converted = await inVersion(shards, version, sessions, (key, it) => problems.set(key, it));
-  return stored.map(({ change, cursor, bytes, isCurrent, redelivery }, at) => {
+  return stored.map(({ change, cursor, bytes, isCurrent, redelivery, aheadTo }, at) => {
     const [key, , , , stateVersion, encoded] = converted[at];
     const problem = encoded !== undefined && stateVersion < version ? problems.get(key) : undefined;
     const state = problem === undefined ? entryOf(definition, converted[at]).state : undefined;
-    return { change: { ...change, state, shard }, cursor, bytes, isCurrent, redelivery, problem };
+    const delivered = { ...change, state, shard };
+    return { change: delivered, cursor, bytes, isCurrent, redelivery, aheadTo, problem };
   });
 }
 
@@ -70,7 +73,7 @@ function storedItemsOf(host: Host, from: FeedCursor, page: FeedPage): StoredItem
   const sessionItem = (key: string, record: Uint8Array | undefined, cursor: FeedCursor) => {
     const after = record && viewRecord(record);
     const time = new Date(after?.changedAt ?? host.wallTime());
-    const change = { key, time, cause: undefined, position };
+    const change = { key, time, cause: undefined, position: cursor.position };
     return { change, after, cursor, bytes: record?.length ?? 0, isCurrent: false };
   };
   const listed = page.records.map(([key, record]) =>
@@ -81,5 +84,10 @@ function storedItemsOf(host: Host, from: FeedCursor, page: FeedPage): StoredItem
     isCurrent: true,
     redelivery,
   }));
-  return [...changes, ...listed, ...current];
+  const ahead = (page.ahead?.sessions ?? []).map(({ key, record }) => ({
+    ...sessionItem(key, record, from),
+    isCurrent: true,
+    aheadTo: page.ahead!.position,
+  }));
+  return [...ahead, ...changes, ...listed, ...current];
 }

@@ -18,6 +18,10 @@ export class FeedShard {
   blocked: { readonly sinceMs: number; failures: number } | undefined;
   /** The keys that the handler was given since the shard has last confirmed this node's epoch. */
   readonly unconfirmed: Set<string> = new Set();
+  /** True while it has a key set aside that a crash must not lose. */
+  mustStore = false;
+  /** For keys that were taken back ahead of the cursor, the position of their delivered state. */
+  readonly #deliveredTo = new Map<string, number>();
   #items: FeedItem[] = [];
   #pageEnd: FeedCursor | undefined;
 
@@ -40,30 +44,57 @@ export class FeedShard {
 
   /** Takes the next page, and passes over what needs no handler. */
   startPage(items: FeedItem[], end: FeedCursor): void {
+    for (const [key, position] of this.#deliveredTo) {
+      if (position <= this.cursor!.position) this.#deliveredTo.delete(key);
+    }
     this.#items = items;
     this.#pageEnd = end;
     this.complete(0);
   }
 
   /** True if an item must be in a batch of its own, because it is likely to fail. */
-  goesAlone({ change, problem }: FeedItem): boolean {
-    return this.blocked !== undefined || problem !== undefined || this.setAside.has(change.key);
+  goesAlone(item: FeedItem): boolean {
+    return this.blocked !== undefined || item.problem !== undefined ||
+      this.setAside.has(item.change.key) || this.#isSuperseded(item);
+  }
+
+  /** Delivers a key's changes again. @param aheadTo see `FeedItem.aheadTo`. */
+  takeBack(key: string, aheadTo: number | undefined): void {
+    this.setAside.delete(key);
+    if (aheadTo !== undefined) this.#deliveredTo.set(key, aheadTo);
+  }
+
+  /** True if the handler has had a later state of an item's key. */
+  #isSuperseded({ change: { key, position }, isCurrent }: FeedItem): boolean {
+    return !isCurrent && position <= (this.#deliveredTo.get(key) ?? -1);
   }
 
   /** Moves past the first items, and past the next changes of keys that are set aside. */
   complete(count: number): void {
     let end = count;
     for (; end < this.#items.length; end++) {
-      const { change: { key }, isCurrent } = this.#items[end];
-      if (isCurrent || !this.setAside.has(key)) break;
-      this.setAside.makeDue(key);
+      const item = this.#items[end];
+      if (this.#isSuperseded(item)) continue;
+      if (item.isCurrent || !this.setAside.has(item.change.key)) break;
+      this.setAside.makeDue(item.change.key);
     }
-    for (const { cursor, redelivery } of this.#items.splice(0, end)) {
+    const completed = this.#items.splice(0, end);
+    for (const { cursor, redelivery } of completed) {
       this.cursor = cursor;
       this.redelivered = redelivery ?? this.redelivered;
     }
     if (this.#items.length === 0) this.cursor = this.#pageEnd;
-    if (end > 0 || this.#items.length === 0) this.blocked = undefined;
+    const hasAdvanced = completed.some((it) => it.aheadTo === undefined);
+    if (hasAdvanced || this.#items.length === 0) this.blocked = undefined;
+  }
+
+  /**
+   * Holds back what follows a change that no handler has seen. After a crash, that change would
+   * come behind later ones, and look like a repeat.
+   */
+  storeBeforeNextItem(): void {
+    this.mustStore = true;
+    this.dropPage();
   }
 
   /** Drops the rest of the page: a handler may have changed its states, or an operator erased them. */

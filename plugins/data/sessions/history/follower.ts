@@ -24,6 +24,7 @@ import type { SessionsScope } from "../needs.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
 import { clusterInstanceId } from "./cluster_instance.ts";
 import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";
+import { type Failure, joinProblems } from "./problems.ts";
 
 /** How long a consumer that stops tries to store its positions, in ms. */
 const handoverMs = 2000;
@@ -45,7 +46,7 @@ interface Running {
   /** True if its stored positions are not to be used. */
   mustRestart: boolean;
   /** Its feed, or why that cannot start. */
-  state: { readonly failure?: string | undefined; readonly isFlowing?: boolean | undefined };
+  state: Partial<Pick<Feed, "failure" | "isFlowing" | "remedy">>;
 }
 
 /** The consumers of one node. */
@@ -86,10 +87,11 @@ export class Follower {
       definition,
       consumer,
       claim,
-      resign: () => abortSafely(resigned, undefined, (it) => this.#noteFailure(running, it)),
+      resign: () =>
+        abortSafely(resigned, undefined, (error) => this.#noteFailure(running, { error })),
       failures: previous?.failures ?? 0,
       mustRestart: previous?.mustRestart ?? false,
-      state: { failure: previous?.state.failure },
+      state: { failure: previous?.state.failure, remedy: previous?.state.remedy },
     };
     this.#running.set(consumer, running);
     for (let attempts = 0; !signal.aborted; attempts++) {
@@ -99,7 +101,7 @@ export class Follower {
       } catch (error) {
         if (attempts >= quietAttempts && !signal.aborted) {
           running.state = { failure: textOf(error) };
-          this.#noteFailure(running, error);
+          this.#noteFailure(running, { error });
         }
         if (attempts >= maxRetries && isFaultOfNode(error)) running.resign();
         if (attempts >= quietAttempts && codeOf(error) === "not_finalized") {
@@ -123,12 +125,11 @@ export class Follower {
     const outdated = new AbortController();
     const signal = anySignal(stopped, outdated.signal);
     const shards = await this.#open(type, { signal });
-    const onFailure = (error: unknown, key?: string): void =>
-      this.#noteFailure(running, error, key);
+    const onFailure = (failure: Failure): void => this.#noteFailure(running, failure);
     const restart = (): void => {
       if (signal.aborted) return;
       running.mustRestart = true;
-      abortSafely(outdated, undefined, onFailure);
+      abortSafely(outdated, undefined, (error) => onFailure({ error }));
     };
     const stored = running.mustRestart ? undefined : await claimShards(shards, running.claim);
     const claims = stored ?? await this.#startListing(running, shards);
@@ -200,14 +201,17 @@ export class Follower {
     return started!;
   }
 
-  #noteFailure(running: Running, error: unknown, key?: string): void {
+  #noteFailure(running: Running, { error, blame }: Failure): void {
     running.failures++;
     const fields = { ...labelsOf(running), ...errorFields(error) };
-    if (key === undefined) {
+    if (blame === undefined) {
       this.#log.say("warn", "A consumer of changes has failed; retrying.", fields);
       return;
     }
-    this.#log.say("warn", "A consumer of changes fails at one key; retrying.", { ...fields, key });
+    this.#log.say("warn", "A consumer of changes fails at one key; retrying.", {
+      ...fields,
+      ...blame,
+    });
   }
 
   #noteSetAside(running: Running, key: string, cause: unknown): void {
@@ -220,16 +224,21 @@ export class Follower {
   }
 
   #health(): HealthReport {
-    const failing = this.#running.values().find((it) => it.state.failure !== undefined);
-    if (failing === undefined) return { status: "healthy" };
-    const { type, consumer } = labelsOf(failing);
-    // An error may quote a state, and applications publish their health.
-    const problem = failing.state.isFlowing
-      ? `is incomplete: ${failing.state.failure}`
-      : "fails; this node's log has the error";
-    const reason = `the consumer "${consumer}" of "${type}" ${problem}`;
+    const troubled = [...this.#running.values()].filter((it) => it.state.failure !== undefined);
+    if (troubled.length === 0) return { status: "healthy" };
+    const stuck = troubled.filter((it) => !it.state.isFlowing);
+    const incomplete = troubled.filter((it) => it.state.isFlowing);
+    const reason = joinProblems([...stuck, ...incomplete].map(problemOf));
     return { status: "degraded", reason, allowsDeploy: true };
   }
+}
+
+/** It has no error and no key, which may be private: applications publish their health. */
+function problemOf({ definition, consumer, state }: Running): string {
+  const subject = `the consumer "${consumer.name}" of "${definition.name}"`;
+  if (state.isFlowing) return `${subject} is incomplete: ${state.failure}`;
+  if (state.remedy === undefined) return `${subject} fails; this node's log has the error`;
+  return `${subject} fails at a key, which this node's log names. ${state.remedy}`;
 }
 
 function labelsOf({ definition, consumer }: Running): { type: string; consumer: string } {

@@ -28,6 +28,14 @@ export class SetAsideKeys {
     return this.#entries.size;
   }
 
+  get isFull(): boolean {
+    return this.size >= maxSetAside;
+  }
+
+  get keys(): string[] {
+    return [...this.#entries.keys()];
+  }
+
   /** What the shard stores. */
   get stored(): SetAsideKey[] {
     return Array.from(this.#entries.values(), ({ key, reason }) => ({ key, reason }));
@@ -67,7 +75,7 @@ export class SetAsideKeys {
     if (this.size + keys.filter((it) => !this.has(it)).length <= maxSetAside) return;
     const message = `${reasonOf(cause)}; its shard has ${maxSetAside} keys set aside already`;
     throw new MycnetError("too_large", message, {
-      remedy: "Fix the handler. Or fix the sessions, and run `mycnet sessions drop-consumer`.",
+      remedy: "Fix the handler, or the sessions that `mycnet sessions set-aside` lists.",
     });
   }
 

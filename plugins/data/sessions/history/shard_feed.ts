@@ -44,6 +44,7 @@ const progressSchema = z.lazy(() =>
 const retrySchema = z.lazy(() =>
   z.object({
     retry: z.array(keySchema).max(maxSetAside).default([]),
+    retriesFirst: z.boolean().default(false),
     waitMs: z.number().min(0).default(pollMs),
   })
 );
@@ -92,7 +93,7 @@ export const shardFeed: ShardHandlers<
     const { term, history, consumers } = primary;
     const progress = progressSchema.parse(input);
     const { name, cursor } = progress;
-    const { retry, waitMs } = retrySchema.parse(input);
+    const { retry, retriesFirst, waitMs } = retrySchema.parse(input);
     // A new term may have applied changes that it has yet to commit.
     await history.firstConfirmation();
     checkFollowable(primary);
@@ -113,11 +114,16 @@ export const shardFeed: ShardHandlers<
     const maxBytes = Math.min(maxPageBytes, input.maxBytes || 0);
     const page = pageAfter(primary, cursor, maxBytes);
     const { redeliveries = [], toSetAside } = consumers.tasksOf(name);
+    const retried = retry.map((key) => ({ key }));
+    if (retriesFirst && retried.length > 0) {
+      const sessions = withRecords(primary, retried, maxBytes);
+      return { ...page, toSetAside, ahead: { position: history.committed, sessions } };
+    }
     // As in a listing, no older state may follow a current one.
     if (page.cursor.position < history.committed) return { ...page, toSetAside };
     const wanted = [
       ...redeliveries.map(({ id, key }) => ({ key, redelivery: id })),
-      ...retry.map((key) => ({ key })),
+      ...retried,
     ];
     return { ...page, toSetAside, current: withRecords(primary, wanted, maxBytes) };
   },

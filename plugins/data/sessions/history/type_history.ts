@@ -10,6 +10,7 @@ import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { type ConsumerStatus, historyFormat } from "../../../shared/shards/history_requests.ts";
 import type { ShardCopy } from "../../shard_store/shard_copy.ts";
 import type { SessionType } from "../host/session_type.ts";
+import { joinProblems } from "./problems.ts";
 import { changeRows } from "./rows.ts";
 import type { ShardConsumers } from "./shard_consumers.ts";
 import { declaredRetentionMs } from "./shard_history.ts";
@@ -67,13 +68,8 @@ export class TypeHistory implements Disposable {
     if (this.#isWaiting && this.#ledShards().length > 0) {
       return notFinalized(historyFormat, `the history of "${name}"`).message;
     }
-    const late = this.consumers.find((it) => it.lagMs > maxLagMs || it.state === "outdated");
-    if (late === undefined) return undefined;
-    const problem = late.state === "outdated"
-      ? "has missed changes"
-      : `is ${Math.floor(late.lagMs / 60_000)} minutes behind`;
-    return `the consumer "${late.name}" of "${name}" ${problem}; if no node is meant to run it, ` +
-      `run \`mycnet sessions drop-consumer ${name} ${late.name}\``;
+    const late = this.consumers.filter((it) => it.lagMs > maxLagMs || it.state === "outdated");
+    return late.length === 0 ? undefined : joinProblems(late.map((it) => delayOf(name, it)));
   }
 
   /** Tells all shards of the declared retention, once the cluster's format allows. */
@@ -106,6 +102,14 @@ export class TypeHistory implements Disposable {
       if (told.size >= shards.all.length) return;
     }
   }
+}
+
+function delayOf(type: string, { name, state, lagMs }: ConsumerStatus): string {
+  const problem = state === "outdated"
+    ? "has missed changes"
+    : `is ${Math.floor(lagMs / 60_000)} minutes behind`;
+  return `the consumer "${name}" of "${type}" ${problem}; if no node is meant to run it, ` +
+    `run \`mycnet sessions drop-consumer ${type} ${name}\``;
 }
 
 function estimateOf(copy: ShardCopy): number {

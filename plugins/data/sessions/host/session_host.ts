@@ -31,6 +31,7 @@ import { Shrinker } from "../../shard_store/database/shrinker.ts";
 import { StoredRows } from "../../shard_store/database/stored_rows.ts";
 import { RowBudget } from "../../shard_store/memory/row_budget.ts";
 import { HistoryDiskUse } from "../history/disk_use.ts";
+import { joinProblems } from "../history/problems.ts";
 import type { TypeHistory } from "../history/type_history.ts";
 import type { OpenIndexHosts } from "../indexes/requests.ts";
 import { checkEncryptable } from "../indexes/type_indexes.ts";
@@ -236,9 +237,8 @@ export class SessionHost implements AsyncDisposable {
         `${unavailable}; run \`mycnet init\``;
       return { status: "degraded", reason };
     }
-    const reason = this.#hosted.keys().map((it) => it.indexWarning ?? it.history.warning).find(
-      Boolean,
-    );
+    const warnings = this.#hosted.keys().flatMap((it) => [it.indexWarning, it.history.warning]);
+    const reason = joinProblems([...warnings].filter((it) => it !== undefined));
     return reason ? { status: "degraded", reason, allowsDeploy: true } : { status: "healthy" };
   }
 

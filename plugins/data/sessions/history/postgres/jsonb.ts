@@ -8,6 +8,11 @@ export function keyText(key: string): string {
   return key.replaceAll("\ufffd", "\ufffd\ufffd").replaceAll("\0", "\ufffd0");
 }
 
+/** Reverses {@linkcode keyText}. */
+export function keyOfText(text: string): string {
+  return text.replace(/\ufffd([\ufffd0])/g, (_, mark) => mark === "0" ? "\0" : mark);
+}
+
 /** Returns a value as the input of `jsonb`, in forms that SQL can cast. */
 export function jsonbText(value: unknown): string {
   return JSON.stringify(value, toPlain).replace(

@@ -2,25 +2,13 @@
 import { codeOf, type FollowContext, type SessionChange } from "../../../../../core/mod.ts";
 import type { Connection } from "../../../../shared/postgres/connections.ts";
 import { jsonbText, keyText } from "./jsonb.ts";
+import { attempt, type Refusal } from "./refusals.ts";
+import { isUnlisted } from "./sweep.ts";
 
 type Change = SessionChange<unknown>;
 
-/**
- * The SQLSTATE classes that blame a row: data exception, constraint, triggered change, check option,
- * program limit and a trigger's own exception. Outages, locks and lack of resources have others.
- */
-const refusalCodes = /^(22|23|27|44|54|P0)\w{3}$/;
 /** A unique or an exclusion constraint. */
 const conflictCodes = ["23505", "23P01"];
-
-/** An error of either driver. */
-interface Refusal {
-  readonly code: string;
-}
-
-function isRefusal(error: unknown): error is Refusal {
-  return refusalCodes.test(String(Object(error).code));
-}
 
 /** The writes of one transaction. */
 export class RowWriter {
@@ -44,7 +32,7 @@ export class RowWriter {
 
   /** Stores changes of different keys. It halves a refused batch, and sets a refused row aside. */
   async write(changes: readonly Change[]): Promise<void> {
-    const refusal = await this.#attempt(() => this.#store(changes));
+    const refusal = await attempt(this.#connection, () => this.#store(changes));
     if (refusal !== undefined && changes.length > 1) {
       const half = Math.ceil(changes.length / 2);
       await this.write(changes.slice(0, half));
@@ -76,24 +64,13 @@ export class RowWriter {
     const { listing, handled } = this.#context;
     if (!conflictCodes.includes(code) || handled().isListed) return false;
     if (await this.#isReferenced()) return false;
-    const refusal = await this.#attempt(async () => {
-      await this.#connection.query(`DELETE FROM ${this.#table} WHERE listing <> $1`, [listing]);
+    const kept = handled().setAside.filter((it) => !this.#refused.has(it));
+    const values = [listing, jsonbText(kept.map(keyText))];
+    const refusal = await attempt(this.#connection, async () => {
+      await this.#connection.query(`DELETE FROM ${this.#table} WHERE ${isUnlisted}`, values);
       await this.#store([change]);
     });
     return refusal === undefined;
-  }
-
-  /** Runs statements in a savepoint. If they are refused, it takes them back and returns why. */
-  async #attempt(work: () => Promise<void>): Promise<Refusal | undefined> {
-    await this.#connection.query("SAVEPOINT attempt");
-    try {
-      await work();
-      await this.#connection.query("RELEASE attempt");
-    } catch (error) {
-      if (!isRefusal(error)) throw error;
-      await this.#connection.query("ROLLBACK TO attempt; RELEASE attempt");
-      return error;
-    }
   }
 
   async #store(changes: readonly Change[]): Promise<void> {
@@ -127,7 +104,7 @@ export class RowWriter {
     if (others.length === 0 || await this.#isReferenced()) return false;
     if (!await this.#fitsWithout(others, change)) return false;
     const holders = await this.#holdersAmong(others, [], change);
-    return await this.#attempt(() => this.#replace(holders, change)) === undefined;
+    return await attempt(this.#connection, () => this.#replace(holders, change)) === undefined;
   }
 
   /** Returns the candidates that a row conflicts with. It must fit without them and `removed`. */
@@ -154,7 +131,7 @@ export class RowWriter {
 
   /** Tries a replacement, and takes it back. */
   async #fitsWithout(keys: readonly string[], change: Change): Promise<boolean> {
-    const refusal = await this.#attempt(async () => {
+    const refusal = await attempt(this.#connection, async () => {
       await this.#replace(keys, change);
       await this.#connection.query("ROLLBACK TO attempt");
     });

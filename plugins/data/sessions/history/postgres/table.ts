@@ -16,8 +16,9 @@ import {
   type SessionChange,
 } from "../../../../../core/mod.ts";
 import { columnsOf, type Connection, type Pool } from "../../../../shared/postgres/connections.ts";
-import { jsonbText, keyText } from "./jsonb.ts";
+import { withBlame } from "./refusals.ts";
 import { RowWriter } from "./row_writer.ts";
+import { Sweep } from "./sweep.ts";
 
 /** The time limits of a batch, and of the deletion that reads the whole table, in ms. */
 const batchMs = 60_000;
@@ -109,19 +110,27 @@ export class MirrorTable {
       await writer.write([...latest.values()]);
       progress.refused = [...refused];
       progress.hasRows = writer.hasStored || await this.#hasRows(connection);
+    }).catch((error) => {
+      throw withBlame(error);
     });
   }
 
-  /** Deletes the rows that a complete listing has not written, except those of refused keys. */
-  removeUnlisted(context: FollowContext): Promise<void> {
-    const statement = `DELETE FROM ${this.#table} WHERE listing <> $1
-      AND key NOT IN (SELECT jsonb_array_elements_text($2::text::jsonb))`;
-    return this.#transaction(context, sweepMs, async (connection, progress) => {
-      const { refused = [] } = progress;
-      await connection.query(statement, [context.listing, jsonbText(refused.map(keyText))]);
+  /**
+   * Deletes the rows that a complete listing has not written, and sets aside those that are refused.
+   * @throws `conflict` for a row that it can neither delete nor set aside. The others are gone.
+   */
+  async removeUnlisted(context: FollowContext): Promise<void> {
+    let failure: Error | undefined;
+    await this.#transaction(context, sweepMs, async (connection, progress) => {
+      const refused = new Set(progress.refused);
+      const sweep = new Sweep(connection, this.#table, context, refused);
+      await sweep.run();
+      failure = sweep.failure;
+      progress.refused = [...refused];
       progress.isListed = true;
       progress.hasRows = await this.#hasRows(connection);
     });
+    if (failure !== undefined) throw failure;
   }
 
   /** Asks for a new listing if the table has lost changes. */

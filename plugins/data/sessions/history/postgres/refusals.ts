@@ -1,0 +1,52 @@
+/** Tells the errors that a row causes from those of the database or the connection. */
+import { codeOf, MycnetError, textOf } from "../../../../../core/mod.ts";
+import type { Connection } from "../../../../shared/postgres/connections.ts";
+import { outageReason } from "../problems.ts";
+
+/**
+ * The SQLSTATE classes that blame a row: data exception, constraint, triggered change, check option,
+ * program limit and a trigger's own exception. Outages, locks and lack of resources have others.
+ */
+const refusalCodes = /^(22|23|27|44|54|P0)\w{3}$/;
+/** Connection, read-only server, login, database, deadlock, rights, resources, lock, shutdown, I/O. */
+const outageCodes = /^(08|25|28|3D|3F|40|42|53|55|57|58)\w{3}$/;
+
+/** An error of either driver. */
+export interface Refusal {
+  readonly code: string;
+}
+
+function isRefusal(error: unknown): error is Refusal {
+  return refusalCodes.test(String(Object(error).code));
+}
+
+/** Runs statements in a savepoint. If they are refused, it takes them back and returns why. */
+export async function attempt(
+  connection: Connection,
+  work: () => Promise<unknown>,
+): Promise<Refusal | undefined> {
+  await connection.query("SAVEPOINT attempt");
+  try {
+    await work();
+    await connection.query("RELEASE attempt");
+  } catch (error) {
+    if (!isRefusal(error)) throw error;
+    await connection.query("ROLLBACK TO attempt; RELEASE attempt");
+    return error;
+  }
+}
+
+/** Marks an error as an outage, unless a row may have caused it. */
+export function withBlame(error: unknown): unknown {
+  const couldNotSetAside = codeOf(error) === "too_large" || codeOf(error) === "not_finalized";
+  const { severity, code } = Object(error);
+  // A trigger may raise any code.
+  const isOfStatement = severity !== undefined && !outageCodes.test(String(code));
+  if (couldNotSetAside || isOfStatement) return error;
+  const own = error instanceof MycnetError ? error : undefined;
+  return new MycnetError(own?.code ?? "unavailable", textOf(error), {
+    cause: error,
+    remedy: own?.remedy,
+    details: { reason: outageReason },
+  });
+}

@@ -1,0 +1,52 @@
+/** Words the problems of consumers for operators. */
+import { MycnetError, textOf } from "../../../../core/mod.ts";
+
+const maxFailureLength = 500;
+const maxShownKeyLength = 100;
+const maxNamedProblems = 5;
+/** A key that a shell passes on as it is. */
+const plainKey = /^\w[\w./@:-]{0,63}$/;
+
+/** The `details.reason` of a handler's error that no key has caused. */
+export const outageReason = "outage";
+
+/** Why a consumer is held up. */
+export interface Failure {
+  readonly error: unknown;
+  /** The key whose change fails alone, and how an operator gets past it. */
+  readonly blame?: { readonly key: string; readonly remedy: string } | undefined;
+}
+
+/** True if a handler has said that its error is no key's fault. */
+export function isOutage(error: unknown): boolean {
+  return error instanceof MycnetError && Object(error.details).reason === outageReason;
+}
+
+/** Returns the command that lists a consumer's keys that are set aside. */
+export function listCommand(type: string, consumer: string): string {
+  return `\`mycnet sessions set-aside ${type} ${consumer}\``;
+}
+
+/** Returns the command that sets a key aside. It has `KEY` for one that would need quotes. */
+export function addCommand(type: string, consumer: string, key = "KEY"): string {
+  const word = plainKey.test(key) ? key : "KEY";
+  return `\`mycnet sessions set-aside ${type} ${consumer} --add ${word}\``;
+}
+
+/** Returns a failure as it is stored. A long error is cut, so that the remedy stays. */
+export function textOfFailure({ error, blame }: Failure): string {
+  if (blame === undefined) return textOf(error).slice(0, maxFailureLength).toWellFormed();
+  const key = JSON.stringify(blame.key);
+  const shownKey = key.length > maxShownKeyLength ? `${key.slice(0, maxShownKeyLength)}…` : key;
+  const remedy = `. ${blame.remedy}`;
+  const problem = `at the key ${shownKey}: ${textOf(error)}`;
+  const text = problem.slice(0, Math.max(0, maxFailureLength - remedy.length)) + remedy;
+  return text.slice(0, maxFailureLength).toWellFormed();
+}
+
+/** Joins the first problems, since health has one reason for a plugin. */
+export function joinProblems(problems: readonly string[]): string {
+  const named = problems.slice(0, maxNamedProblems).join("; ");
+  const others = problems.length - maxNamedProblems;
+  return others > 0 ? `${named}; and ${others} more` : named;
+}
