@@ -33,25 +33,29 @@ const templates: Readonly<Record<string, PluginTemplate>> = {
     source: transport,
     suite: "transportConformance",
     plugins: (name, use) => ({ [name]: { use, config: { bindAddress: "0.0.0.0:7100" } } }),
-    note: "A client node leaves out `config`, and has a seed such as `ws://oak:7100`.",
+    note: "A client node leaves out `config`, and has a seed such as `ws://oak:7100`. To replace " +
+      'TLS links, add `"tls": false`, and declare `file`, `raft` and `swim` where you need them.',
   },
   "discovery": {
     ...inFolder,
     source: discovery,
     suite: "discoveryConformance",
-    note: "Nodes that share the folder find each other without seeds.",
+    note: "Nodes that share the folder find each other without seeds, so you may add " +
+      '`"static": false`.',
   },
   "balancer": {
     source: balancer,
     suite: "balancerConformance",
     plugins: (name, use) => ({ [name]: { use }, services: { balancer: name } }),
-    note: "Only the calling nodes need it. `mycnet route <service> --explain` shows its costs.",
+    note: "Only the calling nodes need it. `mycnet route <service> --explain` shows its costs. " +
+      'You may add `"adaptive": false` and `"round_robin": false`.',
   },
   "spore-exchange": {
     ...inFolder,
     source: sporeExchange,
     suite: "sporeExchangeConformance",
-    note: "`mycnet spores` lists it under the latent tier.",
+    note: "`mycnet spores` lists it under the latent tier. Once every node runs it, " +
+      '`"latent": false` switches off the built-in gossip.',
   },
   "memory-exchange": {
     source: memoryExchange,

@@ -63,8 +63,15 @@ export interface Spores {
   /**
    * Merges signed spores, a few per event loop turn. Never rejects.
    * @param from a human-readable name of their source.
+   * @param ages how long ago nodes were known to be running, in ms, by their ids. Bound spores are
+   * accepted and kept only for a node that has a recent age, is linked or is a live member.
    */
-  merge(tier: SporeTier, signed: readonly unknown[], from: string): Promise<SporeOutcome>;
+  merge(
+    tier: SporeTier,
+    signed: readonly unknown[],
+    from: string,
+    ages?: ReadonlyMap<string, number>,
+  ): Promise<SporeOutcome>;
 }
 
 /** The capability token of {@linkcode Spores}. Every node has a provider. */
@@ -95,7 +102,7 @@ export interface SporeExchange {
 /** The capability token of {@linkcode SporeExchange}. A node may have several providers. */
 export const sporeExchange: Capability<SporeExchange> = capability("spores.exchange");
 
-/** The spore exchange over links. Every node has it, and the service directory is built on it. */
+/** The built-in spore exchange over links. The service directory uses its extras if it runs. */
 export interface LatentExchange extends SporeExchange {
   /** Asks the other end of a link for one spore, by `kind/subject`. */
   ask(link: PeerLink, key: string): void;
@@ -106,7 +113,7 @@ export interface LatentExchange extends SporeExchange {
   heard(limitMs: number): Promise<void>;
 }
 
-/** The capability token of {@linkcode LatentExchange}. Every node has a provider. */
+/** The capability token of {@linkcode LatentExchange}. It has no provider if `latent` is off. */
 export const latentExchange: Capability<LatentExchange> = capability("spores.latent");
 
 /** Emitted when a spore is added to, replaced in or dropped from the table. */

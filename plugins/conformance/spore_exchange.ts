@@ -32,9 +32,13 @@ export interface SporeExchangeConformanceOptions<F extends ConformanceFixture = 
   readonly plant?: (node: Node, spore: Spore, fixture: F) => unknown;
 }
 
+/** Allows for the rounding of times, in ms. */
+const skewMs = 100;
+
 /** A full node that has a spore, and a worker that must get it. */
 interface Pair {
   readonly from: Node;
+  readonly to: Node;
   readonly sender: SporeExchange;
   readonly receiver: SporeExchange;
   /** Replaces the spore by a later version, where the tier allows that. */
@@ -57,10 +61,13 @@ async function startPair(sandbox: Sandbox<SporeExchange>): Promise<Pair> {
   const from = await sandbox.node("a", "sclerotia", { raft: { bootstrap: true } });
   const sender = exchangeOf(from, name);
   const { tier } = sender;
-  // Over a link, gossip would carry latent spores whatever the plugin does.
   const isLinked = tier !== "latent" ||
-    [peers, services, messenger, coordination].some((it) => sandbox.needs(it));
-  const plugins = { tls: isLinked, static: { seeds: isLinked ? from.addresses : [] } };
+    [latentExchange, peers, services, messenger, coordination].some((it) => sandbox.needs(it));
+  // Gossip would carry latent spores whatever the plugin does. It stays for a plugin that makes calls.
+  const hasGossip = tier !== "latent" || sandbox.plugin.provides.id === latentExchange.id ||
+    [latentExchange, services, coordination].some((it) => sandbox.needs(it));
+  const seeds = isLinked ? from.addresses : [];
+  const plugins = { tls: isLinked, static: { seeds }, latent: hasGossip };
   const to = await sandbox.node("b", "rhizomorph", plugins);
   const receiver = exchangeOf(to, name);
   const held = to.get(spores).table.tier(tier);
@@ -83,7 +90,16 @@ async function startPair(sandbox: Sandbox<SporeExchange>): Promise<Pair> {
       return hasArrived();
     });
   update();
-  return { from, sender, receiver, update, hasArrived, synchronize, holds: (it) => held.has(it) };
+  return {
+    from,
+    to,
+    sender,
+    receiver,
+    update,
+    hasArrived,
+    synchronize,
+    holds: (it) => held.has(it),
+  };
 }
 
 const rules: Rules<SporeExchange> = {
@@ -92,6 +108,37 @@ const rules: Rules<SporeExchange> = {
     await synchronize();
     update();
     await synchronize();
+  },
+
+  async "carries every kind of spore, if its tier is the latent one"(sandbox) {
+    const { from, sender, synchronize, holds } = await startPair(sandbox);
+    if (sender.tier !== "latent") return;
+    await synchronize();
+    const { key } = from.get(spores)
+      .publish({ kind: "store", subject: "test/bound", body: encode(0), bound: true }).spore;
+    const expected = {
+      "node/a": "a node's entry arrives",
+      "services/a": "a node's services arrive: pass ages to Spores.merge",
+      [key]: "a bound value arrives",
+    };
+    for (const [key, what] of Object.entries(expected)) await sandbox.until(what, () => holds(key));
+  },
+
+  async "keeps the bound spores of a running node, if its tier is the latent one"(sandbox) {
+    const { from, to, sender, receiver, synchronize } = await startPair(sandbox);
+    if (sender.tier !== "latent") return;
+    await synchronize();
+    if (to.get(peers).link("a") !== undefined) return; // The link shows that the node runs.
+    const [{ table: sent }, own] = [from.get(spores), to.get(spores)];
+    await sandbox.until("a session without changes tells that the node still runs", async () => {
+      const { revision } = sent;
+      await sender.exchange(sandbox.signal);
+      const sinceMs = own.now.monotonicMs + skewMs;
+      await sandbox.host.sleep(2 * skewMs, sandbox.signal);
+      for (const it of [sender, receiver]) await it.exchange(sandbox.signal);
+      const { now } = own;
+      return sent.revision === revision && now.monotonicMs - own.table.ageMs("a", now) > sinceMs;
+    });
   },
 
   async "synchronizes in the background"(sandbox) {

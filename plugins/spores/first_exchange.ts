@@ -1,7 +1,6 @@
 /** Lets reads wait for a starting node's first exchange, so that they do not miss existing values. */
 import {
   type Host,
-  linkUp,
   type PeerLink,
   raceTimeout,
   sporeChanged,
@@ -16,6 +15,9 @@ const exchangeMs = 5000;
 /** The most such waits in a row. */
 const maxWaits = 12;
 
+/** Emitted when the first comparison on a new link has begun. */
+export const exchangeBegan: Topic<PeerLink> = topic("spores.exchange_began");
+
 /** Emitted when a comparison with a peer has ended, or its link is lost. */
 export const exchangeEnded: Topic<{ readonly link: PeerLink; readonly isComplete: boolean }> =
   topic("spores.exchange_ended");
@@ -26,7 +28,7 @@ export class FirstExchange implements Disposable {
   readonly #stop = new DisposableStack();
   readonly #done = Promise.withResolvers<void>();
   /** All of them count, because the fastest peer may be new too. */
-  readonly #running = new Set<PeerLink>();
+  readonly #running = new Set<PeerLink | Promise<boolean>>();
   #expectsLink = true;
   #hasCompleted = false;
   /** The number of changes to the table so far. */
@@ -39,15 +41,19 @@ export class FirstExchange implements Disposable {
     this.#stop.use(host.after(exchangeMs - linkMs, () => {
       this.#stop.use(host.after(linkMs, () => this.#expectsLink = false));
     }));
-    this.#stop.use(host.on(linkUp, (link) => {
+    this.#stop.use(host.on(exchangeBegan, (link) => {
       if (link.peer.type !== "hyphae") this.#running.add(link);
     }));
     this.#stop.use(host.on(sporeChanged, () => void this.#changes++));
     this.#stop.use(host.on(exchangeEnded, ({ link, isComplete }) => {
-      this.#running.delete(link);
-      this.#hasCompleted ||= isComplete && link.peer.type !== "hyphae";
-      if (this.#hasCompleted && this.#running.size === 0) this[Symbol.dispose]();
+      this.#ended(link, isComplete && link.peer.type !== "hyphae");
     }));
+  }
+
+  /** Waits for another exchange than the gossip, which resolves to whether it can end the wait. */
+  follow(session: Promise<boolean>): void {
+    this.#running.add(session);
+    void session.then((isComplete) => this.#ended(session, isComplete));
   }
 
   /** See `Spores.catchingUp`. All callers share one wait. */
@@ -60,6 +66,12 @@ export class FirstExchange implements Disposable {
     this.#stop.dispose();
     this.#running.clear();
     this.#done.resolve();
+  }
+
+  #ended(exchange: PeerLink | Promise<boolean>, isComplete: boolean): void {
+    this.#running.delete(exchange);
+    this.#hasCompleted ||= isComplete;
+    if (this.#hasCompleted && this.#running.size === 0) this[Symbol.dispose]();
   }
 
   async #wait(): Promise<void> {

@@ -1,21 +1,18 @@
 /**
- * The `latent` plugin: gossips spores over links, driven by protocols/spore/gossip.ts, and
- * publishes this node's entry. It is always present, because calls find their servers through it.
+ * The `latent` plugin: gossips spores over links, driven by protocols/spore/gossip.ts. It is
+ * the default exchange of the latent tier, through which calls find their servers.
  */
-import { defined, encode } from "@mycnet/protocols/codec";
 import { type MessageFields, messageTypes, noFields } from "@mycnet/protocols/frame";
 import type { NodeType } from "@mycnet/protocols/identity";
 import { type HeldSpore, SporeGossip, type SporeOutcome } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import {
-  addressesChanged,
   bindMethods,
   boundedInt,
   definePlugin,
   duration,
   holders,
   type Host,
-  type Identity,
   identity,
   type LatentExchange,
   latentExchange,
@@ -35,7 +32,6 @@ import {
   type Plugin,
   raceTimeout,
   repeatEvery,
-  selfChanged,
   type ServiceRecord,
   sporeChanged,
   sporeExchange,
@@ -44,18 +40,15 @@ import {
   type Spores,
   spores,
   sporesCaughtUp,
-  transport,
   withTimeout,
 } from "../../core/mod.ts";
-import { isEnrolled } from "../shared/certificates/enrolled.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";
-import { ownNames } from "../shared/node/removed_nodes.ts";
 import { presenceStore } from "../shared/stores/latent_tables.ts";
 import { Announcements } from "./announcements.ts";
 import { Continuity } from "./continuity.ts";
-import { exchangeEnded } from "./first_exchange.ts";
-import type { NodeEntry } from "./kinds.ts";
+import { linkGossip } from "./custom_exchanges.ts";
+import { exchangeBegan, exchangeEnded } from "./first_exchange.ts";
 import { LatentHolder } from "./latent_holder.ts";
 import { MissedDeletions } from "./missed_deletions.ts";
 import type { NodeSpores } from "./spores.ts";
@@ -80,7 +73,6 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     peers,
     identity,
     control: maybe(nodeControl),
-    transports: live(transport),
     states: live(memberStates),
   },
   config: z.strictObject({
@@ -94,7 +86,7 @@ const plugin: Plugin<LatentExchange> = definePlugin({
       ),
   }).meta({ "x-remote": ["interval", "fanout"] }),
   setup(scope): LatentExchange {
-    const { id, host, own, needs: { spores, peers, identity, transports, states } } = scope;
+    const { id, host, own, needs: { spores, peers, identity, states } } = scope;
     scope.onReconfigure(() => true);
     const isAlive = (node: string) => memberState(states, node) === "alive";
     const { id: self, type } = identity.self;
@@ -103,6 +95,7 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     const exchange = own(
       new LinkExchange({ id, self, type, host, spores, peers, isAlive, config, booting }),
     );
+    scope.contribute(linkGossip, exchange);
     scope.contribute(sporeExchange, exchange);
     const { signal } = scope;
     const { deletions } = exchange;
@@ -110,43 +103,10 @@ const plugin: Plugin<LatentExchange> = definePlugin({
       holders,
       new LatentHolder({ host, self, type, spores, peers, signal, deletions }),
     );
-    const tell = () => publishNodeEntry(spores, identity, peers.addresses);
-    own(host.on(addressesChanged, tell));
-    own(host.on(selfChanged, tell));
-    own(identity.onCredentials(tell));
-    own(transports.each(tell));
     return exchange;
   },
 });
 export default plugin;
-
-/**
- * Publishes this node's entry if it has changed. Clients and enrolled workers have none. Other
- * workers may come and go under new ids too, so their entries are bound.
- */
-function publishNodeEntry(spores: Spores, identity: Identity, addresses: readonly string[]): void {
-  const { id, type, generation, version, datacenter, rack, capacity } = identity.self;
-  if (type === "hyphae" || addresses.length === 0) return;
-  if (type !== "sclerotia" && isEnrolled(identity)) return;
-  const [{ removals }] = ownNames(identity);
-  const entry: NodeEntry = {
-    type,
-    trust: spores.trust,
-    generation,
-    removals,
-    addresses: addresses.slice(0, 32),
-    version,
-    datacenter,
-    rack,
-    capacity,
-  };
-  const body = encode(defined(entry));
-  const before = spores.table.tier("latent").get(`node/${id}`)?.spore.body;
-  if (before?.toHex() === body.toHex()) return;
-  // Without its entry, a node that reuses a removed id would count as removed while out of reach.
-  const bound = type !== "sclerotia" && removals === 0;
-  spores.publish({ kind: "node", subject: id, body, bound });
-}
 
 /** True for a node's entry, and for its directory record while that lists no service. */
 function offersNothing({ spore: { kind }, value }: HeldSpore): boolean {
@@ -240,7 +200,10 @@ export class LinkExchange implements LatentExchange, Disposable {
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {
       if (!gone && spore.tier === "latent" && spore.origin === self) gossip.spread(spore.key);
     }));
-    this.#stop.use(host.on(linkUp, (link) => gossip.handleLinkUp(link, spores.now)));
+    this.#stop.use(host.on(linkUp, (link) => {
+      host.emit(exchangeBegan, link);
+      gossip.handleLinkUp(link, spores.now);
+    }));
     this.#stop.use(host.on(linkDown, ({ link }) => {
       spores.table.heard(link.peer.id, 0, spores.now);
       this.#forget(link);

@@ -2,7 +2,7 @@
  * The `spores` plugin: the node's table of spores (signed replicated records). It is always
  * present.
  */
-import { defaultSporeTableConfig as usual } from "@mycnet/protocols/spore";
+import { defaultSporeTableConfig as usual, type SporeTable } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import {
   adminRoutes,
@@ -10,10 +10,15 @@ import {
   definePlugin,
   duration,
   healthSources,
+  holders,
   type Identity,
   identity,
   live,
+  memberState,
+  memberStates,
+  type MetricsSource,
   metricsSources,
+  peers,
   type Plugin,
   policy,
   type SporeExchange,
@@ -21,14 +26,17 @@ import {
   type Spores,
   spores,
   store,
+  transport,
 } from "../../core/mod.ts";
 import { lastNames } from "../shared/certificates/last_names.ts";
 import { renewalChecks } from "../shared/certificates/renewed.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
+import { CustomExchanges, linkGossip } from "./custom_exchanges.ts";
 import { Divergence } from "./divergence.ts";
 import { SporeNames } from "./last_names.ts";
+import { followNodeEntry } from "./node_entry.ts";
 import type { SporePersistence } from "./persistence.ts";
 import { hasRenewed } from "./renewed_peers.ts";
 import { NodeSpores } from "./spores.ts";
@@ -62,6 +70,21 @@ export function sporeRoutes(
   ]);
 }
 
+function tableMetrics(table: SporeTable): MetricsSource {
+  return {
+    category: "topology",
+    gauges: ["spores_primary", "spores_seed", "spores_latent"],
+    read: () => ({
+      spores_primary: table.tier("primary").size,
+      spores_seed: table.tier("seed").size,
+      spores_latent: table.tier("latent").size,
+      spores_merged: table.counts.merged,
+      spores_refused: table.counts.refused,
+      spores_dropped: table.counts.dropped,
+    }),
+  };
+}
+
 const persistenceModule = lazyModule(() => import("./persistence.ts"));
 
 const plugin: Plugin<Spores> = definePlugin({
@@ -75,6 +98,10 @@ const plugin: Plugin<Spores> = definePlugin({
     policy,
     stores: live(store),
     exchanges: live(sporeExchange),
+    gossips: live(linkGossip),
+    networks: live(peers),
+    transports: live(transport),
+    states: live(memberStates),
     upgrades: live(upgrade),
   },
   config: z.strictObject({
@@ -103,7 +130,10 @@ const plugin: Plugin<Spores> = definePlugin({
       return { maxRecords, maxBytes, ttlMs: ttl, maxSkewMs: maxSkew };
     };
     const sequences = scope.lasting("sequences", () => new Map<string, number>());
-    const node = own(new NodeSpores({ host, identity, policy, config, sequences }));
+    const { gossips, networks, transports, states } = scope.needs;
+    const isThere = (id: string): boolean =>
+      [...networks].some((it) => it.link(id) !== undefined) || memberState(states, id) === "alive";
+    const node = own(new NodeSpores({ host, identity, policy, config, sequences, isThere }));
     const divergence = own(new Divergence(host, node));
     contribute(healthSources, () => divergence.health(scope.config.maxSkew));
     let persistence: SporePersistence | undefined;
@@ -113,6 +143,20 @@ const plugin: Plugin<Spores> = definePlugin({
       node.loaded = persistence.loaded;
       return persistence;
     }));
+    own(networks.each((peers) => followNodeEntry({ host, node, identity, peers, transports })));
+    const custom = new CustomExchanges({
+      host,
+      self: identity.self.id,
+      isFullNode: identity.self.type === "sclerotia",
+      spores: node,
+      hasGossip: () => gossips.size > 0,
+      isThere,
+      ttlMs: () => scope.config.ttl,
+    });
+    own(exchanges.each((it) => {
+      if (it.tier === "latent" && ![...gossips].includes(it)) return custom.add(it);
+    }));
+    contribute(holders, custom);
     const { table } = node;
     const names = own(new SporeNames(host, table, identity.self.type === "sclerotia"));
     contribute(lastNames, (id) => names.nameOf(id));
@@ -124,18 +168,7 @@ const plugin: Plugin<Spores> = definePlugin({
           ? { status: "healthy" }
           : { status: "degraded", reason: `cannot save spores to disk: ${persistence.problem}` },
     );
-    contribute(metricsSources, {
-      category: "topology",
-      gauges: ["spores_primary", "spores_seed", "spores_latent"],
-      read: () => ({
-        spores_primary: table.tier("primary").size,
-        spores_seed: table.tier("seed").size,
-        spores_latent: table.tier("latent").size,
-        spores_merged: table.counts.merged,
-        spores_refused: table.counts.refused,
-        spores_dropped: table.counts.dropped,
-      }),
-    });
+    contribute(metricsSources, tableMetrics(table));
     contribute(adminRoutes, sporeRoutes(node, exchanges, identity));
     contribute(servedStoreEngines, {
       tier: "latent",

@@ -26,7 +26,6 @@ import {
   type Host,
   type Identity,
   identity,
-  latentExchange,
   maybe,
   MycnetError,
   type Peers,
@@ -92,8 +91,7 @@ const plugin: Plugin<SporeExchange> = definePlugin({
   summary: "Maintains a signed seed file outside the cluster, so that nodes can find the cluster " +
     "without a known address.",
   provides: sporeExchange,
-  // The latent plugin is needed because it publishes this node's own spore.
-  needs: { spores, identity, peers, settings, latent: latentExchange, engine: maybe(coordination) },
+  needs: { spores, identity, peers, settings, engine: maybe(coordination) },
   config: config.meta({
     "x-remote": ["location", "interval", "keep", "maxAge"],
   }),

@@ -70,6 +70,8 @@ interface SporesDependencies {
   readonly config: () => SporeTableConfig;
   /** The last sequences of this node's spores about itself, by kind. They survive a reload. */
   readonly sequences: Map<string, number>;
+  /** Whether a node is known to be running. */
+  readonly isThere?: (node: string) => boolean;
 }
 
 /** Holds this node's table of spores, and signs the spores that it writes. */
@@ -80,13 +82,13 @@ export class NodeSpores implements Spores, Disposable {
 
   readonly table: SporeTable;
   readonly continuity: Continuity;
+  readonly firstExchange: FirstExchange;
   readonly closed: AbortSignal;
   loaded: Promise<void> = Promise.resolve();
   trust: number;
   readonly #dependencies: SporesDependencies;
   readonly #kinds: ReadonlyMap<string, SporeKind>;
   readonly #stop = new DisposableStack();
-  readonly #firstExchange: FirstExchange;
   /** The bound values that this run has written and no other node has replaced, by key. */
   readonly #bound = new Map<string, Spore>();
   readonly #signedHere = new WeakSet<Spore>();
@@ -102,7 +104,7 @@ export class NodeSpores implements Spores, Disposable {
     this.closed = this.#stop.adopt(new AbortController(), (it) => it.abort()).signal;
     this.trust = this.#certifiedTrust();
     this.continuity = new Continuity(host);
-    this.#firstExchange = this.#stop.use(new FirstExchange(host));
+    this.firstExchange = this.#stop.use(new FirstExchange(host));
     this.table = new SporeTable({
       self: self.id,
       cluster: self.cluster,
@@ -141,7 +143,7 @@ export class NodeSpores implements Spores, Disposable {
   }
 
   catchingUp(): Promise<void> | undefined {
-    return this.#firstExchange.wait();
+    return this.firstExchange.wait();
   }
 
   sign(tier: SporeTier, draft: SporeDraft): Spore {
@@ -199,13 +201,21 @@ export class NodeSpores implements Spores, Disposable {
     return { spore, value, provableUntil: Infinity };
   }
 
-  async merge(tier: SporeTier, signed: readonly unknown[], from: string): Promise<SporeOutcome> {
+  async merge(
+    tier: SporeTier,
+    signed: readonly unknown[],
+    from: string,
+    ages: ReadonlyMap<string, number> = new Map(),
+  ): Promise<SporeOutcome> {
     const { host } = this.#dependencies;
     const outcome: SporeOutcome = { merged: [], refused: [], sent: 0 };
+    for (const origin of ages.keys()) this.table.heard(origin, this.#ageMs(origin, ages), this.now);
     for (const [at, it] of signed.entries()) {
       if (at > 0 && at % sporesPerTurn === 0) await host.barrier();
       if (this.closed.aborted) break;
-      const merged = this.table.merge(it, tier, this.now);
+      const origin = readSpore(it, hasher)?.origin;
+      const ageMs = origin === undefined ? Infinity : this.#ageMs(origin, ages);
+      const merged = this.table.merge(it, tier, this.now, ageMs);
       if (merged === undefined) continue;
       if ("check" in merged) {
         outcome.refused.push(merged);
@@ -213,6 +223,14 @@ export class NodeSpores implements Spores, Disposable {
       } else outcome.merged.push(merged.spore.key);
     }
     return outcome;
+  }
+
+  /** Returns how long ago a node was known to be running, in ms. */
+  #ageMs(node: string, ages: ReadonlyMap<string, number>): number {
+    if (this.#dependencies.isThere?.(node)) return 0;
+    const ageMs = ages.get(node) ?? Infinity;
+    // An age is negative if it was taken from a clock that is ahead.
+    return Number.isFinite(ageMs) ? Math.max(0, ageMs) : Infinity;
   }
 
   /**

@@ -57,6 +57,8 @@ export const extendedTests: readonly string[] = [
   "tests/simulation/queues/faults_test.ts",
   "tests/simulation/services/learned_test.ts",
   "tests/simulation/services/three_datacenters_test.ts",
+  // templates_test.ts, and tests/simulation/spores/custom_exchange_test.ts
+  "tests/conformance/replaced_plugins_test.ts",
   // docker_systemd_test.ts
   "tests/deployment/compose/cluster_test.ts",
   // tests/simulation/gateway/

@@ -103,7 +103,13 @@ plant("balancer", suites.balancerConformance, {}, {
 });
 
 plant("spore_exchange", suites.sporeExchangeConformance, inFolder, {
-  "carries the spores: reach the other": ['=== "store"', '=== "none"'],
+  "carries the spores: reach the other": ["lines.sort()", "lines.slice(0, 0)"],
+  "every kind: a node's entry": [
+    "tier(tier).values()",
+    'tier(tier).values().filter((it) => it.spore.kind === "store")',
+  ],
+  "every kind: pass ages": ["folder, ages)", "folder)"],
+  "keeps the bound spores: still runs": ["await Deno.utime(path, now, now);", ""],
   "in the background: without a call": ["while (!signal.aborted)", "while (false)"],
   "nothing has changed: refuses nothing": ["return 0", "return 1"],
   "forged spore: a session refuses": ["...outcome,", "...outcome, refused: [],"],

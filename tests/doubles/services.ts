@@ -38,6 +38,7 @@ import type { Host } from "../../core/kernel/host.ts";
 import type { LiveEntry, LiveList } from "../../core/kernel/plugin.ts";
 import { perSubjectState } from "../../plugins/shared/calls/balancing.ts";
 import type { Tracing } from "../../plugins/shared/calls/tracing.ts";
+import { DirectoryExchange } from "../../plugins/communication/services/directory/directory_exchange.ts";
 import { LinkExchange } from "../../plugins/spores/latent.ts";
 import { NodeSpores } from "../../plugins/spores/spores.ts";
 import { NodePolicy } from "../../plugins/cluster/identity/policy.ts";
@@ -183,7 +184,8 @@ export class FakeNetwork implements AsyncDisposable {
     const deps = { host, peers, identity, policy, balancers, spores, tracing, stateOf };
     const own = { id, self: id, type: self.type };
     const latent = new LinkExchange({ ...deps, ...own, config, isAlive: () => false });
-    const layer = new ServiceNode({ ...deps, latent, settings: config });
+    const exchange = new DirectoryExchange(host, latent, [latent]);
+    const layer = new ServiceNode({ ...deps, exchange, settings: config });
     layer.setAddresses(options.addresses ?? [`memory://${id}`]);
     const node = { id, host, peers, policy, balancers, layer, spores, latent };
     this.nodes.set(id, node);

@@ -1,12 +1,14 @@
 /**
- * Carries the values of latent stores through a shared folder, so that nodes get them without a link.
+ * Carries the latent tier through a shared folder: services, nodes and the values of latent stores.
  *
  * Each node writes its spores (signed replicated records) to one file, and merges the others' files.
- * Anyone with access to the folder can read the values, but cannot forge them.
+ * A file's modification time tells when its node was last running.
+ * Anyone with access to the folder can read the spores, but cannot forge them.
  */
 import {
   definePlugin,
   errorFields,
+  type Host,
   type Plugin,
   settings,
   type SporeExchange,
@@ -14,10 +16,13 @@ import {
   type SporeExchangeResult,
   spores,
 } from "@mycnet/runtime/plugin";
-import { join, resolve } from "node:path";
+import { basename, join, resolve } from "node:path";
 import { z } from "zod";
 
 const tier = "latent";
+const suffix = ".spores";
+/** A file of this age is removed, before its values can outlast their deletions. */
+const abandonedMs = 3_600_000;
 
 /** A signed spore is its bytes, its signature and a list of certificates. */
 function toLine(
@@ -35,9 +40,30 @@ function fromLine(line: string): unknown {
   }
 }
 
+/** Returns the lines of all files, and the age of each node's file in ms. */
+async function readFolder(folder: string, host: Host, signal: AbortSignal) {
+  const lines = new Set<string>();
+  const ages = new Map<string, number>();
+  await Deno.mkdir(folder, { recursive: true });
+  for await (const { name } of Deno.readDir(folder)) {
+    if (!name.endsWith(suffix)) continue;
+    try {
+      const { mtime } = await Deno.stat(join(folder, name));
+      const text = await Deno.readTextFile(join(folder, name), { signal });
+      for (const line of text.match(/.+/g) ?? []) lines.add(line);
+      if (mtime !== null) ages.set(basename(name, suffix), host.wallTime() - mtime.getTime());
+    } catch (error) {
+      signal.throwIfAborted();
+      // One node's file must not stop the exchange among the others.
+      host.log.warn("Cannot read a file of spores.", errorFields(error));
+    }
+  }
+  return { lines, ages };
+}
+
 const plugin: Plugin<SporeExchange> = definePlugin({
   name: "example",
-  summary: "Exchanges the values of latent stores through a shared folder.",
+  summary: "Exchanges latent spores through a shared folder.",
   provides: sporeExchange,
   needs: { settings, spores },
   config: z.strictObject({
@@ -48,40 +74,38 @@ const plugin: Plugin<SporeExchange> = definePlugin({
   setup({ id, config, needs: { settings, spores }, host, own, signal }): SporeExchange {
     const folder = resolve(settings.baseDir, config.folder, settings.cluster);
 
+    const path = join(folder, settings.id + suffix);
+    let lastSend: Promise<unknown> = Promise.resolve();
+
     /** Returns the number of spores written. */
     async function send(): Promise<number> {
-      const path = join(folder, `${settings.id}.spores`);
-      const lines = [...spores.table.tier(tier).values()]
-        .filter(({ spore }) => spore.kind === "store").map(({ spore }) => toLine(spore.signed));
+      const lines = Array.from(spores.table.tier(tier).values(), (it) => toLine(it.spore.signed));
       const text = lines.sort().join("\n");
-      if (text === await Deno.readTextFile(path).catch(() => "")) return 0;
-      const temporary = `${path}.${host.id()}`; // Sessions may overlap.
-      try {
-        await Deno.writeTextFile(temporary, text);
-        await Deno.rename(temporary, path);
-      } finally {
-        await Deno.remove(temporary).catch(() => {});
+      if (text === await Deno.readTextFile(path).catch(() => undefined)) {
+        const now = new Date(host.wallTime());
+        await Deno.utime(path, now, now);
+        return 0;
       }
+      await Deno.writeTextFile(`${path}.tmp`, text);
+      await Deno.rename(`${path}.tmp`, path); // Readers never see half a file.
       return lines.length;
     }
 
     async function exchange(signal: AbortSignal): Promise<SporeExchangeResult> {
       signal.throwIfAborted();
       await spores.loaded;
-      await Deno.mkdir(folder, { recursive: true });
-      const lines = new Set<string>();
-      for await (const { name } of Deno.readDir(folder)) {
-        if (!name.endsWith(".spores")) continue;
-        const text = await Deno.readTextFile(join(folder, name), { signal }).catch((error) => {
-          signal.throwIfAborted();
-          host.log.warn("Cannot read a file of spores.", errorFields(error));
-          return ""; // One node's file must not stop the exchange among the others.
-        });
-        for (const line of text.match(/.+/g) ?? []) lines.add(line);
-      }
+      const { lines, ages } = await readFolder(folder, host, signal);
       // `merge` verifies the signatures, and keeps the latest version of each spore.
-      const outcome = await spores.merge(tier, Array.from(lines, fromLine), folder);
-      return { ...outcome, sent: await send(), tier, partner: folder };
+      const outcome = await spores.merge(tier, Array.from(lines, fromLine), folder, ages);
+      // Sessions may overlap, and an older table must not overwrite a newer one.
+      const sending = lastSend.then(send, send);
+      lastSend = sending;
+      const sent = await sending;
+      for (const [node, ageMs] of ages) {
+        if (node === settings.id || ageMs < abandonedMs) continue;
+        await Deno.remove(join(folder, node + suffix)).catch(() => {});
+      }
+      return { ...outcome, sent, tier, partner: folder };
     }
 
     const running = (async () => {

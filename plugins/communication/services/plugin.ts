@@ -24,6 +24,7 @@ import {
   services,
   settings as nodeSettings,
   settingsChanged,
+  sporeExchange,
   spores,
   tracer,
   transport,
@@ -35,6 +36,7 @@ import { warnOfRenamedKeys } from "../../../core/node/config/renamed_keys.ts";
 import { MemoryGuard } from "./server/memory_guard.ts";
 import { methodFamilies } from "./server/meter.ts";
 import { config, settingsOf } from "./config.ts";
+import { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { ServiceMemory, ServiceNode } from "./service_node.ts";
 
 const gauges = ["calls_being_served", "calls_waiting", "directory_records", "idempotency_keys"];
@@ -49,7 +51,8 @@ const plugin: Plugin<Services> = definePlugin({
     identity,
     policy,
     spores,
-    latent: latentExchange,
+    latent: maybe(latentExchange),
+    exchanges: live(sporeExchange),
     balancers: live(balancer),
     transports: live(transport),
     states: live(memberStates),
@@ -102,7 +105,7 @@ const plugin: Plugin<Services> = definePlugin({
         identity,
         policy,
         spores: scope.needs.spores,
-        latent: scope.needs.latent,
+        exchange: new DirectoryExchange(scope.host, scope.needs.latent, scope.needs.exchanges),
         balancers,
         settings: () => settings,
         stateOf: (id) => memberState(states, id),

@@ -19,7 +19,6 @@ import {
   type Host,
   type Identity,
   isSessionType,
-  type LatentExchange,
   linkDown,
   linkUp,
   type LiveList,
@@ -66,6 +65,7 @@ import {
 import { type AppearanceOptions, appears, CallsByName } from "./caller/calls_by_name.ts";
 import { ServiceCheck } from "./server/check.ts";
 import { Directory } from "./directory/directory.ts";
+import type { DirectoryExchange } from "./directory/directory_exchange.ts";
 import { DirectoryGossip } from "./directory/directory_gossip.ts";
 import { RelatedCalls } from "./caller/failover.ts";
 import { hedgeAllowance } from "./caller/hedged_call.ts";
@@ -103,7 +103,7 @@ interface ServiceNodeDependencies {
   /** Decides which nodes may serve which services. */
   readonly policy: Policy;
   readonly spores: Spores;
-  readonly latent: LatentExchange;
+  readonly exchange: DirectoryExchange;
   readonly balancers: LiveList<Balancer>;
   /** Read at each use, so that the settings can be reloaded. */
   readonly settings: () => LayerSettings;
@@ -169,7 +169,7 @@ export class ServiceNode implements Services, AsyncDisposable {
   constructor(deps: ServiceNodeDependencies) {
     this.#deps = deps;
     const { host, peers, policy, balancers, settings, tracing = new Tracing() } = deps;
-    const { spores, latent, identity: { self } } = deps;
+    const { spores, exchange, identity: { self } } = deps;
     const deadlines = this.#deadlines = new Deadlines(host);
     const chain = this.#chain;
     const clock = new CachedClock(host, () => this.#server.turnOver());
@@ -228,7 +228,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     this.#byName = new CallsByName({ caller, directory, guardedNames, routing, deadlines });
     this.#followEvents();
     this.#stop.use(peers.handle(messageTypes["service.call"], this.#server));
-    this.#gossip = new DirectoryGossip({ host, peers, directory, latent, cluster: self.cluster });
+    this.#gossip = new DirectoryGossip({ host, peers, directory, exchange, cluster: self.cluster });
     for (const held of spores.table.tier("latent").values()) directory.sporeChanged(held, false);
     const changed = (service: string) => this.#clusterRulesChanged(service);
     this.#clusterRules = this.#stop.use(new ClusterRules({ host, spores, self, rules, changed }));
@@ -488,6 +488,8 @@ export class ServiceNode implements Services, AsyncDisposable {
   #servingHealth(): HealthReport {
     const ofMemory = this.#deps.memoryGuard?.health();
     if (ofMemory !== undefined && ofMemory.status !== "healthy") return ofMemory;
+    const { problem } = this.#deps.exchange;
+    if (problem !== undefined) return { status: "degraded", reason: problem };
     const denied = this.#descriptions.keys().map((name) => this.#denied(name))
       .find((it) => it !== undefined);
     if (denied !== undefined) return { status: "degraded", reason: denied };
@@ -616,7 +618,7 @@ export class ServiceNode implements Services, AsyncDisposable {
     }
     this.#publish();
     const longestMs = Math.max(...limits);
-    const heard = this.#deps.latent.heard(Math.min(longestMs, maxConfirmMs));
+    const heard = this.#deps.exchange.spread(Math.min(longestMs, maxConfirmMs));
     await raceTimeout<unknown>(host, longestMs, Promise.all([heard, busy]), () => {});
     if (needed !== undefined) await needed;
     const tookMs = host.now() - beganMs;

@@ -15,7 +15,6 @@
 import {
   type GossipTag,
   type Host,
-  type LatentExchange,
   type Member,
   type Peers,
   servicesTag,
@@ -23,6 +22,7 @@ import {
   type Timer,
 } from "../../../../core/mod.ts";
 import { type Directory, recordKey } from "./directory.ts";
+import type { DirectoryExchange } from "./directory_exchange.ts";
 import { smallClusterNodes } from "../../../shared/node/cluster_size.ts";
 
 /** The maximum number of concurrent fetches. */
@@ -51,7 +51,7 @@ interface DirectoryGossipDependencies {
   readonly host: Host;
   readonly peers: Peers;
   readonly directory: Directory;
-  readonly latent: LatentExchange;
+  readonly exchange: DirectoryExchange;
   /** Members of other clusters are ignored. */
   readonly cluster: string;
 }
@@ -103,6 +103,7 @@ export class DirectoryGossip implements GossipTag, Disposable {
 
   /** Handles a member that joined, changed or left. */
   heard({ id, state, tags, node }: Member): void {
+    if (!this.#deps.exchange.usesLinks) return;
     if (id === this.#deps.directory.own.node || this.#ended.signal.aborted) return;
     if (node?.cluster !== this.#deps.cluster || state === "dead" || state === "left") {
       return this.forget(id);
@@ -220,12 +221,12 @@ export class DirectoryGossip implements GossipTag, Disposable {
    * to dial the owner.
    */
   async #askLinked(id: string): Promise<boolean> {
-    const { host, peers, latent } = this.#deps;
+    const { host, peers, exchange } = this.#deps;
     const owner = peers.link(id);
     const links = peers.links();
     const link = owner ?? links[Math.floor(host.random() * links.length)];
     if (link === undefined) return false;
-    latent.ask(link, recordKey(id));
+    exchange.ask(link, recordKey(id));
     return await this.#comes(id) || owner !== undefined;
   }
 
