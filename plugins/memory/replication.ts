@@ -30,7 +30,6 @@ import {
   memoryExchange,
   messenger,
   metricFamilies,
-  MycnetError,
   nodeControl,
   nodeRemoval,
   peers,
@@ -43,6 +42,7 @@ import {
   settings,
   store,
 } from "../../core/mod.ts";
+import { missingPlugin } from "../shared/node/missing_plugin.ts";
 import { auditLogs } from "../shared/node/audit.ts";
 import { type Upgrade, upgrade } from "../shared/node/cluster_format.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";
@@ -168,5 +168,5 @@ export default plugin;
 async function requireGrowth([provider]: Iterable<Upgrade>, name: string): Promise<void> {
   const feature = `growing region "${name}"`;
   if (provider !== undefined) return await provider.require(growthFormat, feature);
-  throw new MycnetError("plugin_missing", `${feature} needs the mycnet.upgrade plugin`);
+  throw missingPlugin("mycnet.upgrade", `${feature} needs the mycnet.upgrade plugin`);
 }

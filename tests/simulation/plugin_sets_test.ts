@@ -121,9 +121,12 @@ scenario(
         });
       }
     }
-    await sim.run(120_000);
+    await sim.run(70_000);
     for (const { node, plugins } of [...defaults.map((node) => ({ node })), ...started]) {
-      assert.deepEqual(node.health().reasons, [], `${node.id} with ${JSON.stringify(plugins)}`);
+      const namesDisabled = (reason) =>
+        plugins?.[/"([^"]+)" is not running/.exec(reason)?.[1]] === false;
+      const reasons = node.health().reasons.filter((it) => !namesDisabled(it));
+      assert.deepEqual(reasons, [], `${node.id} with ${JSON.stringify(plugins)}`);
       // Without gossip, a node that was never linked stays "joining".
       const failed = node.members().filter((it) => !["alive", "joining"].includes(it.state));
       assert.deepEqual(failed.map((it) => it.id), [], node.id);

@@ -14,6 +14,7 @@ import {
   type ReplicationLog,
   type Spores,
 } from "../../../core/mod.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
 import type { RestoreComparison } from "../../shared/backup/partial_restores.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
@@ -186,5 +187,5 @@ async function probeUnlessRetired(
 
 function first<T>([provider]: LiveList<T>): T {
   if (provider !== undefined) return provider;
-  throw new MycnetError("plugin_missing", "backups need the built-in sessions plugin on this node");
+  throw missingPlugin("sessions", "backups need the built-in sessions plugin on this node");
 }

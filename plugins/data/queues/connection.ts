@@ -9,7 +9,6 @@ import {
   hasTrait,
   type Host,
   type LiveList,
-  MycnetError,
   orAborted,
   parseDuration,
   type QueueStatus,
@@ -19,6 +18,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../core/mod.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";
 import { formatOfJobs, jobChangesFormat, queuesFormat } from "../../shared/shards/jobs.ts";
@@ -210,7 +210,10 @@ export class Connection implements Disposable {
   #first<T>([provider]: LiveList<T>, name: string): T {
     if (provider !== undefined) return provider;
     if (this.#isDraining) throw stopping();
-    throw new MycnetError("plugin_missing", `queues need a running ${name} plugin`);
+    throw missingPlugin(
+      name === "coordination" ? "raft" : name,
+      `queues need a running ${name} plugin`,
+    );
   }
 }
 

@@ -30,6 +30,7 @@ import {
   type Transactions,
   transactions,
 } from "../../../core/mod.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { outboxReceivers } from "../../shared/shards/outbox.ts";
 import type { CommitSetup } from "./commit.ts";
@@ -112,7 +113,10 @@ export default plugin;
 
 function first<T>([provider]: LiveList<T>, name: string): T {
   if (provider !== undefined) return provider;
-  throw new MycnetError("plugin_missing", `the transaction needs a running ${name} plugin`);
+  throw missingPlugin(
+    name === "coordination" ? "raft" : name,
+    `the transaction needs a running ${name} plugin`,
+  );
 }
 
 function checked(participant: RecoverableParticipant): RecoverableParticipant {

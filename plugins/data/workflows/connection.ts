@@ -1,7 +1,6 @@
 /** Sends requests to the hosts of workflows. */
 import {
   type Host,
-  MycnetError,
   parseDuration,
   type ReplicationLog,
   type RunState,
@@ -11,6 +10,7 @@ import {
   withoutCallContext,
   type WorkflowStatus,
 } from "../../../core/mod.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import {
   EngineClient,
   type RequestAnswer,
@@ -28,7 +28,7 @@ import { type Requests, type RunHeader, workflowType } from "./wire.ts";
 /** Returns what the sessions plugin provides. @throws `plugin_missing`. */
 export function fromSessions<T>(provided: T | undefined): T {
   if (provided !== undefined) return provided;
-  throw new MycnetError("plugin_missing", "workflows need the sessions plugin");
+  throw missingPlugin("sessions", "workflows need the sessions plugin");
 }
 
 /** Adds up counts by their names. */

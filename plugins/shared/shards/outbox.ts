@@ -4,7 +4,8 @@
  * A message is stored with the handler's commit. The sender's primary then delivers the messages of
  * each destination in order, in numbered batches, until the receiver has them.
  */
-import { MycnetError, type Slot, slot } from "../../../core/mod.ts";
+import { type Slot, slot } from "../../../core/mod.ts";
+import { missingPlugin } from "../node/missing_plugin.ts";
 import { internalTypes, queuesTypeName } from "./internal_types.ts";
 
 /** A key of a session type. */
@@ -80,7 +81,7 @@ export function receiverOf(
   for (const receiver of receivers) {
     if (receiver.type === type || receiver.accepts?.(destination)) return receiver;
   }
-  throw new MycnetError("plugin_missing", `${itemsOf(type)} need the ${type} plugin on this node`);
+  throw missingPlugin(type, `${itemsOf(type)} need the ${type} plugin on this node`);
 }
 
 /** Returns the stored name of a destination. It has no slash. Format 4 names only a queue. */

@@ -8,14 +8,8 @@
  * then has the feed _catch up_: the long poll is cancelled, and requests are answered at once until
  * the queue has nothing left. If the queue is down, runs stop waiting for it after a while.
  */
-import {
-  backOff,
-  Condition,
-  MycnetError,
-  onAbort,
-  raceTimeout,
-  textOf,
-} from "../../../../core/mod.ts";
+import { backOff, Condition, onAbort, raceTimeout, textOf } from "../../../../core/mod.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import type { OutcomePage, WatchedJobs } from "../../../shared/shards/watched_jobs.ts";
 import type { NodeParts, TaskOwner } from "../run/task.ts";
 
@@ -26,7 +20,7 @@ const retries = { initial: 200, cap: 5000, least: 0.5 };
 /** Returns the queues plugin. @throws `plugin_missing`. */
 export function watchedJobsOf({ watchedJobs: [jobs] }: NodeParts): WatchedJobs {
   if (jobs !== undefined) return jobs;
-  throw new MycnetError("plugin_missing", "the mycnet.queues plugin is not running");
+  throw missingPlugin("mycnet.queues", "the mycnet.queues plugin is not running");
 }
 
 /** One request after another, for as long as this node leads the shard. */

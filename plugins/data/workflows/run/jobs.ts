@@ -11,6 +11,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import { type JobOutcome, watchedJobsFormat } from "../../../shared/shards/watched_jobs.ts";
 import { watchedJobsOf } from "../host/job_feed.ts";
@@ -129,7 +130,7 @@ async function askEarlierQueue(
 ): Promise<AttemptEnd | undefined> {
   const { spec: { input, options: { key, priority } = {} }, step } = task;
   const [queues] = owner.workflow.parts.queues;
-  if (!queues) throw new MycnetError("plugin_missing", "the mycnet.queues plugin is not running");
+  if (!queues) throw missingPlugin("mycnet.queues", "the mycnet.queues plugin is not running");
   const { id } = step.target!;
   const queue = queues.queue(queueOf(task));
   if (step.sent === undefined) {

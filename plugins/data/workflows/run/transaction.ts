@@ -18,6 +18,7 @@ import {
   type TransactionBodyContext,
   type Transactions,
 } from "../../../../core/mod.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { type AttemptEnd, attemptsOf, failureOf } from "./failures.ts";
 import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
 import { encodeResult, type Task, type TaskOwner } from "./task.ts";
@@ -80,7 +81,7 @@ export async function runTransaction(
   using _fence = onAbort(signal, () => commitTokens.delete(token));
   try {
     if (!transactions) {
-      throw new MycnetError("plugin_missing", "the transactions plugin is not running");
+      throw missingPlugin("transactions", "the transactions plugin is not running");
     }
     const row = await transactions.run(body, { signal, timeout: spec.options?.timeout });
     if (isUncertain) await untilApplied(host, transactions, row.transaction, signal);
