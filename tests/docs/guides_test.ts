@@ -77,7 +77,7 @@ clusterTest("the options are what the schemas say, and each is explained", async
 });
 
 Deno.test("the plugins guide lists exactly the plugins that cannot be switched off", () => {
-  const [, section] = read("docs/guides/plugins.md").split("\n## Use a built-in plugin\n");
+  const [, section] = read("docs/guides/choosing-plugins.md").split("\n## Required plugins\n");
   const [table] = /(^\|.*\n)+/m.exec(section)!;
   const listed = Array.from(table.matchAll(/^\| `([^`]+)`/gm), ([, name]) => name);
   assert.deepEqual(listed.toSorted(), catalog.required.toSorted());

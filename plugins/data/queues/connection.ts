@@ -200,7 +200,7 @@ export class Connection implements Disposable {
   }
 
   get #engine(): Coordination {
-    return this.#first(this.#providers.engines, "coordination");
+    return this.#first(this.#providers.engines, "raft");
   }
 
   async #hasMarker(): Promise<boolean> {
@@ -211,8 +211,8 @@ export class Connection implements Disposable {
     if (provider !== undefined) return provider;
     if (this.#isDraining) throw stopping();
     throw missingPlugin(
-      name === "coordination" ? "raft" : name,
-      `queues need a running ${name} plugin`,
+      name,
+      `queues need the ${name} plugin, or one in its place`,
     );
   }
 }

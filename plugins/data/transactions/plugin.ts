@@ -56,7 +56,7 @@ const plugin: Plugin<Transactions> = definePlugin({
   },
   config: emptyConfig,
   setup({ host, needs, signal, own, contribute }): Transactions {
-    const engine = () => first(needs.engines, "coordination");
+    const engine = () => first(needs.engines, "raft");
     const records = new TransactionRecords(host, engine);
     const self = needs.identity.self.id;
     const setup: CommitSetup = {
@@ -114,8 +114,8 @@ export default plugin;
 function first<T>([provider]: LiveList<T>, name: string): T {
   if (provider !== undefined) return provider;
   throw missingPlugin(
-    name === "coordination" ? "raft" : name,
-    `the transaction needs a running ${name} plugin`,
+    name,
+    `the transaction needs the ${name} plugin, or one in its place`,
   );
 }
 
