@@ -197,7 +197,8 @@ clusterTest("what waits for a reload fails when the node stops instead", async (
 
 clusterTest("no setting of what core itself runs restarts anything", async () => {
   await using a = await new TestNodes().start("a");
-  const before = a.plugins();
+  const instances = () => a.plugins().map(({ id, startMs }) => [id, startMs]);
+  const before = instances();
   const settings = {
     peers: {
       idleTimeout: "6m",
@@ -224,7 +225,7 @@ clusterTest("no setting of what core itself runs restarts anything", async () =>
     "services",
     "spores",
   ]);
-  assert.deepEqual(a.plugins(), before);
+  assert.deepEqual(instances(), before);
 });
 
 clusterTest("what reconfigure says counts, over what createNode was given", async () => {
