@@ -8,6 +8,7 @@ import type {
   Kernel,
   Plugin,
   PluginReason,
+  PluginsConfig,
   ReadinessProbe,
   ServeOptions,
   ServiceDefinition,
@@ -53,22 +54,27 @@ export interface PluginCatalog {
   readonly builtIns: BuiltIns;
   /** The names of the plugins that cannot be switched off. */
   readonly required: readonly string[];
+  /** @deprecated Not read. `resolve` chooses the plugins. */
+  readonly standard?: readonly string[];
+  /** @deprecated Not called. `resolve` chooses the plugins. */
+  defaults?(config: MycnetConfig): PluginsConfig;
   /** The plugin that is configured by `mycnet.node` and `mycnet.profiles`. */
   readonly settings: Plugin<unknown>;
   /**
    * Returns the plugins that a configuration runs: the required, default and declared ones, and
    * what those need. @throws `config_invalid`, `plugin_unknown` or `plugin_invalid`.
+   * @internal
    */
   resolve(config: MycnetConfig, options: ResolveOptions): Promise<ResolvedEntry[]>;
-  /** @throws `plugin_missing`, with its name, if an entry lacks a built-in plugin. */
+  /** @throws `plugin_missing`, with its name, if an entry lacks a built-in plugin. @internal */
   checkNeeds(entries: readonly Entry[], config: MycnetConfig): void;
-  /** Returns the name of the built-in plugin that provides a capability by default. */
+  /** Returns the name of the built-in plugin that provides a capability by default. @internal */
   providerOf(capability: string): string | undefined;
-  /** True if a built-in plugin is a default under a configuration, on the types that can use it. */
+  /** True if a built-in plugin is a default under a configuration, on the types that can use it. @internal */
   isDefault(name: string, config: MycnetConfig): boolean;
-  /** Says which line of a configuration makes a built-in plugin run. */
+  /** Says which line of a configuration makes a built-in plugin run. @internal */
   remedyFor(name: string, config: MycnetConfig): string;
-  /** Returns a catalog in which further plugins, or the names of built-in ones, count as declared. */
+  /** Returns a catalog in which further plugins, or the names of built-in ones, count as declared. @internal */
   withPlugins(plugins: readonly (Plugin<unknown> | string)[]): PluginCatalog;
   /** Runs once before any plugin starts, e.g. to obtain keys. Returns defaults for `mycnet.node`. */
   prepare?(

@@ -161,7 +161,9 @@ export interface NodeDependencies {
   readonly host: Host;
   readonly program: Program;
   readonly joiner: Joiner;
+  /** @internal */
   readonly missing: MissingPlugins;
+  /** @internal */
   readonly plugins: NodeControl["plugins"];
   readonly reconfigure: (config: MycnetConfig, options: ReloadOptions) => Promise<BootReport>;
   /** Whether a supervisor restarts this process, unless the settings say so themselves. */
