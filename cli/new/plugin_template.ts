@@ -13,8 +13,8 @@ export interface PluginTemplate {
   /** The plugin's source, in which it is named "example". */
   readonly source: string;
   readonly suite: string;
-  /** The configuration in its test, as source text. */
-  readonly testConfig?: string;
+  /** The options of the suite in its test, as source text. */
+  readonly testOptions?: string;
   /** Returns the entries of `mycnet.plugins` that put it to use. */
   plugins(name: string, use: string): object;
   /** A paragraph for the README, after those entries. */
@@ -23,8 +23,10 @@ export interface PluginTemplate {
 
 const wsVersion = "8.23.4";
 
+const folderConfig = '{ folder: "shared", intervalMs: 50 }';
+
 const inFolder = {
-  testConfig: '{ folder: "shared", intervalMs: 50 }',
+  testOptions: `{ config: ${folderConfig} }`,
   plugins: (name: string, use: string) => ({ [name]: { use, config: { folder: "../shared" } } }),
 };
 
@@ -54,6 +56,7 @@ const templates: Readonly<Record<string, PluginTemplate>> = {
     ...inFolder,
     source: sporeExchange,
     suite: "sporeExchangeConformance",
+    testOptions: `{\n  config: ${folderConfig},\n  replacesGossip: true,\n}`,
     note: "`mycnet spores` lists it under the latent tier. Once every node runs it, " +
       '`"latent": false` switches off the built-in gossip.',
   },
@@ -80,7 +83,7 @@ export function pluginFiles(
   name: string,
   dependency: Dependency,
 ): Record<string, string> {
-  const { suite, testConfig } = template;
+  const { suite, testOptions } = template;
   const source = template.source.replaceAll('"example"', JSON.stringify(name));
   const config = {
     unstable: ["net", "no-legacy-abort"],
@@ -92,7 +95,7 @@ export function pluginFiles(
   const common = {
     "plugin_test.ts": `import { ${suite} } from "@mycnet/runtime/testing";\n` +
       'import plugin from "./plugin.ts";\n\n' +
-      `${suite}(plugin${testConfig ? `, { config: ${testConfig} }` : ""});\n`,
+      `${suite}(plugin${testOptions ? `, ${testOptions}` : ""});\n`,
     "README.md": readme(template, name, dependency),
     ".gitignore": "node_modules/\ndist/\n/*.tgz\n",
   };

@@ -30,6 +30,8 @@ export interface SporeExchangeConformanceOptions<F extends ConformanceFixture = 
    * table, which suits an exchange that sends its table as it is.
    */
   readonly plant?: (node: Node, spore: Spore, fixture: F) => unknown;
+  /** Also checks what nodes need of the exchange once `latent` is off. Default: false. */
+  readonly replacesGossip?: boolean;
 }
 
 /** Allows for the rounding of times, in ms. */
@@ -56,18 +58,19 @@ function exchangeOf(node: Node, id: string): SporeExchange {
   return all.find((it) => it.id === id) ?? assert.fail(`its id is not the instance id "${id}"`);
 }
 
-async function startPair(sandbox: Sandbox<SporeExchange>): Promise<Pair> {
+/** @param options.gossip whether the worker runs the built-in gossip. */
+async function startPair(sandbox: Sandbox<SporeExchange>, { gossip = true } = {}): Promise<Pair> {
   const { name } = sandbox.plugin;
   const from = await sandbox.node("a", "sclerotia", { raft: { bootstrap: true } });
   const sender = exchangeOf(from, name);
   const { tier } = sender;
+  assert.ok(gossip || tier === "latent", `its tier is "${tier}", but the gossip's is "latent"`);
+  // Over a link, gossip would carry latent spores whatever the plugin does.
   const isLinked = tier !== "latent" ||
-    [latentExchange, peers, services, messenger, coordination].some((it) => sandbox.needs(it));
-  // Gossip would carry latent spores whatever the plugin does. It stays for a plugin that makes calls.
-  const hasGossip = tier !== "latent" || sandbox.plugin.provides.id === latentExchange.id ||
-    [latentExchange, services, coordination].some((it) => sandbox.needs(it));
+    [peers, services, messenger, coordination].some((it) => sandbox.needs(it));
   const seeds = isLinked ? from.addresses : [];
-  const plugins = { tls: isLinked, static: { seeds }, latent: hasGossip };
+  const isGossip = sandbox.plugin.provides.id === latentExchange.id;
+  const plugins = { tls: isLinked, static: { seeds }, latent: gossip || isGossip };
   const to = await sandbox.node("b", "rhizomorph", plugins);
   const receiver = exchangeOf(to, name);
   const held = to.get(spores).table.tier(tier);
@@ -110,37 +113,6 @@ const rules: Rules<SporeExchange> = {
     await synchronize();
   },
 
-  async "carries every kind of spore, if its tier is the latent one"(sandbox) {
-    const { from, sender, synchronize, holds } = await startPair(sandbox);
-    if (sender.tier !== "latent") return;
-    await synchronize();
-    const { key } = from.get(spores)
-      .publish({ kind: "store", subject: "test/bound", body: encode(0), bound: true }).spore;
-    const expected = {
-      "node/a": "a node's entry arrives",
-      "services/a": "a node's services arrive: pass ages to Spores.merge",
-      [key]: "a bound value arrives",
-    };
-    for (const [key, what] of Object.entries(expected)) await sandbox.until(what, () => holds(key));
-  },
-
-  async "keeps the bound spores of a running node, if its tier is the latent one"(sandbox) {
-    const { from, to, sender, receiver, synchronize } = await startPair(sandbox);
-    if (sender.tier !== "latent") return;
-    await synchronize();
-    if (to.get(peers).link("a") !== undefined) return; // The link shows that the node runs.
-    const [{ table: sent }, own] = [from.get(spores), to.get(spores)];
-    await sandbox.until("a session without changes tells that the node still runs", async () => {
-      const { revision } = sent;
-      await sender.exchange(sandbox.signal);
-      const sinceMs = own.now.monotonicMs + skewMs;
-      await sandbox.host.sleep(2 * skewMs, sandbox.signal);
-      for (const it of [sender, receiver]) await it.exchange(sandbox.signal);
-      const { now } = own;
-      return sent.revision === revision && now.monotonicMs - own.table.ageMs("a", now) > sinceMs;
-    });
-  },
-
   async "synchronizes in the background"(sandbox) {
     const { hasArrived } = await startPair(sandbox);
     await sandbox.until("a spore arrives without a call of exchange", hasArrived);
@@ -167,14 +139,48 @@ const rules: Rules<SporeExchange> = {
   },
 };
 
+/** The further rules for an exchange that replaces the gossip. */
+const replacementRules: Rules<SporeExchange> = {
+  async "carries every kind of spore"(sandbox) {
+    const { from, synchronize, holds } = await startPair(sandbox, { gossip: false });
+    await synchronize();
+    const { key } = from.get(spores)
+      .publish({ kind: "store", subject: "test/bound", body: encode(0), bound: true }).spore;
+    const expected = {
+      "node/a": "a node's entry arrives",
+      "services/a": "a node's services arrive: pass ages to Spores.merge",
+      [key]: "a bound value arrives",
+    };
+    for (const [key, what] of Object.entries(expected)) await sandbox.until(what, () => holds(key));
+  },
+
+  async "keeps the bound spores of a running node"(sandbox) {
+    const { from, to, sender, receiver, synchronize } = await startPair(sandbox, { gossip: false });
+    await synchronize();
+    if (to.get(peers).link("a") !== undefined) return; // The link shows that the node runs.
+    const sent = from.get(spores).table;
+    const own = to.get(spores);
+    await sandbox.until("a session without changes tells that the node still runs", async () => {
+      const { revision } = sent;
+      await sender.exchange(sandbox.signal);
+      const sinceMs = own.now.monotonicMs + skewMs;
+      await sandbox.host.sleep(2 * skewMs, sandbox.signal);
+      for (const it of [sender, receiver]) await it.exchange(sandbox.signal);
+      const { now } = own;
+      return sent.revision === revision && now.monotonicMs - own.table.ageMs("a", now) > sinceMs;
+    });
+  },
+};
+
 /** Declares a test for each rule of the `SporeExchange` contract. */
 export function sporeExchangeConformance<F extends ConformanceFixture>(
   plugin: Plugin<SporeExchange>,
   options: SporeExchangeConformanceOptions<F> = {},
 ): void {
-  const { plant, ...common } = options;
+  const { plant, replacesGossip = false, ...common } = options;
   declareRules([sporeExchange, latentExchange], plugin, common, {
     ...rules,
+    ...(replacesGossip ? replacementRules : {}),
     async "reports a forged spore as refused, and keeps the others"(sandbox, fixture) {
       const { from, sender, receiver, synchronize, update, holds } = await startPair(sandbox);
       await synchronize();

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import balancer from "../../cli/new/templates/balancer.ts";
+import sporeExchange from "../../cli/new/templates/spore_exchange.ts";
 import * as suites from "../../testing.ts";
 import { rootPath } from "../harness/processes.ts";
 
@@ -102,7 +103,17 @@ plant("balancer", suites.balancerConformance, {}, {
   "finite cost: Infinity": ["{ inFlight, weight }", "{ inFlight, latencyMs: weight }"],
 });
 
-plant("spore_exchange", suites.sporeExchangeConformance, inFolder, {
+Deno.test("the rules for replacing the gossip apply only on request", () => {
+  const rules = [];
+  suites.sporeExchangeConformance(sporeExchange, { test: (name) => rules.push(name) });
+  assert.equal(rules.length, 5);
+  assert.doesNotMatch(rules.join(), /every kind|bound spores/);
+});
+
+const replacingSuite = (plugin, options) =>
+  suites.sporeExchangeConformance(plugin, { ...options, replacesGossip: true });
+
+plant("spore_exchange", replacingSuite, inFolder, {
   "carries the spores: reach the other": ["lines.sort()", "lines.slice(0, 0)"],
   "every kind: a node's entry": [
     "tier(tier).values()",

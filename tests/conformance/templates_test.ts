@@ -12,5 +12,5 @@ const config = { folder: "shared", intervalMs: 50 };
 suites.transportConformance(transport, { test });
 suites.discoveryConformance(discovery, { test, config });
 suites.balancerConformance(balancer, { test });
-suites.sporeExchangeConformance(sporeExchange, { test, config });
+suites.sporeExchangeConformance(sporeExchange, { test, config, replacesGossip: true });
 suites.memoryExchangeConformance(memoryExchange, { test });

@@ -10,7 +10,7 @@ import { clusterTest as test } from "../../harness/leaks.ts";
 
 const config = { interval: "1s" };
 
-sporeExchangeConformance(latent, { test });
+sporeExchangeConformance(latent, { test, replacesGossip: true });
 
 sporeExchangeConformance(primary, {
   test,
