@@ -68,12 +68,8 @@ export function clientConfig(
 ): MycnetConfig {
   const plugins: Record<string, DeclaredPlugin> = {};
   // Without certificates, Raft is a default only beside gossip, which a client does not run.
-  // A project without defaults may run it as a need of other plugins.
-  if (isInsecure(project) && (project.plugins?.swim || project.defaults === false)) {
-    plugins.raft = {};
-  }
-  // A project without defaults need not switch off `tls`, which cannot run without keys.
-  if (project.defaults === false && isInsecure(project)) plugins.tls = false;
+  if (isInsecure(project) && project.plugins?.swim) plugins.raft = {};
+  if (project.defaults === false) Object.assign(plugins, impliedPlugins(project));
   for (const [id, declared] of Object.entries(project.plugins ?? {})) {
     if (declared === false && keptPlugins.includes(id)) plugins[id] = false;
   }
@@ -88,6 +84,13 @@ export function clientConfig(
     profiles: project.profiles,
     plugins: { ...plugins, ...clientPlugins, identity },
   };
+}
+
+/** Returns the entries that a project without defaults leaves unsaid. A client has the defaults. */
+function impliedPlugins(project: MycnetConfig): Record<string, DeclaredPlugin> {
+  const hasEtcd = instancesIn(project).some((it) => it.use === "etcd-coordination");
+  const raft = hasEtcd ? false : {};
+  return isInsecure(project) ? { raft, tls: false } : { raft };
 }
 
 function clientSettings(use: unknown, config: Instance["config"]): Instance["config"] {
