@@ -51,7 +51,8 @@ export class Machine implements AsyncDisposable {
   async start(
     seeds: readonly Machine[] = [],
     clockMs = 0,
-    { type, metadata, plugins }: {
+    { defaults, type, metadata, plugins }: {
+      readonly defaults?: boolean;
       readonly type?: NodeType;
       readonly metadata?: Readonly<Record<string, string>>;
       readonly plugins?: MycnetConfig["plugins"];
@@ -73,6 +74,7 @@ export class Machine implements AsyncDisposable {
     this.node = await createNode({
       config: false,
       host,
+      defaults,
       node: {
         id: this.id,
         bindAddress: "127.0.0.1:0",

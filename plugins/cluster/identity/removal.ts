@@ -15,7 +15,8 @@
  *
  * The gossip key is rotated after each removal. The new key travels only over links, because the
  * removed node can read gossip but has no links. It is sent to nodes with an older key epoch,
- * except hyphae, and is accepted only from full nodes.
+ * except hyphae, and is accepted only from full nodes. A full node without gossip cannot rotate the
+ * key. It says so in its signed set, and the full nodes that learn a removal from that set do it.
  */
 import { encode } from "@mycnet/protocols/codec";
 import { idProblem, isNodeId, isRecord, type Principal } from "@mycnet/protocols/identity";
@@ -79,6 +80,7 @@ import {
   writeRemoved,
 } from "../../shared/node/removed_nodes.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
+import { certifiedPath } from "../../shared/network/certified_path.ts";
 import { binary, decodeAs, tryDecode } from "../../shared/encoding/decoding.ts";
 
 /** Domain separator in the signed set, so that the signature is valid for nothing else. */
@@ -118,6 +120,13 @@ const messageSchema = z.lazy(() =>
   })
 );
 type RemovalMessage = z.infer<typeof messageSchema>;
+
+/** The contents of a signed set. */
+interface RemovalSet {
+  readonly removed: readonly RemovedNode[];
+  /** The signer runs no gossip, so other full nodes must rotate the gossip key. */
+  readonly needsRotation: boolean;
+}
 
 /** The removal plugin. It is always present. */
 const plugin: Plugin<NodeRemoval> = definePlugin({
@@ -203,7 +212,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
   /** The gossip key that is being rotated in. */
   #nextKey: string | undefined;
   #isChangingKey = false;
-  /** True from a removal by this node until the key has been rotated. Persisted across restarts. */
+  /** True from a removal until the key has been rotated. Persisted across restarts. */
   #isRotationDue: boolean;
   #isUnwritten = false;
   #writing: Promise<void> | undefined;
@@ -341,12 +350,13 @@ class Removal implements NodeRemoval, AsyncDisposable {
     );
   }
 
-  /** The names in the certificate chain of a node's service record. */
+  /** The names in the certificate chain of a node's service record, or else of its link. */
   #pathOf(id: string): readonly CertifiedName[] | undefined {
-    const { chains, lastChain, identity: { removals } } = this.#dependencies;
+    const { chains, lastChain, peers, identity: { removals } } = this.#dependencies;
     // A node that reuses a removed one's id must not count as removed when it is only out of reach.
     const isReused = removals.count(id) > 0;
-    return namesOf(chains().get(id) ?? (isReused ? lastChain(id) : undefined));
+    return namesOf(chains().get(id)) ?? certifiedPath(peers.link(id)) ??
+      (isReused ? namesOf(lastChain(id)) : undefined);
   }
 
   /** A node's current and former keys, as far as this node knows them. */
@@ -378,12 +388,21 @@ class Removal implements NodeRemoval, AsyncDisposable {
 
   /** The nodes whose certificates were issued by node `id` and are still accepted. */
   #certifiedBy(id: string): readonly CertifiedName[] {
-    const { chains, identity: { removals } } = this.#dependencies;
-    return [...chains().values()].flatMap((chain) => {
-      const [node, ...above] = namesOf(chain)!;
+    const { removals } = this.#dependencies.identity;
+    return this.#knownPaths().flatMap(([node, ...above]) => {
       if (node === undefined || node.id === id || !above.some((it) => it.id === id)) return [];
       return removals.refusal([node, ...above]) === undefined ? [node] : [];
     });
+  }
+
+  /** The names in each known node's chain. A node without `services` is known only by its link. */
+  #knownPaths(): (readonly CertifiedName[])[] {
+    const chains = this.#dependencies.chains();
+    const unlisted = this.#dependencies.peers.links().filter((it) => !chains.has(it.peer.id));
+    return [
+      ...Array.from(chains.values(), (it) => namesOf(it)!),
+      ...unlisted.map((it) => certifiedPath(it) ?? []),
+    ];
   }
 
   #notifyRemoved(): void {
@@ -461,7 +480,8 @@ class Removal implements NodeRemoval, AsyncDisposable {
     const { identity } = this.#dependencies;
     if (identity.self.type === "sclerotia") {
       const { self: { cluster }, removals } = identity;
-      const body = encode({ purpose, cluster, removed: removals.list });
+      const needsRotation = this.#isRotationDue && this.#dependencies.keys() === undefined;
+      const body = encode({ purpose, cluster, removed: removals.list, needsRotation });
       this.#signed = { digest, set: { body, proof: identity.sign(body) } };
     }
     if (this.#signed === undefined) return ours;
@@ -475,16 +495,21 @@ class Removal implements NodeRemoval, AsyncDisposable {
     if (signed !== undefined) {
       const [body, signature, chain] = signed;
       const set = { body, proof: { signature, chain } };
-      const removed = this.#read(set, from);
-      if (typeof removed === "string") {
+      const said = this.#read(set, from);
+      if (typeof said === "string") {
         this.#log.say("warn", "Rejected a removal list from a node.", {
           node: from.id,
-          reason: removed,
+          reason: said,
         }, from.id);
       } else {
+        const { removed, needsRotation } = said;
         const news = identity.removals.add(removed, this.#knownNow());
         const digest = fingerprint(encode(new Removals(removed).list));
         if (digest === this.#currentDigest) this.#signed = { digest, set };
+        if (news.length > 0 && needsRotation && identity.self.type === "sclerotia") {
+          this.#isRotationDue = true;
+          this.#newKey();
+        }
         if (news.length > 0) this.#removed(news);
       }
     }
@@ -499,7 +524,7 @@ class Removal implements NodeRemoval, AsyncDisposable {
   }
 
   /** Verifies and decodes a signed set. Returns the reason as a string if it is rejected. */
-  #read({ body, proof }: SignedRemovals, from: Principal): readonly RemovedNode[] | string {
+  #read({ body, proof }: SignedRemovals, from: Principal): RemovalSet | string {
     const { identity } = this.#dependencies;
     const verdict = identity.verify(body, proof);
     if (!verdict.ok) return verdict.reason;
@@ -508,9 +533,12 @@ class Removal implements NodeRemoval, AsyncDisposable {
     const said = tryDecode(body);
     const isOurs = isRecord(said) && said.purpose === purpose &&
       said.cluster === identity.self.cluster;
-    const removed = isOurs ? checkRemovals((said as { removed?: unknown }).removed) : undefined;
+    const fields: { removed?: unknown; needsRotation?: unknown } = isOurs ? said : {};
+    const removed = checkRemovals(fields.removed);
+    if (removed === undefined) return "it is malformed";
     // Ignore the signer's own entry, so that it cannot choose which nodes its removal spares.
-    return removed?.filter(({ id }) => id !== signer.id) ?? "it is malformed";
+    const others = removed.filter(({ id }) => id !== signer.id);
+    return { removed: others, needsRotation: fields.needsRotation === true };
   }
 
   /** Starts a rotation to a new random gossip key. */

@@ -513,3 +513,41 @@ clusterTest("a dead voter and host that has a removed node's id is still missed"
     return all.filter((it) => it.redundancy === "lost").length === 2;
   });
 });
+
+const minimal = { defaults: false };
+const linked = (node: Node, id: string) =>
+  waitFor(`a link to ${id}`, () => node.get(peers).link(id));
+
+clusterTest("a node without services is removed again after it has reused an id", async () => {
+  await using own = await cluster(["a"]);
+  const node = await own.machines[0].start();
+  await remove(node, "w", { unknown: true });
+  await using second = await certified(own.authority, node, { id: "w", type: "rhizomorph" });
+  await second.start(own.machines, 0, minimal);
+  await linked(node, "w");
+  assert.equal(node.get(nodeRemoval).plan("w").isRemoved, false);
+  await remove(node, "w");
+  await waitFor("w to be refused", () => second.node.health().status === "unhealthy");
+});
+
+clusterTest("a node without services outlasts the removal of its issuer, and renews", async () => {
+  await using own = await cluster(["a", "b"]);
+  const [a, b] = await start(own.machines);
+  await using worker = await certified(own.authority, b, { id: "w", type: "rhizomorph" });
+  await worker.start(own.machines, 0, minimal);
+  await linked(a, "w");
+  assert.deepEqual((await remove(a, "b")).certified, [{ id: "w", type: "rhizomorph" }]);
+  const issuerOf = async () => namesIn(await worker.chain())[1].id;
+  await waitFor("a certificate from a", issuerOf, (it) => it === "a");
+});
+
+clusterTest("the gossip key changes after a removal by a full node without gossip", async () => {
+  await using own = await cluster(["a", "b"]);
+  const [a, b] = own.machines;
+  await b.start([], 0, { plugins: { swim: { bindAddress: "127.0.0.1:0" } } });
+  await linked(await a.start([b], 0, minimal), "b");
+  await remove(a.node, "x", { unknown: true });
+  const keys = async () =>
+    JSON.parse(await Deno.readTextFile(clusterPaths(b.stateDir).gossipKeyring));
+  await waitFor("a new key at b", keys, (it) => it.length === 2);
+});
