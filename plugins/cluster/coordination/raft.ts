@@ -11,17 +11,20 @@ import {
   type Coordination,
   coordination,
   definePlugin,
+  type HealthReport,
+  healthSources,
   liveConfig,
   peerDown,
   peerHealth,
   type Peers,
   type Plugin,
+  type Services,
 } from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../../shared/stores/served_engines.ts";
 import { GroupClient } from "./raft/client.ts";
-import { followOffers } from "./raft/offers.ts";
+import { followOffers, offersGroup } from "./raft/offers.ts";
 import { config } from "./raft/config.ts";
 import { needs, type RaftScope } from "./raft/needs.ts";
 
@@ -44,12 +47,24 @@ const plugin: Plugin<Coordination> = definePlugin({
       contribute(adminRoutes, it.coordinationRoutes(scope, client));
     });
     contribute(servedStoreEngines, { tier: "primary", engine: client, signal: scope.signal });
-    if (identity.self.type !== "sclerotia" || store === undefined) return client;
+    if (identity.self.type !== "sclerotia") return client;
+    if (store === undefined) {
+      contribute(healthSources, () => healthWithoutStore(needs.services));
+      return client;
+    }
     await (await fullNodeModule()).startFullNode(scope, { config, client, store, hears });
     return client;
   },
 });
 export default plugin;
+
+/** A full node without a store cannot vote, but it can be a client of other nodes' group. */
+function healthWithoutStore(services: Services): HealthReport {
+  if (services.records().some(offersGroup)) return { status: "healthy" };
+  const reason = "this node has no store, so it cannot be a Raft voter, and it knows of no other " +
+    'voter; set "file": {} in mycnet.plugins, or start a full node that has it';
+  return { status: "degraded", reason };
+}
 
 /** Creates the group's client, and tells it of the members' links and offers. */
 function connectToGroup(
