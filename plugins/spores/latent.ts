@@ -42,6 +42,7 @@ import {
   sporesCaughtUp,
   withTimeout,
 } from "../../core/mod.ts";
+import { noGossipFields } from "../shared/network/no_gossip.ts";
 import type { PingedLink } from "../shared/network/pinged_link.ts";
 import { BootGate } from "../shared/node/readiness.ts";
 import { presenceStore } from "../shared/stores/latent_tables.ts";
@@ -98,10 +99,10 @@ const plugin: Plugin<LatentExchange> = definePlugin({
     scope.contribute(linkGossip, exchange);
     scope.contribute(sporeExchange, exchange);
     const { signal } = scope;
-    const { deletions } = exchange;
+    const { deletions, links } = exchange;
     scope.contribute(
       holders,
-      new LatentHolder({ host, self, type, spores, peers, signal, deletions }),
+      new LatentHolder({ host, self, type, spores, peers, links, signal, deletions }),
     );
     return exchange;
   },
@@ -148,6 +149,8 @@ export class LinkExchange implements LatentExchange, Disposable {
   readonly #dependencies: LinkExchangeDependencies;
   readonly #gossip: SporeGossip<PeerLink>;
   readonly #sending = new Set<PeerLink>();
+  /** The links whose peers have said that they do not run this plugin. */
+  readonly #declined = new WeakSet<PeerLink>();
   /** Unacknowledged marks, by number. */
   readonly #marks = new Map<number, { readonly link: PeerLink; readonly heard: () => void }>();
   readonly #sessions = new Map<PeerLink, PromiseWithResolvers<SporeOutcome | undefined>>();
@@ -172,7 +175,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     const gossip: SporeGossip<PeerLink> = this.#gossip = new SporeGossip<PeerLink>({
       table: spores.table,
       fanout: () => config().fanout,
-      links: () => peers.links(),
+      links: () => this.links(),
       isThere: (node) => peers.link(node) !== undefined || isAlive(node),
       random: () => host.random(),
       wake,
@@ -192,18 +195,12 @@ export class LinkExchange implements LatentExchange, Disposable {
       heard: (link, mark) => this.#heard(link, mark),
     });
     this.#stop.use(peers.handle(frameType, {
-      message: (link, { route }, body) => {
-        if (route === continuityFields.route) this.deletions.handleMessage(link, body);
-        else this.deletions.receiveFrom(link, () => gossip.handleMessage(link, body, spores.now));
-      },
+      message: (link, fields, body) => this.#handleMessage(link, fields, body),
     }));
     this.#stop.use(host.on(sporeChanged, ({ held: { spore }, gone }) => {
       if (!gone && spore.tier === "latent" && spore.origin === self) gossip.spread(spore.key);
     }));
-    this.#stop.use(host.on(linkUp, (link) => {
-      host.emit(exchangeBegan, link);
-      gossip.handleLinkUp(link, spores.now);
-    }));
+    this.#stop.use(host.on(linkUp, (link) => this.#begin(link)));
     this.#stop.use(host.on(linkDown, ({ link }) => {
       spores.table.heard(link.peer.id, 0, spores.now);
       this.#forget(link);
@@ -214,13 +211,39 @@ export class LinkExchange implements LatentExchange, Disposable {
 
   async exchange(signal: AbortSignal): Promise<SporeExchangeResult> {
     signal.throwIfAborted();
-    const { peers } = this.#dependencies;
     const gossip = this.#gossip;
-    const [link] = peers.links().toSorted((a, b) => gossip.faults(a) - gossip.faults(b));
+    const [link] = this.links().toSorted((a, b) => gossip.faults(a) - gossip.faults(b));
     if (link === undefined) {
-      throw new MycnetError("unavailable", "this node is not connected to any other node");
+      throw new MycnetError("unavailable", "this node is not connected to any node that gossips");
     }
     return await this.#exchangeWith(link, signal);
+  }
+
+  /** Returns the usable links, except to peers that do not gossip. */
+  links(): PeerLink[] {
+    return this.#dependencies.peers.links().filter((it) => !this.#declined.has(it));
+  }
+
+  #begin(link: PeerLink): void {
+    const { host, spores } = this.#dependencies;
+    host.emit(exchangeBegan, link);
+    this.#gossip.handleLinkUp(link, spores.now);
+  }
+
+  #handleMessage(link: PeerLink, { route }: MessageFields, body: Uint8Array): void {
+    if (route === noGossipFields.route) {
+      this.#declined.add(link);
+      return this.#forget(link);
+    }
+    if (this.#declined.has(link)) {
+      // The peer has started the plugin since, and has missed the start of the link.
+      this.#declined.delete(link);
+      this.deletions.greet(link);
+      this.#begin(link);
+    }
+    if (route === continuityFields.route) return this.deletions.handleMessage(link, body);
+    const { now } = this.#dependencies.spores;
+    this.deletions.receiveFrom(link, () => this.#gossip.handleMessage(link, body, now));
   }
 
   #watchForMissedDeletions(): MissedDeletions {
@@ -228,6 +251,7 @@ export class LinkExchange implements LatentExchange, Disposable {
     return new MissedDeletions({
       ...this.#dependencies,
       continuity: (spores as Partial<NodeSpores>).continuity ?? new Continuity(host),
+      links: () => this.links(),
       send: (link, body) => trySend(link, continuityFields, body),
       synchronize: async (link, signal = this.#ended.signal) => {
         // A session that is under way may have passed the latest changes.
@@ -245,6 +269,9 @@ export class LinkExchange implements LatentExchange, Disposable {
     const partner = link.peer.id;
     const limit = { host, ms: sessionMs, what: partner, signal };
     const outcome = await withTimeout(limit, (late) => orAborted(session.promise, late));
+    if (outcome === undefined && this.#declined.has(link)) {
+      throw new MycnetError("unavailable", `${partner} does not run the latent plugin`);
+    }
     if (outcome === undefined) {
       throw new MycnetError("link_lost", `the link to ${partner} was lost`);
     }
@@ -256,8 +283,8 @@ export class LinkExchange implements LatentExchange, Disposable {
   }
 
   async heard(limitMs: number): Promise<void> {
-    const { host, peers } = this.#dependencies;
-    const links = peers.links();
+    const { host } = this.#dependencies;
+    const links = this.links();
     if (links.length === 0 || limitMs <= 0) return;
     const first = this.#lastMark + 1;
     const all = links.map((link) =>

@@ -31,6 +31,8 @@ export interface LatentHolderDependencies {
   readonly type: NodeType;
   readonly spores: Spores;
   readonly peers: Peers;
+  /** Returns the links to peers that gossip. */
+  readonly links: () => readonly PeerLink[];
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
   readonly deletions: Pick<MissedDeletions, "share" | "unshared">;
@@ -112,7 +114,7 @@ export class LatentHolder implements Holder {
 
   /** Clients come and go, so they do not count. */
   #links(): PeerLink[] {
-    return this.#dependencies.peers.links().filter((it) => it.peer.type !== "hyphae");
+    return this.#dependencies.links().filter((it) => it.peer.type !== "hyphae");
   }
 
   #hasValues(): boolean {

@@ -74,6 +74,8 @@ interface Dependencies {
   readonly spores: Spores;
   readonly continuity: Continuity;
   readonly peers: Peers;
+  /** Returns the links to peers that gossip. */
+  links(): readonly PeerLink[];
   send(link: PeerLink, body: Uint8Array): void;
   /** Resolves once a peer has received every spore that it lacked. */
   synchronize(link: PeerLink, signal?: AbortSignal): Promise<void>;
@@ -108,7 +110,7 @@ export class MissedDeletions implements Disposable {
     this.#dependencies = dependencies;
     const { host, spores, peers } = dependencies;
     this.#contact = new FullNodeContact(dependencies);
-    this.#owned.use(host.on(linkUp, (link) => this.#greet(link)));
+    this.#owned.use(host.on(linkUp, (link) => this.greet(link)));
     this.#owned.use(host.on(exchangeEnded, ({ link, isComplete }) => {
       if (isComplete) this.#inherit(link);
     }));
@@ -123,7 +125,7 @@ export class MissedDeletions implements Disposable {
       this.#phase = this.#unshared.size === 0 ? "filling" : "filled";
       for (const link of peers.links()) this.#adoptShared(link);
     });
-    for (const link of peers.links()) this.#greet(link);
+    for (const link of peers.links()) this.greet(link);
   }
 
   /** Returns the values that no peer is known to have. */
@@ -173,6 +175,21 @@ export class MissedDeletions implements Disposable {
     }
   }
 
+  /** Tells a peer since when this table is continuous. */
+  greet(link: PeerLink): void {
+    const { continuity, spores, synchronize } = this.#dependencies;
+    const isLate = this.#phase === "loading";
+    continuity.check(false);
+    spores.loaded.then(async () => {
+      continuity.check(this.#countsAsCluster(link));
+      this.#sendShared(link);
+      // Until now, the peer may have withheld values.
+      if (isLate) await synchronize(link);
+      this.#tableAt(link).greeting = "delivered";
+      if (isLate) this.#inherit(link);
+    }).catch(() => {}); // The next link greets again.
+  }
+
   handleMessage(link: PeerLink, body: Uint8Array): void {
     const message = tryDecodeAs(messageSchema, body);
     if (message === undefined) return;
@@ -196,20 +213,6 @@ export class MissedDeletions implements Disposable {
       link,
       () => ({ greeting: "pending", unasked: new Set(), present: new Set() }),
     );
-  }
-
-  #greet(link: PeerLink): void {
-    const { continuity, spores, synchronize } = this.#dependencies;
-    const isLate = this.#phase === "loading";
-    continuity.check(false);
-    spores.loaded.then(async () => {
-      continuity.check(this.#countsAsCluster(link));
-      this.#sendShared(link);
-      // Until now, the peer may have withheld values.
-      if (isLate) await synchronize(link);
-      this.#tableAt(link).greeting = "delivered";
-      if (isLate) this.#inherit(link);
-    }).catch(() => {}); // The next link greets again.
   }
 
   #shared(): Shared {
@@ -353,8 +356,8 @@ export class MissedDeletions implements Disposable {
   }
 
   #tick(): void {
-    const { host, type, peers, continuity } = this.#dependencies;
-    const links = peers.links().filter((it) => this.#countsAsCluster(it));
+    const { host, type, continuity } = this.#dependencies;
+    const links = this.#dependencies.links().filter((it) => this.#countsAsCluster(it));
     continuity.check(type === "sclerotia" || links.length > 0);
     if (links.length === 0 && type !== "sclerotia") return;
     if (links.length === 0 || this.#unshared.size === 0) return this.#confirmDelivered();

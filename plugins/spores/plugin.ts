@@ -1,7 +1,4 @@
-/**
- * The `spores` plugin: the node's table of spores (signed replicated records). It is always
- * present.
- */
+/** The `spores` plugin: the node's table of spores (signed replicated records). */
 import { defaultSporeTableConfig as usual, type SporeTable } from "@mycnet/protocols/spore";
 import { z } from "zod";
 import {

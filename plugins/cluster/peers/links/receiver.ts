@@ -13,6 +13,7 @@ import {
   sequencedMessages,
 } from "../../../../core/mod.ts";
 import type { LatencyMeter } from "../../../shared/network/latency.ts";
+import { declineGossip } from "../../../shared/network/no_gossip.ts";
 import { isGossip } from "./background.ts";
 import { type ExchangeLink, LinkExchange } from "./exchange.ts";
 
@@ -107,6 +108,8 @@ export class Receiver implements LinkHandler<LinkExchange> {
       } else if (this.#link.slot === privateSlot) {
         // A private link's owner counts messages, and would mistake the next one for this one.
         void this.#link.destroy(refusal ?? `this node has no handler for messages of type ${type}`);
+      } else if (refusal === undefined) {
+        declineGossip(this.#link, type, fields);
       }
     } catch (error) {
       this.#handlerThrew(type, error);
