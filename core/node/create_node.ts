@@ -19,7 +19,6 @@ import {
   Kernel,
   type LogSink,
   MycnetError,
-  type PluginReason,
   raceTimeout,
   type ReloadOptions,
   runtimeVersion,
@@ -28,13 +27,13 @@ import {
   validateStrictly,
 } from "../mod.ts";
 import type { PluginCatalog, ResolvedEntry } from "./catalog.ts";
+import { ChosenPlugins } from "./chosen_plugins.ts";
 import { bootWhenClockIsSet } from "./clock_wait.ts";
 import { checkShape, mergeConfig, type MycnetConfig, type NodeOptions } from "./config/options.ts";
 import { DisabledPlugins } from "./config/disabled_plugins.ts";
 import { type ConfigFile, findConfig, watchConfig } from "./config/file.ts";
 import { withRenamedKeys } from "./config/renamed_keys.ts";
 import { type ControlDependencies, controlPlugin } from "./control.ts";
-import { MissingPlugins } from "./missing_plugins.ts";
 import { Node } from "./node.ts";
 import * as rules from "./option_rules.ts";
 import { Joiner, Program } from "./program.ts";
@@ -119,9 +118,8 @@ export async function createNodeWith(
   checkDenoVersion();
   const over = declaredIn(options);
   const { config: given, cwd = Deno.cwd(), watch = true } = options;
-  const baseHost = completeHost(options.host ?? processHost(options.log));
   const recorder: Recorder = new Recorder(
-    baseHost,
+    completeHost(options.host ?? processHost(options.log)),
     options.logLevel,
     (it) => apply(() => declared, baseDir, it),
   );
@@ -139,10 +137,8 @@ export async function createNodeWith(
   const prepared = { node: await catalog.prepare?.(read(file), baseDir, host, options.signal) };
 
   const kernel: Kernel = new Kernel(host, { adapter: catalog.adapter(() => kernel) });
-  const missing = new MissingPlugins(catalog, () => declared);
-  const program = new Program(kernel, (it) => missing.forCapability(it));
-  /** Why each plugin runs. A plugin that waits for a restart keeps its last reason. */
-  const reasons = new Map<string, PluginReason>();
+  const chosen = new ChosenPlugins(catalog, kernel, () => declared);
+  const program = new Program(kernel, (it) => chosen.missingCapability(it));
   const joiner = new Joiner(program);
   const owned = new AsyncDisposableStack();
   let isFileRefused = false;
@@ -155,8 +151,7 @@ export async function createNodeWith(
     isFileRefused: () => isFileRefused,
     isReloading: () => program.reloading,
     node: () => running,
-    plugins: () =>
-      kernel.running().map((it) => ({ ...it, reason: reasons.get(it.id) ?? { kind: "required" } })),
+    plugins: () => chosen.running(),
     join: (seeds) => joiner.join(seeds),
     leave(reason, options) {
       const left = running.cluster.leave(reason);
@@ -203,16 +198,15 @@ export async function createNodeWith(
         ]);
         catalog.checkNeeds(all, wanted);
         const report = await kernel.apply(all, how);
-        for (const { id, reason } of entries) reasons.set(id, reason);
+        chosen.noteReasons(entries);
         return report;
       });
       declared = next;
       return report;
     });
-  const parts = { catalog, kernel, host, program, joiner, owned, missing };
+  const parts = { catalog, kernel, host, program, joiner, owned, chosen };
   const running = new Node({
     ...parts,
-    plugins: facts.plugins,
     supervised: options.supervised ?? false,
     reconfigure: (config, how) =>
       apply(() => mergeConfig(over, checkShape(config, "mycnet")), baseDir, undefined, how),

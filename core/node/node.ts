@@ -53,7 +53,6 @@ import {
   type Middleware,
   type MissingHandler,
   MycnetError,
-  type NodeControl,
   nodeControl,
   type NodeHealth,
   parseDuration,
@@ -111,7 +110,7 @@ import type { PluginCatalog } from "./catalog.ts";
 import type { MycnetConfig } from "./config/options.ts";
 import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
-import type { MissingPlugins } from "./missing_plugins.ts";
+import type { ChosenPlugins } from "./chosen_plugins.ts";
 import { type MethodContext, requirePlugin } from "./methods/context.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
@@ -162,9 +161,7 @@ export interface NodeDependencies {
   readonly program: Program;
   readonly joiner: Joiner;
   /** @internal */
-  readonly missing: MissingPlugins;
-  /** @internal */
-  readonly plugins: NodeControl["plugins"];
+  readonly chosen: ChosenPlugins;
   readonly reconfigure: (config: MycnetConfig, options: ReloadOptions) => Promise<BootReport>;
   /** Whether a supervisor restarts this process, unless the settings say so themselves. */
   readonly supervised: boolean;
@@ -190,7 +187,6 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #program: Program;
   readonly #events: NodeEvents;
   readonly #reconfigure: NodeDependencies["reconfigure"];
-  readonly #plugins: NodeDependencies["plugins"];
   readonly #membership: Membership;
   readonly #sessionClients = new WeakMap<SessionDefinition, KeyedClient>();
   #self: NodeDescription | undefined;
@@ -222,11 +218,10 @@ export class Node extends NodeMessages implements AsyncDisposable {
     this.#host = parts.host;
     this.#program = parts.program;
     this.#reconfigure = parts.reconfigure;
-    this.#plugins = parts.plugins;
     this.#supervised = parts.supervised;
     const states = () => parts.kernel.live(memberStates);
     this.#events = new NodeEvents(parts.host, (id) => memberState(states(), id));
-    const { catalog, host, kernel, program, owned, missing } = parts;
+    const { catalog, host, kernel, program, owned, chosen } = parts;
     const endStreams = () => {
       this.endMessages();
       this.#events[Symbol.dispose]();
@@ -234,7 +229,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     const lifecycle = new NodeLifecycle({ host, kernel, program, owned, endStreams });
     this.#lifecycle = lifecycle;
     const isDraining = () => lifecycle.isWindingDown;
-    this.#context = { catalog, host, kernel, program, lifecycle, missing, node: this, isDraining };
+    this.#context = { catalog, host, kernel, program, lifecycle, chosen, node: this, isDraining };
     this.cluster = clusterControl(
       this,
       parts.host,
@@ -289,7 +284,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   get membership(): Membership | undefined {
     if (this.#kernel.live(membership).size > 0) return this.#membership;
     // A client runs no gossip plugin, but programs share their code with nodes that do.
-    return this.#context.missing.isDefault(membership.id) && this.#self?.type === "hyphae"
+    return this.#context.chosen.isDefault(membership.id) && this.#self?.type === "hyphae"
       ? clientMembership
       : undefined;
   }
@@ -350,7 +345,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
       const { stopStarted, started } = this.#lifecycle;
       if (stopStarted && !started) throw new MycnetError("closed", "The node is stopping");
       const isMissing = codeOf(error) === "plugin_missing";
-      throw isMissing ? this.#context.missing.forCapability(capability.id) : error;
+      throw isMissing ? this.#context.chosen.missingCapability(capability.id) : error;
     }
   }
 
@@ -1088,7 +1083,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * ```
    */
   plugins(): readonly (RunningPlugin & { readonly reason?: PluginReason })[] {
-    return this.#plugins();
+    return this.#context.chosen.running();
   }
 
   /**
