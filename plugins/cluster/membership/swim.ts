@@ -10,6 +10,7 @@
  * - member_view.ts combines gossip with what links show.
  * - dial_back.ts keeps a node that can only dial out away from gossip.
  * - joiner.ts finds other members through seeds, discovery and links.
+ * - non_gossipers.ts finds the linked nodes that have turned gossip off.
  * - members.ts passes members to the peers plugin as hints.
  * - memory.ts persists state across restarts.
  * - advertised_address.ts determines the bound and the advertised address.

@@ -46,6 +46,7 @@ import {
 import { LinkedEvents } from "./linked_events.ts";
 import { type MemberLimits, MemberView } from "./member_view.ts";
 import type { GossipMemory } from "./memory.ts";
+import type { NonGossipers } from "./non_gossipers.ts";
 import { Reclaimer } from "./reclaim.ts";
 import { generationOf, supersedes, type TagAnnouncement, type Tags } from "./tags.ts";
 import type { DialOutStates } from "../../../shared/network/reachability.ts";
@@ -69,6 +70,7 @@ interface GossipDependencies {
   readonly limits: MemberLimits;
   readonly driver: GossipDriver;
   readonly memory: GossipMemory;
+  readonly nonGossipers: NonGossipers;
   readonly hints: MemberHints;
   readonly port: Pick<FailoverPort, "update" | "remove">;
   readonly keyring: GossipKeyring;
@@ -175,12 +177,13 @@ export class Gossip implements Membership, DialOutStates {
   }
 
   members(): readonly Member[] {
-    return this.view.members().map((it) => this.#shown(it));
+    const members = this.view.members().filter(({ name }) => !this.view.isGossipOff(name));
+    return members.map((it) => this.#shown(it));
   }
 
   member(id: string): Member | undefined {
     const member = this.view.member(id);
-    return member === undefined ? undefined : this.#shown(member);
+    return member === undefined || this.view.isGossipOff(id) ? undefined : this.#shown(member);
   }
 
   stateOf(id: string): NodeState | undefined {
@@ -463,7 +466,7 @@ export class Gossip implements Membership, DialOutStates {
   }
 
   #memberChanged(type: MemberEvent["type"], member: LayerMember): void {
-    const { host, self, memory, port } = this.#dependencies;
+    const { host, self, memory, port, nonGossipers } = this.#dependencies;
     const { name, address } = member;
     if (type === "joined" || type === "recovered" || type === "updated") {
       // This node itself is reported while the layer is being constructed.
@@ -478,6 +481,9 @@ export class Gossip implements Membership, DialOutStates {
     port.update(member);
     if (type === "reaped") port.remove(name);
     this.view.gossipChanged(type, member);
+    // Both may call into the machines, from which this event comes.
+    if (type === "failed") queueMicrotask(() => void nonGossipers.ask(name));
+    if (type === "joined" || type === "recovered") queueMicrotask(() => nonGossipers.gossips(name));
   }
 
   /** Tells the rest of the node about a change in the view. */

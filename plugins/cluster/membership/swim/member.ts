@@ -54,6 +54,7 @@ import {
   defaultGossipPort,
   gossipPortOffset,
 } from "./advertised_address.ts";
+import { gossipsRoute, NonGossipers } from "./non_gossipers.ts";
 import { membershipRoutes } from "./routes.ts";
 import { SerfLayer } from "./serf_layer.ts";
 import { nodeTags, type Tags, TagUpdates } from "./tags.ts";
@@ -111,6 +112,19 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
       services: [...needs.words].find(({ name }) => name === servicesTag)?.value(),
     }, users);
   };
+  const nonGossipers: NonGossipers = own(
+    new NonGossipers({
+      host,
+      peers: needs.peers,
+      isRecorded: (id) => gossip.view.member(id) !== undefined,
+      changed: (id) => {
+        gossip.view.witnesses.review(id);
+        if (!nonGossipers.has(id)) return;
+        memory.forget(id);
+        joiner.start();
+      },
+    }),
+  );
   const Layer = config.interop === "memberlist" ? MemberlistLayer : SerfLayer;
   const gossip: Gossip = new Gossip({
     host,
@@ -121,6 +135,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
     refuted: () => dialBack.doubt(),
     driver,
     memory,
+    nonGossipers,
     hints,
     port: failover,
     keyring,
@@ -153,7 +168,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
   memory.followClocks(() => layer.protocol.clocks);
   driver.start(layer);
   own(catchUpAfterJoins(host, () => driver.enter((nowMs) => layer.swim.catchUp(nowMs))));
-  const dialBack = followLinks(scope, gossip, gatedPort, () => joiner.start());
+  const dialBack = followLinks(scope, gossip, gatedPort, nonGossipers, () => joiner.start());
   advertisedAddress.onMoved = (address) => {
     gossip.move(address);
     dialBack.doubt();
@@ -177,7 +192,7 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
       seeds: () => {
         if (!config.joinDiscovered) return { told: written.join, guessed: [] };
         const { told, guessed } = candidatesNow({
-          peers: linkedPeers(),
+          peers: linkedPeers().filter(({ id }) => !nonGossipers.has(id)),
           found: found.values(),
           stateOf,
           gossipPort,
@@ -270,6 +285,12 @@ export async function startMember(scope: SwimScope): Promise<Membership> {
       remedy: "Join a member manually, list one in the join option, or set rejoin to true.",
     });
   }
+  for (const { id } of linkedPeers()) void nonGossipers.ask(id);
+  own(host.on(peerUp, ({ id }) => {
+    const state = layer.member(id)?.state;
+    const wasMember = state !== undefined || memory.knows(id) || nonGossipers.has(id);
+    if (wasMember && state !== "alive") void nonGossipers.ask(id);
+  }));
   joiner.start();
 
   scope.onReconfigure((next) => {
@@ -316,6 +337,7 @@ function followLinks(
   { host, config, own, needs: { peers, settings } }: SwimScope,
   { view, layer, linkedEvents }: Gossip,
   port: GatedPort,
+  nonGossipers: NonGossipers,
   join: () => void,
 ): DialBack {
   const isWorker = settings.type === "rhizomorph";
@@ -336,7 +358,8 @@ function followLinks(
   );
   own(view);
   own(peers.handle(messageTypes["node.members"], {
-    request: (exchange, { route }) => dialBack.serve(exchange, route),
+    request: (exchange, { route }) =>
+      route === gossipsRoute ? nonGossipers.serve(exchange) : dialBack.serve(exchange, route),
     message: (link, { route }, body) => {
       if (route === eventRoute) linkedEvents.receive(link, body);
       else view.witnesses.reports.receive(link, body);

@@ -12,6 +12,7 @@ import {
   slowdownOf,
 } from "../../../../core/mod.ts";
 import type { Layer, LayerMember } from "./layer.ts";
+import type { NonGossipers } from "./non_gossipers.ts";
 import { generationOf } from "./tags.ts";
 import { isLive, type MemberReport, Witnesses } from "./witnesses.ts";
 
@@ -23,6 +24,7 @@ const unwitnessedMs = 30_000;
 /** A member whose state comes from links. */
 interface LinkedMember extends LayerMember {
   readonly dialsOut: boolean;
+  readonly isGossipOff?: true | undefined;
   /** When it fails, or is reaped if it is gone. Infinity while a witness has it alive. */
   readonly dueMs: number;
 }
@@ -32,6 +34,7 @@ interface MemberViewDependencies {
   readonly self: string;
   readonly peers: Peers;
   readonly limits: MemberLimits;
+  readonly nonGossipers: Pick<NonGossipers, "has">;
   layer(): Layer;
   isLeaving(): boolean;
   changed(type: MemberEvent["type"], member: LayerMember): void;
@@ -82,6 +85,11 @@ export class MemberView implements Disposable {
 
   dialsOut(id: string): boolean {
     return id === this.#deps.self ? this.#isDialOut : this.#linked.get(id)?.dialsOut === true;
+  }
+
+  /** True for a node that has turned gossip off. It has a state, but is no member. */
+  isGossipOff(id: string): boolean {
+    return this.#deps.nonGossipers.has(id) || this.#linked.get(id)?.isGossipOff === true;
   }
 
   /** Switches this node between gossip and membership through links. */

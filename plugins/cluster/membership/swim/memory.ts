@@ -129,6 +129,11 @@ export class GossipMemory implements AsyncDisposable {
     return [...this.#known];
   }
 
+  /** True if a member is among the known ones. */
+  knows(name: string): boolean {
+    return this.#known.has(name);
+  }
+
   /** True from a leave, in this or an earlier run, until the node rejoins. */
   get hasLeft(): boolean {
     return this.#left;

@@ -11,6 +11,7 @@ import { type Host, LazyTimer, peerDown, type Peers, peerUp } from "../../../../
 import { LinkReports } from "../../../shared/network/link_reports.ts";
 import type { PingedLink } from "../../../shared/network/pinged_link.ts";
 import type { Layer, LayerMember } from "./layer.ts";
+import type { NonGossipers } from "./non_gossipers.ts";
 import { generationOf, maxMetaBytes } from "./tags.ts";
 
 /** How long a link has to answer, and a node that has returned has to rejoin the gossip, in ms. */
@@ -24,6 +25,8 @@ const reportSchema = z.object({
   /** `suspect`: the witness has lost its link. */
   state: z.enum(["alive", "left", "dead", "suspect"]),
   dialsOut: z.boolean(),
+  /** The node runs, but has turned gossip off. */
+  isGossipOff: z.literal(true).optional(),
 });
 
 /** What one witness says about a member. */
@@ -33,6 +36,7 @@ interface WitnessesDependencies {
   readonly host: Host;
   readonly self: string;
   readonly peers: Peers;
+  readonly nonGossipers: Pick<NonGossipers, "has">;
   layer(): Layer;
   /** True while this node can only dial out. */
   isDialOut(): boolean;
@@ -65,7 +69,7 @@ export class Witnesses implements Disposable {
         subjects: (peer) => this.#subjects(peer),
         reportFor: (peer, id) => this.#reportFor(peer, id),
         parse: (report) => reportSchema.safeParse(report).data,
-        changed: (id) => this.#review(id),
+        changed: (id) => this.review(id),
       }),
     );
   }
@@ -76,7 +80,7 @@ export class Witnesses implements Disposable {
     this.#owned.use(host.on(peerDown, ({ peer: { id }, left }) => {
       this.#askedAtMs.delete(id);
       if (left) this.markLeft(id);
-      this.#review(id);
+      this.review(id);
     }));
     this.reports.start();
   }
@@ -112,7 +116,8 @@ export class Witnesses implements Disposable {
     this.#owned.dispose();
   }
 
-  #review(id: string): void {
+  /** Updates the reports about a member. */
+  review(id: string): void {
     if (id === this.#deps.self) return;
     this.#observe(id);
     this.#deps.changed(id);
@@ -135,7 +140,7 @@ export class Witnesses implements Disposable {
     for (const [id, askedAtMs] of this.#askedAtMs) {
       const dueMs = askedAtMs + answerMs;
       if (dueMs > this.#deps.host.now()) this.#timer.by(dueMs);
-      else this.#review(id);
+      else this.review(id);
     }
   }
 
@@ -160,7 +165,8 @@ export class Witnesses implements Disposable {
     if (link === undefined || member === undefined || isLive(member)) return undefined;
     if ((link.heardAtMs ?? -Infinity) <= askedAtMs) return undefined;
     const tags = { ...member.tags, gen: link.peer.generation.toString(36) };
-    return { ...reportOf(member), tags, state: "alive" };
+    const report: MemberReport = { ...reportOf(member), tags, state: "alive" };
+    return this.#deps.nonGossipers.has(id) ? { ...report, isGossipOff: true } : report;
   }
 
   /** Returns what remains of this node's report once it has no evidence. */
@@ -222,6 +228,7 @@ const weights: Readonly<Record<MemberReport["state"], number>> = {
 function outweighs(report: MemberReport, other: MemberReport): boolean {
   const order = (generationOf(report) ?? 0) - (generationOf(other) ?? 0) ||
     weights[report.state] - weights[other.state] ||
+    Number(report.isGossipOff ?? false) - Number(other.isGossipOff ?? false) ||
     Number(report.dialsOut) - Number(other.dialsOut) ||
     report.incarnation - other.incarnation;
   return order > 0;
