@@ -217,7 +217,12 @@ export interface Maintenance {
    * not. Unresponsive hyphae (client nodes) are left out.
    * @throws `permission_denied` if this is not a full node.
    */
-  nodes(): Promise<{ readonly nodes: readonly NodeReport[]; readonly silent: readonly string[] }>;
+  nodes(): Promise<{
+    readonly nodes: readonly NodeReport[];
+    readonly silent: readonly string[];
+    /** Those of `silent` that do not run this plugin. Absent if there are none. */
+    readonly withoutUpkeep?: readonly Pick<NodeReport, "id" | "type">[];
+  }>;
   /** Returns one node's report. Rejects if the request to that node fails. */
   report(id: string): Promise<NodeReport>;
   /** Tells a node to drain, without waiting for it to finish. */
@@ -275,6 +280,8 @@ export interface RollingRestartResult {
   readonly restarted: readonly string[];
   /** True if the node that ran the restart is the last one, and is restarting now. */
   readonly restartsSelf: boolean;
+  /** The nodes that were not restarted, because they do not run `upkeep`. Absent if none. */
+  readonly skipped?: readonly string[];
 }
 
 /** The capability token of {@linkcode Maintenance}. Every node has a provider. */

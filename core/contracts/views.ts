@@ -61,6 +61,8 @@ export interface ClusterNode {
   readonly version: string;
   /** The number of the node's release. Absent if it is not known. */
   readonly release?: number | undefined;
+  /** True if the node does not run the `views` plugin, so that it reports nothing. */
+  readonly lacksViews?: true;
   /** Self-reported details. Absent for hyphae, and for unresponsive or not yet polled nodes. */
   readonly own?: {
     /** When the node reported this. */

@@ -11,6 +11,7 @@ import { differences, keysOverlap } from "../../../core/node/recorder.ts";
 import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, defineCommand, exitCodes } from "../../command.ts";
 import { type Output, printable } from "../../output.ts";
+import { missingPlugin } from "../../../plugins/operations/admin/missing_plugin.ts";
 import { parseSettings } from "../../../plugins/shared/encoding/settings_json.ts";
 
 const forms = ["get [key]", "set <key> <value>", "unset <key>", "diff [other-node]"];
@@ -145,12 +146,17 @@ export const config: Command = defineCommand({
     // The connected node comes last: a change may restart the plugins through which it reaches the
     // others.
     const others = all ? live.map((it) => it.id).filter((it) => it !== node) : [];
-    for (const id of [...others, node]) {
+    const lacking = all ? live.filter((it) => it.lacksViews).map((it) => it.id) : [];
+    for (const id of [...others, node].filter((it) => !lacking.includes(it))) {
       const { pending = [] } = await client.call("POST /api/v1/cluster/nodes/:id/actions", {
         params: { id },
         body: { do: "config", key, value },
       });
       printChange(out, { node: id, key, isSet: verb === "set" }, pending);
+    }
+    if (lacking.length > 0) {
+      const { code, message, remedy } = missingPlugin(lacking, "views");
+      throw new MycnetError(code, `only the other nodes were changed: ${message}`, { remedy });
     }
     return exitCodes.ok;
   },

@@ -151,9 +151,11 @@ async function run(context: Context): Promise<number> {
     onProgress: (progress) => printProgress(out, progress, releases.get(progress.id)),
   });
   await restart.prepare();
-  const { restarted } = await restart.run();
-  if (out.json) out.value({ event: "done", nodes: restarted });
-  else out.line(`Rolling restart complete. Restarted: ${restarted.map(printable).join(", ")}`);
+  const { restarted, skipped } = await restart.run();
+  const done = `Restarted: ${restarted.map(printable).join(", ")}`;
+  if (out.json) out.value({ event: "done", nodes: restarted, ...restart.omissions });
+  else if (skipped === undefined) out.line(`Rolling restart complete. ${done}`);
+  else out.line(`${done}. Not restarted: ${skipped.map(printable).join(", ")}`);
   const behind = restarted.filter((id) => (releases.get(id)?.after ?? Infinity) < currentRelease);
   if (behind.length > 0) {
     out.note(

@@ -8,6 +8,7 @@ class FakeNodes implements AsyncDisposable {
   /** What was asked of them. */
   readonly asked: string[] = [];
   silent: readonly string[] = [];
+  withoutUpkeep: { id: string; type: string }[] = [];
   /** Changes what comes back. */
   back: (report: NodeReport) => NodeReport = (it) => it;
   /** Is another start of itself at each look, once it was restarted. */
@@ -67,7 +68,9 @@ class FakeNodes implements AsyncDisposable {
         this.nodes.set(this.dies, { ...dying, generation: dying.generation + 1 });
       }
       const nodes = [...this.nodes.values()];
-      return Response.json(what ? this.nodes.get(what) : { self: "a", nodes, silent: this.silent });
+      const { silent, withoutUpkeep } = this;
+      const all = { self: "a", nodes, silent, withoutUpkeep };
+      return Response.json(what ? this.nodes.get(what) : all);
     }
     const { id, ms } = await request.json();
     this.asked.push(what === "hold" ? `hold ${ms}` : `${what} ${id}`);
@@ -211,4 +214,16 @@ Deno.test("--retired is not suggested for the runtime's own services", async () 
   const mixed = await deploy(["mycnet.coordination", "old"]);
   assert.match(mixed.out, /b still has to serve mycnet\.coordination$/m);
   assert.doesNotMatch(mixed.err, /--retired \S*mycnet/);
+});
+
+Deno.test("a node without upkeep is named and left out, and the others restart", async () => {
+  await using nodes = new FakeNodes("a", "b");
+  nodes.silent = ["w"];
+  nodes.withoutUpkeep = [{ id: "w", type: "rhizomorph" }];
+  const { code, out, err } = await nodes.run();
+  assert.equal(code, 0, err);
+  assert.match(err, /"w" does not run the plugin "upkeep".*"views": \{\}/);
+  assert.match(out, /^Restarted: b, a\. Not restarted: w$/m);
+  assert.doesNotMatch(out, /complete/);
+  assert.match((await nodes.run("--type", "sclerotia")).out, /complete/);
 });

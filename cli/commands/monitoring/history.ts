@@ -13,6 +13,7 @@ import { AdminClient, adminOptions } from "../../admin_client.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { Bookmarks, following } from "../../following.ts";
 import { printable, type Style } from "../../output.ts";
+import { missingPlugin } from "../../../plugins/operations/admin/missing_plugin.ts";
 import type { QueryOf } from "../../../plugins/catalog/admin_api.ts";
 
 const historyOptions = {
@@ -27,6 +28,8 @@ type Context = CommandContext<typeof historyOptions>;
 interface Source<T> {
   /** True if it starts after a given entry, so that `--tail` does not apply. */
   readonly isResumed?: boolean;
+  /** The only node whose entries are wanted. */
+  readonly target: string | undefined;
   /** Returns at least the last `tail` entries. */
   past(client: AdminClient, tail: number): Promise<readonly T[]>;
   follow(client: AdminClient): Promise<AsyncIterable<T>>;
@@ -69,23 +72,41 @@ const eventTypes = Object.keys(
   } satisfies Record<NodeEvent["type"] | "node_started" | "config_changed" | "operator_action", 0>,
 );
 
-function eventSource(after: string | undefined): Source<ClusterEvent> {
+function eventSource(after: string | undefined, target: string | undefined): Source<ClusterEvent> {
   const route = "GET /api/v1/cluster/events";
   // All are requested, because the command filters them.
   const query: QueryOf<typeof route> = { tail: maxTail, after };
   return {
     isResumed: Boolean(after),
+    target,
     past: async (client) => (await client.call(route, { query })).events,
     follow: (client) => client.follow(route, { query: { ...query, follow: true } }),
   };
 }
 
-function logSource(filter: QueryOf<"GET /api/v1/cluster/logs">): Source<LogLine> {
+function logSource(
+  filter: QueryOf<"GET /api/v1/cluster/logs"> & { node: string | undefined },
+): Source<LogLine> {
   const route = "GET /api/v1/cluster/logs";
   return {
+    target: filter.node,
     past: async (client, tail) => (await client.call(route, { query: { ...filter, tail } })).lines,
     follow: (client) => client.follow(route, { query: { ...filter, tail: maxTail, follow: true } }),
   };
+}
+
+/** Names the nodes whose entries are missing because they do not run `views`. */
+async function noteOmittedNodes(
+  { out }: Context,
+  client: AdminClient,
+  target: string | undefined,
+): Promise<void> {
+  // The entries are worth printing without the note.
+  const { nodes = [] } = await client.call("GET /api/v1/cluster").catch(() => ({ nodes: [] }));
+  const ids = nodes.filter((it) => it.lacksViews && it.id === (target ?? it.id)).map((it) => it.id);
+  if (ids.length === 0) return;
+  const { message, remedy } = missingPlugin(ids, "views");
+  out.note(`Some entries are missing: ${printable(message)}. ${remedy}`);
 }
 
 /** Yields the last `--tail` matching entries, and with `--follow` every later one. */
@@ -103,6 +124,7 @@ async function* read<T extends { readonly at: number }>(
   const past = await source.past(client, follow ? maxTail : Number(tail));
   const wanted = past.filter(isWanted);
   yield* source.isResumed ? wanted : wanted.slice(Math.max(0, wanted.length - Number(tail)));
+  await noteOmittedNodes(context, client, source.target);
   if (!follow || context.io.stdout.broken) return;
 
   const marks = new Bookmarks();
@@ -181,7 +203,7 @@ export const events: Command = defineCommand({
         (target === undefined || target === node || target === seenBy));
     // A gap has the time at which it was noticed, so it must not advance its node's bookmark.
     const whose = ({ type, seenBy }: ClusterEvent) => type === "lagged" ? `${seenBy} gaps` : seenBy;
-    for await (const event of read(context, eventSource(after), whose, isWanted)) {
+    for await (const event of read(context, eventSource(after, target), whose, isWanted)) {
       const { id: _, at, seenBy, type, ...fields } = event;
       if (context.out.json) context.out.value(event);
       else print(context, at, seenBy, "cyan", type, fields);

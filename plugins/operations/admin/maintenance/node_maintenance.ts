@@ -32,6 +32,7 @@ import {
   leaveHandoverMs,
   restartCondition,
 } from "../../../../core/node/handover.ts";
+import { explainUnhandled } from "../missing_plugin.ts";
 import { Departure, type DepartureDependencies, maxText } from "./departure.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { decodeAs } from "../../../shared/encoding/decoding.ts";
@@ -119,13 +120,21 @@ export class NodeMaintenance implements Maintenance {
     const { messenger, peers } = this.#deps;
     const nodes = [this.#report()];
     const silent: string[] = [];
+    const withoutUpkeep: Pick<NodeReport, "id" | "type">[] = [];
     const question = encode({ do: "report" } satisfies MaintenanceRequest);
     for await (const reply of messenger.scatter(name, question, { timeout: answerMs })) {
       if (reply.ok) nodes.push(readReport(reply.bytes));
       else if (reply.error.code === "permission_denied") throw reply.error;
-      else if (peers.get(reply.node)?.type !== "hyphae") silent.push(reply.node);
+      else {
+        const { node: id, error } = reply;
+        const type = peers.get(id)?.type;
+        if (type === "hyphae") continue;
+        silent.push(id);
+        if (type !== undefined && error.code === "unhandled") withoutUpkeep.push({ id, type });
+      }
     }
-    return { nodes: nodes.sort((a, b) => a.id < b.id ? -1 : 1), silent: silent.sort() };
+    const found = { nodes: nodes.sort((a, b) => a.id < b.id ? -1 : 1), silent: silent.sort() };
+    return withoutUpkeep.length === 0 ? found : { ...found, withoutUpkeep };
   }
 
   async report(id: string): Promise<NodeReport> {
@@ -207,7 +216,8 @@ export class NodeMaintenance implements Maintenance {
   }
 
   async #ask(id: string, asked: MaintenanceRequest, timeout = answerMs): Promise<Uint8Array> {
-    return await this.#deps.messenger.request(id, name, encode(defined(asked)), { timeout });
+    return await this.#deps.messenger.request(id, name, encode(defined(asked)), { timeout })
+      .catch((error) => explainUnhandled(error, id, "upkeep"));
   }
 
   /** @throws the reason why the node stays, if that is known within {@linkcode leaveAnswerMs}. */

@@ -41,7 +41,7 @@ import { maintenanceRoutes, NodeMaintenance } from "./node_maintenance.ts";
 
 const restartRoutesModule = lazyModule(() => import("./rolling_restart_routes.ts"));
 
-/** The plugin. It is always present. */
+/** The plugin. */
 const plugin: Plugin<Maintenance> = definePlugin({
   name: "upkeep",
   summary: "Drains and restarts this node and other nodes.",

@@ -22,6 +22,7 @@ import {
   type RollingRestartResult,
   type ServiceListing,
 } from "../../../../core/mod.ts";
+import { missingPlugin } from "../missing_plugin.ts";
 import { inRestartOrder, runtimePrefix } from "./restart_order.ts";
 
 /** The full node through which the restart works. */
@@ -87,23 +88,28 @@ function missing(
   return now.awaitsRedundancy ? undefined : now.owes;
 }
 
+function isSelected(
+  node: Pick<NodeReport, "id" | "type">,
+  { only, type }: RollingRestartOptions,
+): boolean {
+  return (only?.includes(node.id) ?? (type !== undefined || node.type !== "hyphae")) &&
+    (type === undefined || node.type === type);
+}
+
 /** The nodes to restart. @throws `usage` for none, or for an unknown name. */
 function chosen(
   nodes: readonly NodeReport[],
-  { only, type }: RollingRestartOptions,
+  options: RollingRestartOptions,
 ): readonly NodeReport[] {
   const ids = nodes.map(({ id }) => id);
-  for (const name of only ?? []) {
+  for (const name of options.only ?? []) {
     if (ids.includes(name)) continue;
     throw new MycnetError(
       "usage",
       `node "${name}" is unknown or not responding${didYouMean(name, ids)}`,
     );
   }
-  const wanted = nodes.filter((it) =>
-    (only?.includes(it.id) ?? (type !== undefined || it.type !== "hyphae")) &&
-    (type === undefined || it.type === type)
-  );
+  const wanted = nodes.filter((it) => isSelected(it, options));
   if (wanted.length === 0) {
     throw new MycnetError("usage", "no nodes match the selection to restart");
   }
@@ -141,6 +147,8 @@ export class RollingRestart {
   /** The id of the channel's node. */
   #self = "";
   #plan: readonly NodeReport[] = [];
+  /** The selected nodes that cannot be restarted, because they do not run `upkeep`. */
+  #skipped: readonly string[] = [];
   /** What the current node has yet to do. */
   #waitingFor: string | undefined;
   /** The current node's report, if it has restarted with a problem that blocks the deploy. */
@@ -163,11 +171,17 @@ export class RollingRestart {
   /**
    * Chooses the nodes and keeps other rolling restarts out. Restarts nothing.
    * @returns the ids, in the order of their restarts.
-   * @throws `usage`, `unavailable`, `unsupervised`, `restart_running` or `permission_denied`.
+   * @throws `usage`, `unavailable`, `unhandled`, `unsupervised`, `restart_running` or
+   * `permission_denied`.
    */
   async prepare(): Promise<string[]> {
-    const { self, nodes, silent } = await this.#channel.nodes();
+    const { self, nodes, silent: unreported, withoutUpkeep = [] } = await this.#channel.nodes();
     this.#self = self;
+    const silent = unreported.filter((id) => !withoutUpkeep.some((it) => it.id === id));
+    const isWanted = (it: Pick<NodeReport, "id" | "type">) => isSelected(it, this.#options);
+    this.#skipped = withoutUpkeep.filter(isWanted).map(({ id }) => id).sort();
+    const maySkip = this.#options.only === undefined && nodes.some(isWanted);
+    if (this.#skipped.length > 0 && !maySkip) throw missingPlugin(this.#skipped, "upkeep");
     const endsWithSelf = this.#channel.reconnect === undefined;
     const ordered = inRestartOrder(chosen(nodes, this.#options), self, endsWithSelf);
     this.#plan = expectingRepair(ordered, nodes);
@@ -193,7 +207,16 @@ export class RollingRestart {
     }
     this.#offers = await this.#offered();
     await this.#channel.hold(this.#turn, holdMs);
+    if (this.#skipped.length > 0) {
+      const { message, remedy } = missingPlugin(this.#skipped, "upkeep");
+      this.#warn(`Restarting only the other nodes: ${message}. ${remedy}`);
+    }
     return ids;
+  }
+
+  /** The part of the result that names the nodes that are left out. Known after `prepare`. */
+  get omissions(): Pick<RollingRestartResult, "skipped"> {
+    return this.#skipped.length === 0 ? {} : { skipped: this.#skipped };
   }
 
   /** Restarts the nodes. @throws `timeout` naming the node that cannot be spared or is not back. */
@@ -214,9 +237,9 @@ export class RollingRestart {
     } finally {
       await hold(0);
     }
-    if (!restartsSelf) return { restarted: ids, restartsSelf };
+    if (!restartsSelf) return { restarted: ids, restartsSelf, ...this.omissions };
     await this.#channel.restart(this.#self);
-    return { restarted: ids.slice(0, -1), restartsSelf };
+    return { restarted: ids.slice(0, -1), restartsSelf, ...this.omissions };
   }
 
   /**

@@ -41,6 +41,8 @@ interface Status {
   readonly state: "idle" | "running" | "restarting_self" | "done" | "failed" | "cancelled";
   /** All nodes, in the order of their restarts. */
   readonly nodes?: readonly string[];
+  /** The nodes that are not restarted, because they do not run `upkeep`. */
+  readonly skipped?: readonly string[];
   readonly current?: RollingRestartProgress;
   readonly error?: { readonly code?: string; readonly message: string; readonly remedy?: unknown };
 }
@@ -68,9 +70,9 @@ export function rollingRestartRoutes(
       throw codeOf(error) === "usage" ? new MycnetError("invalid_argument", textOf(error)) : error;
     });
     cancel = own;
-    status = { state: "running", nodes };
+    status = { state: "running", nodes, ...restart.omissions };
     restart.run().then(({ restartsSelf }) => {
-      status = { state: restartsSelf ? "restarting_self" : "done", nodes };
+      status = { state: restartsSelf ? "restarting_self" : "done", nodes, ...restart.omissions };
     }, (cause) => {
       const error = { code: codeOf(cause), message: textOf(cause), ...partsOf(cause, "remedy") };
       host.log.warn("Rolling restart stopped", error);

@@ -34,6 +34,8 @@ export interface NodeAnswers {
   earlier?: Digest | undefined;
   /** The error of the last poll, if it failed. */
   silence?: string | undefined;
+  /** True if the node has answered that it does not run this plugin. */
+  lacksViews?: boolean;
 }
 
 /** Builds the nodes, links and reachability of the cluster view. */
@@ -116,14 +118,15 @@ function nodeOf(
 ): ClusterNode {
   const { id, type, version, release, datacenter, rack, addresses: [address] } = known;
   const latest = told.silence === undefined ? told.latest : undefined;
-  const state = latest?.draining ? "draining" : known.state;
+  const state: ClusterNode["state"] = latest?.draining ? "draining" : known.state;
   const failing = state === "left"
     ? []
     : [...seenFailing(known, told, apart), ...latest?.failing ?? []]
       .sort((a, b) => Number(b.status === "unhealthy") - Number(a.status === "unhealthy"));
   const health = failing[0]?.status ?? "healthy";
   const own = latest && ownOf(latest, told.earlier);
-  return { id, type, state, health, failing, address, datacenter, rack, version, release, own };
+  const node = { id, type, state, health, failing, address, datacenter, rack, version, release };
+  return told.lacksViews ? { ...node, own, lacksViews: true } : { ...node, own };
 }
 
 /** Yields a node's failing checks as observed by other nodes. */

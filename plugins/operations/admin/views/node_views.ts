@@ -3,6 +3,7 @@ import { RateLimiter } from "@mycnet/protocols/balancing";
 import type { Principal } from "@mycnet/protocols/identity";
 import { privateViews } from "@mycnet/protocols/policy";
 import { z } from "zod";
+import { explainUnhandled } from "../missing_plugin.ts";
 import { isKnownOnlyIndirectly } from "../summaries.ts";
 import {
   anySignal,
@@ -255,7 +256,8 @@ export class NodeViews implements Views {
     const answer = node === settings.id
       ? encode(await this.#answer(decode(bytes, questionSchema, "the view request")))
       : await messenger.request(node, name, bytes, { timeout: timeouts[question.ask], signal })
-        .catch(withoutMessageName);
+        .catch(withoutMessageName)
+        .catch((error) => explainUnhandled(error, node, "views"));
     return decode(answer, schema, `the response from "${node}"`);
   }
 

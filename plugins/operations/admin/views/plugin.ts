@@ -30,7 +30,7 @@ import { needs } from "./needs.ts";
 
 const viewsModule = lazyModule(() => import("./node_views.ts"));
 
-/** The plugin. It is always present. */
+/** The plugin. */
 const plugin: Plugin<Views> = definePlugin({
   name: "views",
   summary: "Lets this node inspect and operate the whole cluster.",

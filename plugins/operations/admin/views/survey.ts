@@ -156,12 +156,15 @@ export class Survey {
       asked.earlier = asked.latest?.startedAt === digest.startedAt ? asked.latest : undefined;
       asked.latest = { ...digest, events: { ...events, items: [] } };
       asked.silence = undefined;
+      asked.lacksViews = false;
     } catch (error) {
       // A timeout that fires late means that this node stalled, and says nothing about the peer.
       const lateMs = this.#deps.host.now() - asked.askedMs - digestMs;
       if (codeOf(error) === "timeout" && lateMs > roundWaitMs / 2) return;
-      // A node of an older release responds that it has no views, which is not a failure.
-      asked.silence = codeOf(error) === "unhandled" ? undefined : textOf(error).slice(0, 300);
+      // A node without this plugin responds that it has no views, which is not a failure.
+      asked.lacksViews = codeOf(error) === "unhandled";
+      if (asked.lacksViews) asked.latest = asked.earlier = undefined;
+      asked.silence = asked.lacksViews ? undefined : textOf(error).slice(0, 300);
     }
   }
 }
