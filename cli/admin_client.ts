@@ -24,8 +24,9 @@ import {
 } from "../core/mod.ts";
 import { clusterPaths, entriesIn, readSecret } from "../plugins/shared/storage/state_files.ts";
 import { fetchWithSystemRoots } from "../plugins/shared/http/system_roots.ts";
+import { isSwitchedOff, pluginsWithout } from "./chosen_plugins.ts";
 import type { CommandContext, OptionSpecs } from "./command.ts";
-import { stateFolder } from "./state_folder.ts";
+import { configOf, stateDirOf, stateFolder } from "./state_folder.ts";
 import type {
   AnyInput,
   ArgumentsOf,
@@ -202,6 +203,22 @@ async function chooseNode(
     : new MycnetError("node_ambiguous", `${alive.length} nodes are running here: ${ids}`);
 }
 
+/** @throws `node_unreachable` if the configuration of the state folder runs no admin endpoint. */
+async function requireAdminPlugin(
+  { io, options, runtime }: Context,
+  stateDir: string,
+): Promise<void> {
+  const file = await configOf(io, options.config).catch(() => undefined);
+  if (file === undefined || (options.config === undefined && stateDirOf(file) !== stateDir)) return;
+  if (!await pluginsWithout("admin", file, runtime, { id: options.node, stateDir })) return;
+  const change = isSwitchedOff(file, "admin") ? 'Remove "admin": false from' : 'Add "admin": {} to';
+  throw new MycnetError(
+    "node_unreachable",
+    `cannot ask the node, because ${file.path} does not run the plugin "admin"`,
+    { remedy: `${change} mycnet.plugins, or pass another node's endpoint with --admin.` },
+  );
+}
+
 /**
  * Finds the admin endpoint that a command connects to.
  * @throws `node_unreachable`, `node_ambiguous` or `usage`.
@@ -219,6 +236,7 @@ export async function findAdmin(context: Context, choice: NodeChoice = {}): Prom
     const address = originOf(given);
     return { address, token: nodes.find((it) => it.address === address)?.token };
   }
+  if (nodes.length === 0) await requireAdminPlugin(context, folder);
   const isDev = stateDir === clusterPaths(folder).dev;
   const takesAny = isDev && !choice.actsOnNode;
   const { address, token: own } = await chooseNode(context, nodes, stateDir, takesAny);

@@ -22,7 +22,8 @@ import {
   type UsedPlugin,
 } from "../core/mod.ts";
 import { checkShape, mergeConfig, type NodeConfig } from "../core/node/config/options.ts";
-import { findConfig, readConfig } from "../core/node/config/file.ts";
+import { DisabledPlugins } from "../core/node/config/disabled_plugins.ts";
+import { type ConfigFile, findConfig, readConfig } from "../core/node/config/file.ts";
 import { controlPlugin } from "../core/node/control.ts";
 import { createNodeWith, resolveEntries } from "../core/node/create_node.ts";
 import type { PluginCatalog } from "../core/node/catalog.ts";
@@ -99,6 +100,7 @@ export function cliRuntime(
       }),
     schema: (config) => schemaOf(catalog, config),
     plugins: (path, node) => pluginsOf(catalog, path, node),
+    pluginWarnings: (file) => pluginWarningsOf(catalog, file),
     permissions: async (path, module) => ({
       ...await permissionsOf({ catalog }, path, module),
     }),
@@ -260,6 +262,16 @@ export async function permissionsOf(
     { read: absolute(read), write: absolute(write) },
     { read: [...file === undefined ? [] : [file.path], ...modules] },
   ]);
+}
+
+/** Implements `CliRuntime.pluginWarnings`. */
+function pluginWarningsOf(catalog: PluginCatalog, { path, value }: ConfigFile): string[] {
+  const warnings: string[] = [];
+  const disabled = new DisabledPlugins(catalog, {
+    warn: (message, fields) => void warnings.push(`${fields?.key}: ${message}. ${fields?.remedy}`),
+  });
+  disabled.check(checkShape(value, `${path}: mycnet`));
+  return warnings;
 }
 
 /** Implements `CliRuntime.plugins`. It refuses what a start would refuse, and starts nothing. */

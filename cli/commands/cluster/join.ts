@@ -5,11 +5,12 @@
  * to this machine's key from the first response on, so the command can be run again after any
  * failure.
  */
-import { isNodeId, type Principal } from "@mycnet/protocols/identity";
+import { isNodeId, type NodeType, type Principal } from "@mycnet/protocols/identity";
 import { type JoinToken, parseToken } from "@mycnet/protocols/joining";
 import { dirname, join as joinPath, relative, resolve } from "node:path";
 import {
   backoffMs,
+  discovery,
   formatHostPort,
   isRecord,
   MycnetError,
@@ -20,6 +21,7 @@ import {
 } from "../../../core/mod.ts";
 import { type JoiningFolder, openJoiningFolder } from "../../../plugins/cluster/identity/joined.ts";
 import { hostId } from "../../../plugins/cluster/settings/plugin.ts";
+import { pluginsWithout } from "../../chosen_plugins.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import {
   type EditableConfig,
@@ -149,16 +151,35 @@ async function reservePortFor(
   }
 }
 
+/** Returns the seeds and the admin address as settings, unless they would add an unwanted plugin. */
+async function pluginSettings(
+  file: EditableConfig,
+  type: NodeType,
+  { seeds, admin }: { readonly seeds: readonly string[]; readonly admin: string | undefined },
+  { runtime }: Context,
+): Promise<[string, unknown][]> {
+  const settings: [string, unknown][] = [];
+  const withoutStatic = await pluginsWithout("static", file, runtime, { type });
+  // Without any discovery plugin, the node could not find the cluster that it has joined.
+  const discoversOtherwise = withoutStatic?.some((it) => it.provides === discovery.id);
+  if (!discoversOtherwise) settings.push(["plugins.static.seeds", seeds]);
+  const isAdminDeclared = Object(Object(file.value).plugins).admin !== undefined;
+  if (admin === undefined || isAdminDeclared) return settings;
+  const withoutAdmin = await pluginsWithout("admin", file, runtime, { type });
+  if (withoutAdmin === undefined) settings.push(["plugins.admin.bindAddress", admin]);
+  return settings;
+}
+
 /** Joins, and finds out where others reach this machine. */
 async function joinCluster(
   token: JoinToken,
   folder: JoiningFolder,
-  config: unknown,
+  file: EditableConfig,
   context: Context,
 ): Promise<JoinOutcome> {
   const { options: { advertise, id }, out } = context;
   const { privateKey, expired } = folder;
-  const declared = declaredNode(config);
+  const declared = declaredNode(file.value);
   const wish = {
     id: id ?? expired?.id ?? declared.id ?? hostId(),
     exact: (id ?? expired) !== undefined,
@@ -174,11 +195,9 @@ async function joinCluster(
   const { grant, address } = joined;
   await folder.settle(grant);
   const seeds = [...new Set([address, ...grant.seeds.map((it) => it.replace(/^tls:\/\//, ""))])];
-  const settings: [string, unknown][] = [["plugins.static.seeds", seeds]];
-  if (place?.bindAddress !== undefined) settings.push(["node.bindAddress", place.bindAddress]);
-  const isAdminDeclared = Object(Object(config).plugins).admin !== undefined;
   const admin = grant.type === "hyphae" ? clientAdminAddress() : place?.adminAddress;
-  if (admin !== undefined && !isAdminDeclared) settings.push(["plugins.admin.bindAddress", admin]);
+  const settings = await pluginSettings(file, grant.type, { seeds, admin }, context);
+  if (place?.bindAddress !== undefined) settings.push(["node.bindAddress", place.bindAddress]);
   if (place === undefined) return { node: grant, reached: undefined, settings };
   const target = advertise ?? formatHostPort("", place.port);
   const reached = await joined.call(target, place.nonce).catch(() => undefined);
@@ -290,7 +309,7 @@ async function run(context: Context): Promise<number> {
   using folder = await openJoiningFolder(stateDir, token, runtime.host, options.id);
   const before = folder.joined;
   const { node, reached, settings } = before === undefined
-    ? await joinCluster(token, folder, file.value, context)
+    ? await joinCluster(token, folder, file, context)
     : { node: before, reached: undefined, settings: [] };
   // If several nodes share the file, this node's settings go on the command line.
   const isAlone = folder.others === 0;

@@ -50,6 +50,7 @@ export class DisabledPlugins {
   }
 
   #remedy(id: string): string {
+    if (id === "defaults") return 'Move "defaults" out of "plugins": it belongs beside "plugins".';
     const { builtIns, required } = this.#catalog;
     const prefixed = `mycnet.${id}`;
     const meant = Object.hasOwn(builtIns, prefixed)

@@ -3,6 +3,8 @@
 import { formatToken, parseToken, tokenLimits } from "@mycnet/protocols/joining";
 import assert from "node:assert/strict";
 import { join } from "node:path";
+import { cliRuntime } from "../../../cli/main.ts";
+import { catalog } from "../../../plugins/catalog/mod.ts";
 import { dialToJoin } from "../../../cli/start.ts";
 import { cli, FakeIo, FakeRuntime } from "../../../cli/fakes.ts";
 import { exitCodes } from "../../../cli/mod.ts";
@@ -263,3 +265,29 @@ Deno.test("join says what is wrong with a token, and where one comes from", asyn
   );
   assert.equal((await cli(["join", "abc"])).code, exitCodes.usage);
 });
+
+clusterTest(
+  "join adds no plugin to a file without the defaults, but to find the cluster",
+  async () => {
+    await using cluster = await testAuthority(["a"]);
+    await using a = await startIssuer(cluster, "a");
+    using _taken = Deno.listen({ hostname: "127.0.0.1", port: 7080 });
+    const runtime = cliRuntime({ catalog }, new FakeRuntime().invocation, dialToJoin);
+    const cases = [
+      [{}, ["static"]],
+      [{ dns: { name: "cluster.example" } }, ["dns"]],
+      [{ prometheus: {} }, ["admin", "prometheus", "static"]],
+    ] as const;
+    for (const [at, [plugins, expected]] of cases.entries()) {
+      await using folder = await tempFolder();
+      const path = join(folder.path, "deno.json");
+      await Deno.writeTextFile(path, JSON.stringify({ mycnet: { defaults: false, plugins } }));
+      const { token } = await a.get(invitations).invite({ type: "rhizomorph" });
+      const io = Object.assign(new FakeIo(), { cwd: folder.path });
+      const { code, err } = await cli(["join", token, "--id", `b${at}`], io, runtime);
+      assert.equal(code, exitCodes.ok, err);
+      const { mycnet } = JSON.parse(await Deno.readTextFile(path));
+      assert.deepEqual(Object.keys(mycnet.plugins).sort(), expected);
+    }
+  },
+);
