@@ -183,7 +183,7 @@ export class Gossip implements Membership, DialOutStates {
 
   member(id: string): Member | undefined {
     const member = this.view.member(id);
-    return member === undefined || this.view.isGossipOff(id) ? undefined : this.#shown(member);
+    return member === undefined ? undefined : this.#shown(member);
   }
 
   stateOf(id: string): NodeState | undefined {

@@ -87,7 +87,7 @@ export class MemberView implements Disposable {
     return id === this.#deps.self ? this.#isDialOut : this.#linked.get(id)?.dialsOut === true;
   }
 
-  /** True for a node that has turned gossip off. It has a state, but is no member. */
+  /** True for a node that has turned gossip off. It has a state, but is not listed. */
   isGossipOff(id: string): boolean {
     return this.#deps.nonGossipers.has(id) || this.#linked.get(id)?.isGossipOff === true;
   }
