@@ -70,7 +70,8 @@ clusterTest("a client renews early, and its link outlives the old certificate", 
 
 clusterTest("a link outlives its certificate only if its own peer has the new key", async () => {
   await using authority = await testAuthority(["a"]);
-  await authority.issue([{ id: "b", type: "hyphae" }]);
+  // Of two certificates from the same second, the order of their keys would decide who keeps the id.
+  await authority.issue([{ id: "b", type: "hyphae" }], { aheadDays: -1 });
   await using a = await Machine.create(authority, "a");
   await using b = await Machine.create(authority, "b");
   await a.start();
