@@ -61,8 +61,9 @@ async function writeCsv(path: string, size: number): Promise<void> {
 
 async function measure(size: number): Promise<Row[]> {
   await using folder = await tempFolder();
-  const [config, lines, table] = ["deno.json", "all.jsonl", "all.csv"]
-    .map((it) => `${folder.path}/${it}`);
+  const config = `${folder.path}/deno.json`;
+  const lines = `${folder.path}/all.jsonl`;
+  const table = `${folder.path}/all.csv`;
   const admin = `127.0.0.1:${freePort()}`;
   const plugins = { admin: { bindAddress: admin }, swim: false };
   const mycnet = { node: { bindAddress: `127.0.0.1:${freePort()}` }, plugins };

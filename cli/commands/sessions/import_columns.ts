@@ -33,8 +33,10 @@ function findName(wanted: string, names: readonly string[]): string | undefined 
   if (names.includes(wanted)) return wanted;
   const [match, other] = names.filter((it) => folded(it) === folded(wanted));
   if (other === undefined) return match;
-  const [a, b, c] = [wanted, match, other].map((it) => printableJson(it));
-  throw new Error(`${a} may mean ${b} or ${c}; spell it exactly, or use --rename`);
+  const meanings = `${printableJson(match)} or ${printableJson(other)}`;
+  throw new Error(
+    `${printableJson(wanted)} may mean ${meanings}; spell it exactly, or use --rename`,
+  );
 }
 
 /** True if one of the names is that of the keys' column. */

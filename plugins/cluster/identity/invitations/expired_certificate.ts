@@ -15,8 +15,8 @@ export type ExpiredVerdict =
   /** The same certificate with new dates. */
   | { readonly isTrusted: true; readonly renewal: CertificateRequest }
   /**
-   * Nothing beyond the token. Whoever has a removed issuer's key can write any id, tags and claim
-   * into a certificate, so its `tags` may only narrow those of the token.
+   * Nothing beyond the token. The holder of a removed issuer's key can write any id, tags and
+   * claim into a certificate, so its `tags` may only narrow those of the token.
    */
   | {
     readonly isTrusted: false;
