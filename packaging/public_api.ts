@@ -78,7 +78,7 @@ async function readModule(specifier: string, path: string): Promise<PublicModule
 async function deprecatedExports(path: string): Promise<Set<string>> {
   const source = await Deno.readTextFile(join(root, path));
   const names = new Set<string>();
-  for (const [, file] of source.matchAll(/^export (?:type )?\* from "\.\/(\w+\/compat\/.+)";$/gm)) {
+  for (const [, file] of source.matchAll(/^export (?:type )?\* from "\.\/(.+\/compat\/.+)";$/gm)) {
     for (const { name } of (await documentation(file)).symbols) names.add(name);
   }
   return names;
