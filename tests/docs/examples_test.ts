@@ -249,8 +249,8 @@ clusterTest("a node without defaults serves and calls beside a default one", asy
   await using child = startExample("minimal_node/main.ts");
   const [served, called, usual, minimal, missing] = await outputOf(child);
   assert.deepEqual([served, called], ["minimal greets usual", "usual greets minimal"]);
-  const [usualCount, minimalCount] = [usual, minimal].map((it) => Number(/\d+/.exec(it)![0]));
-  assert.ok(minimalCount < usualCount / 2, `${minimal}; ${usual}`);
+  const countIn = (line: string) => Number(/\d+/.exec(line)![0]);
+  assert.ok(countIn(minimal) < countIn(usual) / 2, `${minimal}; ${usual}`);
   assert.match(missing, /Add "mycnet.locks": {} to mycnet.plugins/);
 });
 

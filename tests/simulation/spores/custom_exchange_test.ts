@@ -47,7 +47,8 @@ function boardExchange(tier = "latent") {
 
 scenario("a node's bound spores last as long as it runs, without a link", once, async (sim) => {
   const { start } = boardExchange();
-  const [server, other] = [await start(sim, "server"), await start(sim, "other")];
+  const server = await start(sim, "server");
+  const other = await start(sim, "other");
   server.value.serve(names, { get: () => "server" });
   const held = other.value.get(spores).table.tier("latent");
   await sim.until(() => held.has("services/server") && held.has("node/server"));
