@@ -393,6 +393,7 @@ export {
   requestIdOf,
   requestIdPattern,
 } from "./kit/request_id.ts";
+export { retry } from "./kit/retry.ts";
 export { type RetryLater, retryLaterOf } from "./kit/retry_later.ts";
 export { followPath } from "./kit/schema_fields.ts";
 export {
