@@ -3,10 +3,13 @@ import { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
 import { codeOf, defineSession, type Node } from "../../mod.ts";
-import { Channel } from "../../plugins/data/replication_log/channel.ts";
-import { maxBatchRecords, RecordBatch } from "../../plugins/data/replication_log/record_batch.ts";
-import { encodeRecord } from "../../plugins/data/replication_log/records.ts";
-import { Shard } from "../../plugins/data/replication_log/shard.ts";
+import { Channel } from "../../plugins/data/replication_log/hosts/channel.ts";
+import {
+  maxBatchRecords,
+  RecordBatch,
+} from "../../plugins/data/replication_log/records/record_batch.ts";
+import { encodeRecord } from "../../plugins/data/replication_log/records/records.ts";
+import { Shard } from "../../plugins/data/replication_log/shard/shard.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { delay } from "../lib/delay.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";

@@ -13,7 +13,7 @@ import type { authorizeRoutes } from "../communication/services/authorization/ad
 import type { routingRoutes } from "../communication/services/rules/admin_routes.ts";
 import type { backupRoutes } from "../data/backups/routes.ts";
 import type { queueRoutes } from "../data/queues/routes.ts";
-import type { logRoutes } from "../data/replication_log/reports.ts";
+import type { logRoutes } from "../data/replication_log/node/reports.ts";
 import type { sessionBulkRoutes } from "../data/sessions/bulk/routes.ts";
 import type { lossRoutes } from "../data/sessions/data/losses.ts";
 import type { dataRoutes } from "../data/sessions/data_access.ts";

@@ -14,7 +14,7 @@ import {
 } from "../../../core/mod.ts";
 import { lastNames } from "../../shared/certificates/last_names.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
-import type { LogConfig } from "./config.ts";
+import type { LogConfig } from "./settings/config.ts";
 
 export const needs = {
   identity,

@@ -1,7 +1,7 @@
 /**
  * The `replication-log` plugin: sharded primary-backup logs, on which sessions are built.
  *
- * replicator.ts is the data path of a log, and placer.ts decides which nodes hold each shard.
+ * replication/ is the data path of a log, and placement/ decides which nodes hold each shard.
  * `@mycnet/protocols/replication` has the rules that make both safe.
  */
 import {
@@ -16,8 +16,8 @@ import {
 } from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { config } from "./config.ts";
-import { FollowedLogs } from "./followed_logs.ts";
+import { config } from "./settings/config.ts";
+import { FollowedLogs } from "./routing/followed_logs.ts";
 import { needs } from "./needs.ts";
 
 /** The unreachable logs that health names. */

@@ -7,12 +7,18 @@ import {
   reloadGuards,
   stayHooks,
 } from "../../../core/mod.ts";
-import type { LogConfig } from "./config.ts";
-import { diskHealth } from "./disk_space.ts";
-import type { FollowedLogs } from "./followed_logs.ts";
-import { Logs } from "./logs.ts";
+import type { LogConfig } from "./settings/config.ts";
+import { diskHealth } from "./hosting/disk_space.ts";
+import type { FollowedLogs } from "./routing/followed_logs.ts";
+import { Logs } from "./node/logs.ts";
 import type { LogScope } from "./needs.ts";
-import { logFamilies, logHealth, logHoldings, logRoutes, unavailableShards } from "./reports.ts";
+import {
+  logFamilies,
+  logHealth,
+  logHoldings,
+  logRoutes,
+  unavailableShards,
+} from "./node/reports.ts";
 
 /** Starts the part. */
 export function startServer(scope: LogScope, config: LogConfig, followed: FollowedLogs): Logs {

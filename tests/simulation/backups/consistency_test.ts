@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups, coordination } from "../../../plugin.ts";
-import { Term } from "../../../plugins/data/replication_log/term.ts";
+import { Term } from "../../../plugins/data/replication_log/shard/term.ts";
 import { CutRows } from "../../../plugins/data/shard_store/cuts/cut_rows.ts";
 import { ShardParticipant } from "../../../plugins/data/sessions/participant/shard_participant.ts";
 import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";

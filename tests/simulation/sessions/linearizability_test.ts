@@ -8,7 +8,7 @@ import {
 import { z } from "zod";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { type CallError, codeOf, defineSession, type Node } from "../../../mod.ts";
-import { Term } from "../../../plugins/data/replication_log/term.ts";
+import { Term } from "../../../plugins/data/replication_log/shard/term.ts";
 import { type SimNode, simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals, watchHealth } from "../liveness.ts";

@@ -1,7 +1,7 @@
 // In a large cluster, most hosts ping each other rarely.
 import assert from "node:assert/strict";
-import { Channel } from "../../../plugins/data/replication_log/channel.ts";
-import { statusType } from "../../../plugins/data/replication_log/host_monitor.ts";
+import { Channel } from "../../../plugins/data/replication_log/hosts/channel.ts";
+import { statusType } from "../../../plugins/data/replication_log/hosts/host_monitor.ts";
 import { scenario } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";
 

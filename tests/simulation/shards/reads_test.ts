@@ -1,7 +1,7 @@
 // Reads are confirmed without disks, or covered by leases. Neither may be stale.
 import assert from "node:assert/strict";
-import { leaseMs, ReadLease } from "../../../plugins/data/replication_log/reads/lease.ts";
-import { Shard } from "../../../plugins/data/replication_log/shard.ts";
+import { leaseMs, ReadLease } from "../../../plugins/data/replication_log/shard/lease.ts";
+import { Shard } from "../../../plugins/data/replication_log/shard/shard.ts";
 import { simulate, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { LogWorld } from "./fixture.ts";

@@ -1,17 +1,17 @@
 /** What the parts of a hosted log share. */
 import type { ShardHost } from "@mycnet/protocols/replication";
 import type { Host, RateLimitedLogger, ShardState } from "../../../../core/mod.ts";
-import type { Channel } from "../channel.ts";
-import type { LogConfig } from "../config.ts";
-import type { CopyWindows } from "../copying/window.ts";
-import type { EntryBudgets } from "../entry_budget.ts";
-import type { Flusher } from "../flusher.ts";
-import type { HostMonitor } from "../host_monitor.ts";
-import type { OwnState } from "../own_status.ts";
-import type { CompleteDefinition, PlacementContext } from "../placement_context.ts";
-import type { ShardPlacer } from "../placer.ts";
-import type { LogRecords } from "../records.ts";
-import type { LogStorage } from "../replicator.ts";
+import type { Channel } from "../hosts/channel.ts";
+import type { LogConfig } from "../settings/config.ts";
+import type { CopyWindows } from "../flow_control/window.ts";
+import type { EntryBudgets } from "../flow_control/entry_budget.ts";
+import type { Flusher } from "../replication/flusher.ts";
+import type { HostMonitor } from "../hosts/host_monitor.ts";
+import type { OwnState } from "../hosts/own_status.ts";
+import type { CompleteDefinition, PlacementContext } from "../placement/context.ts";
+import type { ShardPlacer } from "../placement/placer.ts";
+import type { LogRecords } from "../records/records.ts";
+import type { LogStorage } from "../replication/replicator.ts";
 
 /** The dependencies of `LogHost`. */
 export interface LogHostDependencies {

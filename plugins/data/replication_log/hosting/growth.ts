@@ -4,7 +4,7 @@
  * Only a state knows its size, so this takes two signs together. The log has taken data, which rules
  * out another program or log. And the free space has fallen, which rules out updates in place.
  */
-import type { Shard } from "../shard.ts";
+import type { Shard } from "../shard/shard.ts";
 import type { LogContext } from "./context.ts";
 
 /** The part of the free space that must have gone. */

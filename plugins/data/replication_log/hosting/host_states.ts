@@ -7,8 +7,8 @@ import {
   withFailureDomains,
 } from "@mycnet/protocols/replication";
 import { isOutdated } from "../../../shared/node/cluster_format.ts";
-import { domainsFormat, sharedFormat } from "../config.ts";
-import type { OwnState } from "../own_status.ts";
+import { domainsFormat, sharedFormat } from "../settings/config.ts";
+import type { OwnState } from "../hosts/own_status.ts";
 import type { LogContext } from "./context.ts";
 
 interface Ranking {

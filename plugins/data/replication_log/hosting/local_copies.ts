@@ -1,9 +1,9 @@
 /** Opens this node's copies of a log, and checks that they are the ones that the records describe. */
 import type { ShardRecord } from "@mycnet/protocols/replication";
 import { codeOf, errorFields, partsOf, type ShardState, textOf } from "../../../../core/mod.ts";
-import { answerDrop } from "../drop_answer.ts";
+import { answerDrop } from "./drop_answer.ts";
 import { latestGeneration } from "../journal/files.ts";
-import type { CompleteDefinition } from "../placement_context.ts";
+import type { CompleteDefinition } from "../placement/context.ts";
 import type { LogContext } from "./context.ts";
 
 /** The pause before a disk that was not available is opened again, in ms. */

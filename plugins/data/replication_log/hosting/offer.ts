@@ -1,11 +1,11 @@
 /** Decides whether this node asks for shards of a log, or wants to be rid of them. */
 import { HoldDown } from "@mycnet/protocols/replication";
-import { hostsWithRoom, isDiskShort, isSecondMachine } from "../disk_space.ts";
-import type { OwnState } from "../own_status.ts";
+import { hostsWithRoom, isDiskShort, isSecondMachine } from "./disk_space.ts";
+import type { OwnState } from "../hosts/own_status.ts";
 import type { LogContext } from "./context.ts";
 import { Growth } from "./growth.ts";
 import type { HostStates } from "./host_states.ts";
-import { sharesMachine } from "./slow_copies.ts";
+import { sharesMachine } from "../placement/machines.ts";
 
 /** The state that this node offers while the log works here. */
 export class Offer {

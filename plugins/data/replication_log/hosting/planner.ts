@@ -2,7 +2,7 @@
 import type { PlacementView, ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { Condition, withoutCallContext } from "../../../../core/mod.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
-import type { Shard } from "../shard.ts";
+import type { Shard } from "../shard/shard.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
 import type { LocalCopies } from "./local_copies.ts";

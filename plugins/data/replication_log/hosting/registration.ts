@@ -2,7 +2,7 @@
 import { coordinationLimits } from "@mycnet/protocols/coordination";
 import { type HostState, isRunning, type ShardHost } from "@mycnet/protocols/replication";
 import { raceTimeout } from "../../../../core/mod.ts";
-import { isLastSpare } from "../redundancy.ts";
+import { isLastSpare } from "../placement/redundancy.ts";
 import type { LogContext } from "./context.ts";
 import type { HostStates } from "./host_states.ts";
 

@@ -5,6 +5,7 @@
  * out. A host's score rises only while it is late for most entries.
  */
 import type { ShardHost } from "@mycnet/protocols/replication";
+import { sharesMachine } from "../placement/machines.ts";
 
 /** A shorter delay is never worth the loss of a copy, in ms. */
 const minLateMs = 100;
@@ -69,17 +70,6 @@ export class SlowCopies {
 /** A very slow copy lets few entries commit, so each counts for more. One stall is never enough. */
 function weightOf({ delayMs }: CopyDelay): number {
   return Math.min(3, Math.ceil(delayMs / (2 * minLateMs)));
-}
-
-/** True for the same host, and for two that are known to be on one machine. */
-export function sharesMachine(a: ShardHost, b: ShardHost): boolean {
-  return a.node === b.node || (a.machine !== undefined && a.machine === b.machine);
-}
-
-/** True if the nodes are on several machines. Unlike placement, it needs no finalized upgrade. */
-export function spansMachines(hosts: readonly ShardHost[], nodes: readonly string[]): boolean {
-  const named = hosts.filter((it) => nodes.includes(it.node));
-  return named.some((it) => !sharesMachine(named[0], it));
 }
 
 /**

@@ -17,7 +17,7 @@ import {
   type Store,
   textOf,
 } from "../../../../core/mod.ts";
-import { sharedFormat } from "../config.ts";
+import { sharedFormat } from "../settings/config.ts";
 import {
   journalName,
   keepDamagedJournal,

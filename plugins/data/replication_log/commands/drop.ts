@@ -1,0 +1,56 @@
+/**
+ * Drops a log by starting its next generation. Files, rows and messages carry their generation in
+ * their names, so old copies are never used again, and each node deletes them in its own time.
+ *
+ * The log's drop record passes through two phases, each by compare-and-set:
+ *
+ * 1. `proposed`: any running host vetoes it. No shard's record can change before that, so a host that
+ *    starts meanwhile cannot acknowledge a write that the drop then deletes.
+ * 2. `deleting`: the generation has risen. The other records may need several transactions to delete.
+ *    After an interruption, the next drop or the next host finishes that.
+ */
+import { MycnetError } from "../../../../core/mod.ts";
+import { baseFormat, notFinalized } from "../../../shared/node/cluster_format.ts";
+import { stillHosted } from "../../../shared/shards/log_generation.ts";
+import { noSuchLog, type OperationDependencies, readRecords } from "./operations.ts";
+import type { LogRecords } from "../records/records.ts";
+
+/** The time that hosts get for a veto, in ms. */
+const vetoMs = 3000;
+
+/** See `ReplicationLog.drop`. */
+export async function dropLog(dependencies: OperationDependencies, name: string): Promise<void> {
+  const { host, self, signal } = dependencies;
+  if (self.type !== "sclerotia") {
+    const message = `only a full node can drop "${name}", and this is a ${self.type}`;
+    throw new MycnetError("permission_denied", message, {
+      remedy: "Run the command on a full node (sclerotia).",
+    });
+  }
+  const read = async (): Promise<LogRecords> => {
+    const logs = (await readRecords(dependencies))
+      .filter((it) => it.shards !== undefined || it.hosts.length > 0 || it.drop.phase);
+    const records = logs.find((it) => it.name === name);
+    if (records === undefined) throw noSuchLog(name, logs);
+    return records;
+  };
+  const records = await read();
+  // Release 3 knows no generations, and would put its old copies back.
+  if (records.format === baseFormat) throw notFinalized(baseFormat + 1, `dropping "${name}"`);
+  const { generation, phase } = records.drop;
+  if (phase !== "deleting") {
+    const isProposed = await records.writeDrop({ generation, phase: "proposed" }, signal);
+    if (isProposed) await host.sleep(vetoMs, signal);
+    // The clock keeps a number from being used again after a restore of the coordination store.
+    const next = Math.max(generation + 1, Math.floor(host.wallTime()));
+    if (!isProposed || !await records.writeDrop({ generation: next, phase: "deleting" }, signal)) {
+      const { vetoedBy } = (await read()).drop;
+      if (vetoedBy !== undefined) throw stillHosted(name, [vetoedBy]);
+      throw new MycnetError("conflict", `another drop of "${name}" is in progress`, {
+        remedy: "Check its result with `mycnet sessions`.",
+      });
+    }
+  }
+  await records.finishDrop(signal);
+  host.log.warn("An operator dropped a session type or log.", { log: name });
+}

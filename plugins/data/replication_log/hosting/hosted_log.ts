@@ -1,0 +1,383 @@
+/** A log on a node that hosts it. It joins the parts in hosting/, and reports their state. */
+import {
+  answersShardProbe,
+  type ShardConfirmation,
+  type ShardMessage,
+} from "@mycnet/protocols/replication";
+import {
+  errorFields,
+  type Host,
+  type HostedLog,
+  MycnetError,
+  RateLimitedLogger,
+  type ShardPrimary,
+} from "../../../../core/mod.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { currentRelease } from "../../../shared/node/release.ts";
+import { partitionsFormat } from "../../../shared/shards/placement.ts";
+import { type CommitSample, CommitSampler } from "../replication/commit_sampler.ts";
+import { domainsFormat } from "../settings/config.ts";
+import { diskShortage, isDiskShort } from "./disk_space.ts";
+import type { LogContext, LogHostDependencies } from "./context.ts";
+import { Departure } from "./departure.ts";
+import { HostStates } from "./host_states.ts";
+import { LocalCopies } from "./local_copies.ts";
+import { Offer } from "./offer.ts";
+import { Planner } from "./planner.ts";
+import { Registration } from "./registration.ts";
+import { type CopyDelay, SlowCopies } from "./slow_copies.ts";
+import type { OwnState } from "../hosts/own_status.ts";
+import type { CompleteDefinition } from "../placement/context.ts";
+import { ShardPlacer } from "../placement/placer.ts";
+import { leaseFormat } from "../replication/confirmations.ts";
+import type { LogRecords } from "../records/records.ts";
+import { Replicator } from "../replication/replicator.ts";
+import type { Shard } from "../shard/shard.ts";
+import { stalledAfterMs } from "../placement/shard_health.ts";
+import { unplaced } from "../records/status.ts";
+
+/** How long work may delay the end of hosting, in ms. It is the default drain timeout. */
+const closeMs = 5000;
+/** How long a node that leaves waits for the shards to drop its copies, in ms. */
+const unregisterMs = 1000;
+
+/** One log that this node hosts. */
+export class LogHost implements HostedLog, LogContext {
+  readonly host: Host;
+  readonly definition: CompleteDefinition;
+  readonly records: LogRecords;
+  readonly replicator: Replicator;
+  readonly signal: AbortSignal;
+  readonly placers: readonly ShardPlacer[];
+  /** The state that the other hosts are told. */
+  announced: OwnState | undefined;
+  readonly dependencies: LogHostDependencies;
+  readonly logger: RateLimitedLogger;
+  readonly #copies: LocalCopies;
+  readonly #offer: Offer;
+  readonly #registration: Registration;
+  readonly #planner: Planner;
+  readonly #departure: Departure;
+  readonly #slowCopies = new SlowCopies();
+  readonly #stopped = new AbortController();
+  readonly #following: Disposable;
+  readonly #opening: Promise<void>;
+  readonly #createdMs: number;
+  #closing: Promise<void> | undefined;
+
+  constructor(dependencies: LogHostDependencies) {
+    this.dependencies = dependencies;
+    const { host, definition, records, storage, channel, flusher } = dependencies;
+    this.host = host;
+    this.definition = definition;
+    this.records = records;
+    this.signal = this.#stopped.signal;
+    this.logger = new RateLimitedLogger(host);
+    this.#createdMs = host.now();
+    const hosts = new HostStates(this);
+    this.#copies = new LocalCopies(this, () => this.#closeDropped());
+    this.#offer = new Offer(this, hosts);
+    this.#registration = new Registration(this, hosts);
+    this.#planner = new Planner(this, this.#copies, hosts, this.#offer, this.#registration);
+    this.#departure = new Departure(this, this.#offer, this.#planner);
+    const { name, shards } = definition;
+    const planLater = (shard?: Shard) => this.planLater(shard);
+    const self = dependencies.self.node;
+    const canSend = (node: string): boolean => {
+      dependencies.monitor.watch(node);
+      return channel.canSend(node) && !hosts.isOutdated(node);
+    };
+    this.replicator = new Replicator({
+      host,
+      self,
+      name,
+      shards,
+      storage,
+      channel,
+      flusher,
+      sampler: new CommitSampler(host, (sample) => this.#judgeCopies(sample)),
+      budgets: dependencies.budgets,
+      canSend,
+      windows: dependencies.windows,
+      usesLeases: () => dependencies.config.readLeases && records.format >= leaseFormat,
+      planLater,
+      diskShortage: (shard) => diskShortage(this, hosts, shard),
+      isDiskShort: (node) => isDiskShort(this, node),
+      requestNewerHost: (shard) => this.placers[shard.number].requestNewerHost(),
+    });
+    this.placers = this.replicator.shards.map((shard) => new ShardPlacer(this, shard));
+    this.#following = records.onChange(() => {
+      this.#copies.handleRecords();
+      this.#planner.schedulePlan();
+    });
+    records.watchAsWriter(this.signal);
+    if (!definition.keepsEpochs) records.watchEpochFloor(this.signal, () => this.planLater());
+    this.#opening = this.#copies.open();
+  }
+
+  /** Why this node cannot host the log for now, if it cannot. */
+  get problem(): string | undefined {
+    const { format } = this.records;
+    if (format > currentRelease) {
+      return `the cluster is finalized at release ${format}; upgrade this node`;
+    }
+    return this.#copies.problem ?? this.#copies.mismatch ?? this.#missingFormat ??
+      this.replicator.problem;
+  }
+
+  get #missingFormat(): string | undefined {
+    const { isLoaded, format } = this.records;
+    if (!this.definition.partitioned || !isLoaded || format >= partitionsFormat) return undefined;
+    return notFinalized(partitionsFormat, "partitioning").message;
+  }
+
+  /** True if the log was created with another definition. */
+  get hasOtherDefinition(): boolean {
+    return this.#copies.mismatch !== undefined;
+  }
+
+  /** The report for the other hosts. Undefined while the log does not work here. */
+  get state(): OwnState | undefined {
+    const works = this.#copies.isOpen && !this.signal.aborted && this.problem === undefined;
+    return works && this.#copies.isCurrent ? this.#offer.current : undefined;
+  }
+
+  /** True if this node has waited too long for the placement of the shards. */
+  get lacksRecords(): boolean {
+    return !this.records.isLoaded && this.host.now() - this.#createdMs >= stalledAfterMs;
+  }
+
+  /** Why this node leaves its shards to the other hosts for a while, if it does. */
+  get holdDownReason(): string | undefined {
+    return this.#offer.holdDown.reason;
+  }
+
+  get isOutOfRoom(): boolean {
+    const { monitor, storage } = this.dependencies;
+    const isHeldDown = this.#offer.holdDown.reason !== undefined;
+    return isHeldDown && storage !== undefined && monitor.isOwnDiskNearlyFull;
+  }
+
+  /** The registered hosts that answer, but do not host the log now. */
+  get hostsWithoutLog(): string[] {
+    const { monitor } = this.dependencies;
+    const nodes = this.records.hosts.map((it) => it.node);
+    return nodes.filter((it) => monitor.answersWithout(it, this.definition.name)).sort();
+  }
+
+  /** True until this node has the copies that it should have, and its shards have theirs. */
+  get isCatchingUp(): boolean {
+    // Only the records show whether the cause is a changed definition, which must stop a deploy.
+    if (this.problem !== undefined) return !this.records.isLoaded;
+    if (!this.#planner.knowsHosts) return true;
+    // A drained node does not register again until it has restarted.
+    if (!this.#registration.isListed && this.#offer.intent !== "leaving") return true;
+    return this.placers.some((it) => it.isShort && !it.awaitsRoom && !this.#awaitsRepair(it));
+  }
+
+  /** True while this node sends a snapshot, or a shard of it waits for a copy to catch up. */
+  get isCopying(): boolean {
+    return this.state !== undefined &&
+      this.placers.some((it) => it.shard.snapshots.size > 0 || (it.isShort && this.state === "up"));
+  }
+
+  /** The number of shards that would stop answering without this node, even after a drain. */
+  get dependentShards(): number {
+    return this.placers.filter((it) => it.dependence === "irreplaceable").length;
+  }
+
+  /** True if this node has drained, and a shard needs it until another host has a copy. */
+  get awaitsReplacement(): boolean {
+    return this.#offer.intent === "leaving" &&
+      this.placers.some((it) => it.dependence === "replaceable");
+  }
+
+  /** The number of shards whose records count on this node's copy. Without the records, all. */
+  get heldShards(): number {
+    const { records, placers } = this;
+    if (!records.isLoaded) return placers.length;
+    const { node } = this.dependencies.self;
+    return placers.filter(({ shard }) =>
+      records.get(shard.number)?.members.some((it) => it.node === node && !it.lost)
+    ).length;
+  }
+
+  /** The generation of this node's copies, once it is chosen. */
+  get generation(): number | undefined {
+    return this.#copies.generation;
+  }
+
+  get moveByMs(): number | undefined {
+    return this.#departure.moveByMs;
+  }
+
+  get awaitHostsMs(): number {
+    return this.#registration.awaitHostsMs;
+  }
+
+  get handoverWorkMs(): number | undefined {
+    return this.dependencies.handoverWorkMs();
+  }
+
+  get hostedShards(): number {
+    return this.dependencies.hostedShards();
+  }
+
+  readonly primary = (shard: number): ShardPrimary | undefined => {
+    const term = this.replicator.shards[shard]?.primary;
+    return term?.isEnding ? undefined : term;
+  };
+
+  notReady(): string | undefined {
+    if (this.state === undefined) {
+      return this.problem ?? unplaced(this.records) ?? "this node has not opened its copies yet";
+    }
+    const waiting = this.placers.find((it) => !it.isAnswering);
+    if (waiting === undefined) return undefined;
+    const { shard: { number }, health } = waiting;
+    return `shard ${number}: ${health.problem ?? this.records.describe(number)}`;
+  }
+
+  versionOf(node: string): number {
+    const { self, monitor } = this.dependencies;
+    const { name, version } = this.definition;
+    return node === self.node ? version : monitor.versionOf(node, name);
+  }
+
+  hasEnded(node: string): boolean {
+    return this.dependencies.monitor.hasEnded(node, this.definition.name);
+  }
+
+  hasGrown(shard: Shard): boolean {
+    return this.#offer.growth.hasGrown(shard);
+  }
+
+  isRetired(node: string): boolean {
+    const { self, monitor, isRemoved } = this.dependencies;
+    if (node === self.node) return false;
+    return isRemoved(node) || monitor.hasRetired(node, this.definition.name);
+  }
+
+  /** Handles a batch from another host. */
+  receive(node: string, messages: readonly ShardMessage[]): void {
+    // The first plan informs all shards.
+    if (!this.#copies.takesMessages || !this.placers[0].isInformed) return;
+    const questions: ShardConfirmation[] = [];
+    for (const message of messages) {
+      const shard = this.replicator.shards[message.shard];
+      if (shard === undefined) continue;
+      if (message.kind === "confirm") questions.push(message);
+      else if (message.kind === "report") {
+        this.placers[message.shard].recovery.handleReport(node, message);
+        this.placers[message.shard].outdatedCopy.handleReport(node, message);
+      } else if (message.kind === "inquiry") {
+        this.replicator.send(node, shard.report(this.records.recovery));
+      } else if (message.kind === "reject" && answersShardProbe(message)) {
+        this.placers[message.shard].verifier.handleAnswer(message);
+      } else this.replicator.receive(node, shard, message);
+    }
+    if (questions.length > 0) this.replicator.confirm(node, questions);
+  }
+
+  /** See {@linkcode Planner.tick}. */
+  tick(hasDiskNews: boolean): void {
+    this.#planner.tick(hasDiskNews);
+  }
+
+  planLater(shard?: Shard): void {
+    this.#planner.planLater(shard);
+  }
+
+  announce(): void {
+    const { state } = this;
+    if (state === this.announced) return;
+    this.announced = state;
+    this.dependencies.monitor.announce();
+  }
+
+  dropped(): void {
+    if (this.state === "up") this.#offer.holdDown.handleDropped(this.host.now());
+  }
+
+  /** A primary has found this node's copies slow. Copying explains that, and ends by itself. */
+  handleSlowCopy(): void {
+    if (this.state !== "up" || this.dependencies.isCopying()) return;
+    this.#offer.handleSlowCopy();
+    this.#planner.wake();
+  }
+
+  failed(error: unknown): false {
+    if (this.signal.aborted) return false;
+    const fields = { log: this.definition.name, ...errorFields(error) };
+    this.logger.say("warn", "Could not change the placement of a shard; retrying.", fields);
+    return false;
+  }
+
+  /** See {@linkcode Departure.leave}. */
+  leave(timeoutMs: number, returns: boolean, workMs: number = timeoutMs): Promise<void> {
+    return this.#departure.leave(timeoutMs, returns, workMs);
+  }
+
+  /** See {@linkcode Departure.cancelMoves}. */
+  cancelMoves(): void {
+    this.#departure.cancelMoves();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#closing ??= this.#close();
+  }
+
+  /**
+   * True if a shard needs a member that answers, but cannot host the log. Waiting for that copy would
+   * block the rollout that repairs it. A silent member does not count: this node may be cut off.
+   */
+  #awaitsRepair({ shard, health }: ShardPlacer): boolean {
+    if (!health.awaitsAbsentMember) return false;
+    const { monitor } = this.dependencies;
+    const members = shard.record?.members ?? [];
+    return members.some((it) => monitor.answersWithout(it.node, this.definition.name));
+  }
+
+  #judgeCopies(sample: CommitSample): void {
+    // Before that format, placement ignores machines.
+    if (this.records.format < domainsFormat) return;
+    const { self, channel, monitor } = this.dependencies;
+    const copies: CopyDelay[] = [];
+    for (const { node, delayMs } of sample) {
+      const host = this.records.hosts.find((it) => it.node === node);
+      const roundTripMs = node === self.node ? 0 : channel.roundTripMs(node);
+      if (host === undefined || roundTripMs === undefined) return;
+      copies.push({ host, delayMs, roundTripMs });
+    }
+    for (const node of this.#slowCopies.judge(copies)) {
+      if (node === self.node) this.handleSlowCopy();
+      else monitor.reportSlow(node, this.definition.name);
+    }
+  }
+
+  #closeDropped(): Promise<void> {
+    // At once, so that no change in flight is written among the other generation's records.
+    this.#stopped.abort(new MycnetError("closed", "the log was dropped"));
+    return this[Symbol.asyncDispose]();
+  }
+
+  async #close(): Promise<void> {
+    await this.leave(closeMs, true);
+    const waitedFor = this.placers.filter((it) => it.moveWait.wasPostponed);
+    if (waitedFor.length > 0) await Promise.all(waitedFor.map((it) => it.finishWork()));
+    if (this.dependencies.isLeavingCluster()) await this.#unregister();
+    this.#stopped.abort(new MycnetError("closed", "this node stopped hosting the log"));
+    this.#following[Symbol.dispose]();
+    this.announce();
+    await this.#opening;
+    await this.replicator[Symbol.asyncDispose]();
+    this.dependencies.closed();
+  }
+
+  /** The other hosts remove only a host that ranks high for some shard, since they watch no others. */
+  async #unregister(): Promise<void> {
+    if (!this.#registration.isListed || !this.#copies.isCurrent) return;
+    await this.#planner.until(() => this.heldShards === 0, unregisterMs);
+    if (this.heldShards === 0) await this.#registration.removeSelf();
+  }
+}

@@ -1,0 +1,63 @@
+/** What a node tells the other hosts about its logs. */
+import { crc32 } from "node:zlib";
+import { encode } from "@mycnet/protocols/codec";
+import { currentRelease } from "../../../shared/node/release.ts";
+
+/** A node's report on one of its working logs. */
+export type OwnState = "up" | "stopping" | "leaving";
+
+/** A longer ping is replaced by its checksum, since compressing it would be most of an idle host's work. */
+const maxPingBytes = 512;
+
+/** A hosted log, as the status needs it. */
+export interface ReportedLog {
+  /** Undefined while the log does not work. */
+  readonly announced: OwnState | undefined;
+  readonly definition: { readonly version: number };
+}
+
+/** Encodes this node's status. */
+export class OwnStatus {
+  /** True while the free space of the disk is below its reserve. */
+  isDiskShort = false;
+  readonly #hosted: ReadonlyMap<string, ReportedLog>;
+  /** The last periodic ping, and the version of each log at that time. */
+  #periodic: { readonly body: Uint8Array; readonly inputs: readonly number[] } | undefined;
+
+  constructor(hosted: ReadonlyMap<string, ReportedLog>) {
+    this.#hosted = hosted;
+  }
+
+  /** True if no log works on this node. */
+  get isEmpty(): boolean {
+    return this.#hosted.values().every((it) => it.announced === undefined);
+  }
+
+  /** Call this when the state of a log has changed. */
+  changed(): void {
+    this.#periodic = undefined;
+  }
+
+  /** Returns the whole status. @param ping asks for the same in return. */
+  encode(ping: boolean): Uint8Array {
+    const hosted = [...this.#hosted];
+    const logs = hosted.flatMap(([name, it]) => it.announced ? [[name, it.announced]] : []);
+    const versions = hosted.map(([name, it]) => [name, it.definition.version]);
+    const disk = this.isDiskShort && { isDiskShort: true };
+    return encode({ ping, release: currentRelease, logs, versions, ...disk });
+  }
+
+  /** Returns the ping of a tick. A receiver that does not know its checksum asks for all of it. */
+  periodicPing(): Uint8Array {
+    const inputs: number[] = [];
+    for (const it of this.#hosted.values()) inputs.push(it.definition.version);
+    const last = this.#periodic;
+    if (last?.inputs.length === inputs.length && last.inputs.every((it, at) => it === inputs[at])) {
+      return last.body;
+    }
+    const whole = this.encode(true);
+    const isShort = whole.length > maxPingBytes;
+    this.#periodic = { body: isShort ? encode({ checksum: crc32(whole) }) : whole, inputs };
+    return this.#periodic.body;
+  }
+}

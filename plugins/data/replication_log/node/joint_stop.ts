@@ -1,0 +1,184 @@
+/**
+ * Keeps a stopping node in service while running work needs it, as when a whole cluster stops.
+ *
+ * One node may always go if other hosts carry its shards. Every further one may be a backup, a Raft
+ * voter or the host of a session that the work needs, so it stays until no work runs. A node says
+ * that it is stopping before it asks the others, so two that stop together never both go first.
+ */
+import { decode } from "@mycnet/protocols/codec";
+import { z } from "zod";
+import {
+  type Host,
+  type Identity,
+  ingressClosing,
+  peerDown,
+  type PeerLink,
+  type Peers,
+  peerUp,
+  raceTimeout,
+} from "../../../../core/mod.ts";
+import type { Channel } from "../hosts/channel.ts";
+import { statusType } from "../hosts/host_monitor.ts";
+import type { LogHost } from "../hosting/hosted_log.ts";
+
+/** How far apart the nodes of one stop may get their signals, in ms. */
+const signalSpreadMs = 1000;
+/** The time after a drain's timeout in which workers abort their jobs and hand them back, in ms. */
+const handBackMs = 1500;
+/** The longest wait for another node to finish its HTTP requests, in ms. */
+const maxClosingMs = 30_000;
+/** The pause between two rounds of questions, in ms. */
+const pollMs = 50;
+/** How long a round waits for a silent node, in ms. */
+const answerMs = 500;
+/** How long a full node that has gone counts as part of the same stop, in ms. */
+const recentMs = 15_000;
+/** The most full nodes whose departure is remembered. One is enough to stay. */
+const maxDepartures = 16;
+
+const reportSchema = z.lazy(() =>
+  z.object({
+    isStopping: z.boolean(),
+    hasWork: z.boolean(),
+    isClosingPorts: z.boolean().optional(),
+  })
+);
+
+/** A node's answer. */
+type StopReport = z.infer<typeof reportSchema>;
+
+/** Stands for a node that has never answered in time. A job may be blocking its event loop. */
+const unheard: StopReport = { isStopping: false, hasWork: true };
+
+/** The dependencies of {@linkcode JointStop}. */
+export interface JointStopDependencies {
+  readonly host: Host;
+  readonly identity: Identity;
+  readonly peers: Peers;
+  readonly channel: Channel;
+  readonly hosted: ReadonlyMap<string, LogHost>;
+  /** See `runningWork`. */
+  readonly work: Iterable<() => boolean>;
+}
+
+/** One node's part in a stop of several nodes. */
+export class JointStop implements Disposable {
+  readonly #dependencies: JointStopDependencies;
+  readonly #owned = new DisposableStack();
+  /** When each full node that is not linked again has gone, the earliest first. */
+  readonly #departedMs = new Map<string, number>();
+  #reports = new Map<string, StopReport>();
+  /** When a node last failed to answer. A blocked one handles its signal only afterwards. */
+  #silenceMs = -Infinity;
+  #isStopping = false;
+  #isClosingPorts = false;
+
+  constructor(dependencies: JointStopDependencies) {
+    this.#dependencies = dependencies;
+    const { host } = dependencies;
+    this.#owned.use(host.on(ingressClosing, (isClosing) => {
+      this.#isStopping = true;
+      this.#isClosingPorts = isClosing;
+    }));
+    this.#owned.use(host.on(peerUp, ({ id }) => void this.#departedMs.delete(id)));
+    this.#owned.use(host.on(peerDown, ({ peer }) => {
+      if (peer.type === "sclerotia") this.#noteDeparture(peer.id);
+    }));
+  }
+
+  /** Returns the answer to another node's question. */
+  answer(): StopReport {
+    return this.#ownReport();
+  }
+
+  /** See `stayHooks`. */
+  async stay(workMs: number, moved: Promise<unknown>): Promise<void> {
+    const { host, identity, hosted } = this.#dependencies;
+    this.#isStopping = true;
+    if (identity.self.type !== "sclerotia" && hosted.size === 0) return;
+    const sinceMs = host.now();
+    const limitMs = workMs + signalSpreadMs + handBackMs;
+    let untilMs = sinceMs + limitMs;
+    let hasMoved = false;
+    const finished = moved.then(() => void (hasMoved = true));
+    while (host.now() < untilMs && !this.#owned.disposed) {
+      const own = this.#ownReport();
+      await this.#askPeers();
+      const busy = [own, this.#ownReport(), ...this.#reports.values()].filter((it) => it.hasWork);
+      if (busy.length === 0) return;
+      // Such a node's drain has yet to start.
+      if (busy.some((it) => it.isClosingPorts)) {
+        untilMs = Math.min(host.now(), sinceMs + maxClosingMs) + limitMs;
+      }
+      for (const log of hosted.values()) log.cancelMoves();
+      if (!hasMoved) await raceTimeout(host, pollMs, finished, () => {});
+      if (!hasMoved) continue;
+      // A node that keeps running starts new work forever.
+      const mayGetSignal = host.now() - Math.max(sinceMs, this.#silenceMs) < signalSpreadMs;
+      const mayEnd = mayGetSignal || busy.some((it) => it.isStopping);
+      if (!mayEnd || !this.#isNeeded()) return;
+      await host.sleep(pollMs);
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#owned.dispose();
+  }
+
+  #ownReport(): StopReport {
+    // Every source is asked, because one may remember what it sees for its later answers.
+    const answers = Array.from(this.#dependencies.work, (hasWork) => hasWork());
+    if (this.#isClosingPorts) return { isStopping: true, hasWork: true, isClosingPorts: true };
+    return { isStopping: this.#isStopping, hasWork: answers.includes(true) };
+  }
+
+  /** True if a shard needs this node's copy, or if it is not the only full node that stops. */
+  #isNeeded(): boolean {
+    const { host, identity, peers, hosted } = this.#dependencies;
+    const placers = hosted.values().flatMap((it) => it.placers);
+    if (placers.some((it) => it.dependence !== undefined)) return true;
+    if (identity.self.type !== "sclerotia") return false;
+    if (this.#departedMs.values().some((it) => host.now() - it < recentMs)) return true;
+    return this.#reports.entries().some(([node, { isStopping }]) =>
+      isStopping && peers.get(node)?.type === "sclerotia"
+    );
+  }
+
+  async #askPeers(): Promise<void> {
+    const { host, peers, channel } = this.#dependencies;
+    const reports = new Map<string, StopReport>();
+    const ask = async (link: PeerLink): Promise<void> => {
+      const { id } = link.peer;
+      using request = channel.request(link, statusType);
+      const answered = request.answer.then(readReport);
+      const report = await raceTimeout(
+        host,
+        answerMs,
+        answered,
+        () => {
+          this.#silenceMs = host.now();
+          return this.#reports.get(id) ?? unheard;
+        },
+      );
+      if (report !== undefined) reports.set(id, report);
+    };
+    await Promise.all(peers.links().filter((it) => it.peer.type !== "hyphae").map(ask));
+    this.#reports = reports;
+  }
+
+  #noteDeparture(node: string): void {
+    const departedMs = this.#departedMs;
+    departedMs.delete(node);
+    departedMs.set(node, this.#dependencies.host.now());
+    if (departedMs.size > maxDepartures) departedMs.delete(departedMs.keys().next().value!);
+  }
+}
+
+/** Returns undefined without a valid answer. */
+function readReport(body: Uint8Array | undefined): StopReport | undefined {
+  try {
+    return body && reportSchema.parse(decode(body));
+  } catch {
+    return undefined;
+  }
+}

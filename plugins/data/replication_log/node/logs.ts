@@ -1,0 +1,403 @@
+/** The replication logs that a node hosts, and operators' commands on any log. */
+import { encode } from "@mycnet/protocols/codec";
+import { isAssembled } from "@mycnet/protocols/frame";
+import {
+  decodeShardMessages,
+  type ShardReport,
+  splitHostBatch,
+} from "@mycnet/protocols/replication";
+import {
+  anySignal,
+  bindMethods,
+  type Coordination,
+  copyOf,
+  type Handover,
+  type Host,
+  type HostedLog,
+  type Identity,
+  linkDown,
+  type LogDefinition,
+  logLimits,
+  type LogStatus,
+  MycnetError,
+  oneOf,
+  option,
+  type OptionRules,
+  type PeerLink,
+  type Peers,
+  peerUp,
+  type Policy,
+  repeatEvery,
+  serviceName,
+  settingsChanged,
+  type ShardState,
+  type Store,
+  validateStrictly,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
+import type { LastName } from "../../../shared/certificates/last_names.ts";
+import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
+import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
+import type { Disk } from "../../../shared/storage/disk_reserve.ts";
+import { batchType, Channel } from "../hosts/channel.ts";
+import type { LogConfig } from "../settings/config.ts";
+import { CopyWindows } from "../flow_control/window.ts";
+import { dropLog } from "../commands/drop.ts";
+import { type EntryBudgets, entryBudgets } from "../flow_control/entry_budget.ts";
+import { Flusher } from "../replication/flusher.ts";
+import type { FollowedLogs } from "../routing/followed_logs.ts";
+import { HostMonitor } from "../hosts/host_monitor.ts";
+import { LogHost } from "../hosting/hosted_log.ts";
+import type { LogHostDependencies } from "../hosting/context.ts";
+import { JointStop } from "./joint_stop.ts";
+import { SharedJournal } from "../journal/shared_journal.ts";
+import { acceptLoss, listLogs, type OperationDependencies } from "../commands/operations.ts";
+import type { LogStorage } from "../replication/replicator.ts";
+import { unplaced } from "../records/status.ts";
+import { type EraseStates, Sweeper } from "./sweeper.ts";
+import { TransferWatch } from "./transfer_watch.ts";
+
+const definitionRules: OptionRules<LogDefinition> = {
+  name: {
+    expected: 'a letter followed by at most 62 letters, digits, ".", "_" or "-"',
+    accepts: (it) => typeof it === "string" && serviceName.test(it),
+  },
+  shards: {
+    expected: `an integer from 1 to ${logLimits.shards}`,
+    accepts: (it) => Number.isInteger(it) && Number(it) >= 1 && Number(it) <= logLimits.shards,
+  },
+  durability: oneOf(["disk", "memory"]),
+  partitioned: option.boolean,
+  ifLost: oneOf(["fail", "empty"]),
+  version: { expected: "a number", accepts: Number.isFinite },
+  keepsEpochs: option.boolean,
+};
+
+/** The dependencies of {@linkcode Logs}. */
+export interface LogsDependencies {
+  readonly host: Host;
+  readonly control?: { readonly leaving: boolean } | undefined;
+  readonly config: LogConfig;
+  readonly followed: FollowedLogs;
+  readonly identity: Identity;
+  readonly policy: Policy;
+  readonly peers: Peers;
+  readonly lastNames: Iterable<LastName>;
+  readonly coordination: Coordination;
+  /** See `runningWork`. */
+  readonly work: Iterable<() => boolean>;
+  readonly store: Store | undefined;
+  readonly disk: Disk | undefined;
+  /** See `Settings.memoryLimitBytes`. */
+  readonly memoryLimitBytes: number | undefined;
+}
+
+/** Hosts logs. It has no periodic work until it is used. */
+export class Logs implements AsyncDisposable {
+  static {
+    bindMethods(this);
+  }
+
+  readonly hosted: Map<string, LogHost> = new Map();
+  readonly jointStop: JointStop;
+  readonly transfers: TransferWatch;
+  readonly #dependencies: LogsDependencies;
+  readonly #stopped = new AbortController();
+  readonly #owned = new DisposableStack();
+  readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
+  readonly #channel: Channel;
+  readonly #flusher: Flusher;
+  readonly #budgets: EntryBudgets;
+  readonly #windows: CopyWindows;
+  readonly #storage: LogStorage | undefined;
+  readonly #monitor: HostMonitor;
+  readonly #sweeper: Sweeper;
+  #hostedShards = 0;
+  #isClosing = false;
+  #handoverWorkMs: number | undefined;
+  /** The settings that placement depends on, as of the last tick. */
+  #settings = "";
+  /** The state of the shared journal at the last tick. */
+  #disk = "";
+  #ticks: Disposable | undefined;
+  #drain: { readonly returns: boolean } | undefined;
+
+  constructor(dependencies: LogsDependencies) {
+    this.#dependencies = dependencies;
+    const { host, policy, peers, config, store } = dependencies;
+    const channel = this.#channel = new Channel(host, peers, this.#stopped.signal);
+    const flusher = this.#flusher = new Flusher(host, () => {
+      this.#storage?.shared.commit();
+      channel.flush();
+    });
+    this.#budgets = entryBudgets(dependencies.memoryLimitBytes);
+    this.#windows = new CopyWindows(host);
+    const written = () => flusher.handleWritten();
+    const storage = store && { store, shared: new SharedJournal(host, store, written) };
+    this.#storage = storage;
+    const changed = (log?: string) => {
+      if (log === undefined) this.hosted.forEach((it) => it.planLater());
+      else this.hosted.get(log)?.planLater();
+    };
+    const resend = (node: string) => this.hosted.forEach((it) => it.replicator.resend(node));
+    this.jointStop = this.#owned.use(
+      new JointStop({ ...dependencies, channel, hosted: this.hosted }),
+    );
+    this.transfers = new TransferWatch({ host, peers, channel, hosted: this.hosted });
+    const answer = () => encode({ ...this.jointStop.answer(), transfers: this.transfers.own() });
+    const monitor = new HostMonitor({
+      host,
+      self: dependencies.identity.self.id,
+      policy,
+      channel,
+      config,
+      hosted: this.hosted,
+      disk: dependencies.disk,
+      changed,
+      answer,
+      reportedSlow: (log) => this.hosted.get(log)?.handleSlowCopy(),
+    });
+    this.#monitor = this.#owned.use(monitor);
+    this.#sweeper = this.#owned.use(
+      new Sweeper({
+        ...dependencies,
+        storage,
+        node: dependencies.identity.self.id,
+        hosted: this.hosted,
+      }),
+    );
+    this.#owned.use(channel.handle(batchType, (...args) => this.#receive(...args)));
+    this.#owned.use(host.on(settingsChanged, () => changed())); // To register a new datacenter.
+    this.#owned.use(host.on(linkDown, ({ link }) => resend(link.peer.id)));
+    this.#owned.use(host.on(peerUp, ({ id }) => resend(id)));
+  }
+
+  /** True if the cluster has no other full node or host, as in development. */
+  get isOnlyNode(): boolean {
+    return !this.#dependencies.peers.list().some((it) => it.type === "sclerotia") &&
+      this.hosted.values().every((it) => it.records.hosts.length <= 1);
+  }
+
+  /** See `Sweeper.retained`. */
+  get retained(): string[] {
+    return this.#sweeper.retained;
+  }
+
+  /** See `Sweeper.unhosted`. */
+  get unhosted(): string[] {
+    return this.#sweeper.unhosted;
+  }
+
+  host(
+    definition: LogDefinition,
+    open: (shard: number, generation: number) => ShardState | Promise<ShardState>,
+  ): HostedLog {
+    const { host, config, policy, identity: { self } } = this.#dependencies;
+    validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
+    const { name, shards = 32, durability = "disk", ifLost = "fail" } = definition;
+    if (this.hosted.has(name)) {
+      throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
+    }
+    policy.demand(self, "serve", name);
+    if (durability === "disk" && !config.persistent) {
+      host.log.info("Leaving a durable log to the nodes with persistent storage.", { log: name });
+      const notReady = () => unplaced(this.#dependencies.followed.routes(name));
+      return { primary: () => undefined, notReady, [Symbol.asyncDispose]: () => Promise.resolve() };
+    }
+    const storage = durability === "disk" ? this.#storage : undefined;
+    if (durability === "disk" && storage === undefined) {
+      throw new MycnetError("plugin_missing", `"${name}" is durable, but this node has no store`, {
+        remedy: 'Add "file": {} to the plugins, or set durability to "memory".',
+      });
+    }
+    const complete = {
+      name,
+      shards,
+      durability,
+      ifLost,
+      partitioned: definition.partitioned ?? false,
+      keepsEpochs: definition.keepsEpochs ?? false,
+      // It rises when a node adds a version of its engine's code.
+      get version() {
+        return definition.version ?? 0;
+      },
+    };
+    return this.#start({ definition: complete, open, storage });
+  }
+
+  status(): Promise<readonly LogStatus[]> {
+    return listLogs(this.#operationDependencies);
+  }
+
+  acceptLoss(name: string, shard?: number): Promise<readonly number[]> {
+    return acceptLoss(this.#operationDependencies, name, shard);
+  }
+
+  drop(name: string): Promise<void> {
+    return dropLog(this.#operationDependencies, name);
+  }
+
+  onDropped(erase: EraseStates): AsyncDisposable {
+    this.#sweeper.erasers.add(erase);
+    return {
+      [Symbol.asyncDispose]: () => {
+        this.#sweeper.erasers.delete(erase);
+        this.#sweeper.restart(); // No sweep may miss the states of a plugin that is reloading.
+        return Promise.resolve();
+      },
+    };
+  }
+
+  /** Moves this node's shards to other hosts. */
+  async handOver({ operation, timeoutMs, workMs, signal }: Handover): Promise<void> {
+    if (operation === "leave") {
+      signal.addEventListener("abort", () => this.#setHandover(undefined));
+      void this.transfers.follow(anySignal(signal, this.#stopped.signal));
+      return this.#setHandover(workMs);
+    }
+    const returns = operation === "stop";
+    this.#drain = { returns };
+    await Promise.all([...this.hosted.values()].map((it) => it.leave(timeoutMs, returns, workMs)));
+  }
+
+  #setHandover(workMs: number | undefined): void {
+    this.#handoverWorkMs = workMs;
+    for (const log of this.hosted.values()) {
+      for (const { moveWait } of log.placers) moveWait.reset();
+      log.planLater();
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isClosing = true;
+    await Promise.all([...this.hosted.values()].map((it) => it[Symbol.asyncDispose]()));
+    this.#stopped.abort(new MycnetError("closed", "this node is stopping or reloading"));
+    this.#owned.dispose();
+    await this.#storage?.shared[Symbol.asyncDispose]();
+  }
+
+  /** Hosts a log, and starts again whenever its records name another generation. */
+  #start(parts: Pick<LogHostDependencies, "definition" | "open" | "storage">): HostedLog {
+    const { host, config, identity } = this.#dependencies;
+    const { name } = parts.definition;
+    const records = this.#dependencies.followed.routes(name);
+    let log: LogHost;
+    let isDisposed = false;
+    const start = (chooseGeneration: (stored: number) => number): void => {
+      log = new LogHost({
+        ...parts,
+        host,
+        self: {
+          node: identity.self.id,
+          get datacenter() {
+            return identity.self.datacenter;
+          },
+          get machine() {
+            return identity.self.machine;
+          },
+          get rack() {
+            return identity.self.rack;
+          },
+        },
+        config,
+        records,
+        channel: this.#channel,
+        flusher: this.#flusher,
+        budgets: this.#budgets,
+        windows: this.#windows,
+        monitor: this.#monitor,
+        handoverWorkMs: () => this.#handoverWorkMs,
+        isLeavingCluster: () => this.#dependencies.control?.leaving === true,
+        isRemoved: (node) => isRemovedNode(this.#dependencies, node),
+        isCopying: () => this.hosted.values().some((it) => it.isCopying),
+        hostedLogs: () => this.hosted.size,
+        hostedShards: () => this.#hostedShards,
+        chooseGeneration,
+        closed: () => {
+          this.#closed(name);
+          if (!isDisposed && !this.#isClosing) start(() => records.drop.generation);
+        },
+      });
+      this.hosted.set(name, log);
+      this.#hostedShards += log.placers.length;
+      if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
+      this.#ticks ??= repeatEvery(host, () => this.#tickMs, () => this.#tick());
+    };
+    const { oldest } = this.#sweeper;
+    withoutCallContext(() =>
+      start((stored) => Math.max(stored, records.drop.generation, oldest.get(name) ?? 0))
+    );
+    return {
+      primary: (shard) => log.primary(shard),
+      notReady: () => log.notReady(),
+      hostingProblem: () => log.problem,
+      [Symbol.asyncDispose]: () => {
+        isDisposed = true;
+        return log[Symbol.asyncDispose]();
+      },
+    };
+  }
+
+  get #operationDependencies(): OperationDependencies {
+    const { host, coordination, identity: { self } } = this.#dependencies;
+    const { hosted } = this;
+    const { signal } = this.#stopped;
+    const [channel, inquirers] = [this.#channel, this.#inquirers];
+    return { host, self, coordination, channel, hosted, inquirers, signal };
+  }
+
+  get #tickMs(): number {
+    return Math.min(300, this.#dependencies.config.failureTimeout / 5);
+  }
+
+  #tick(): void {
+    const { copies, minCopies, minDatacenters } = this.#dependencies.config;
+    const settings = `${copies} ${minCopies} ${minDatacenters}`;
+    if (settings !== this.#settings) this.hosted.forEach((it) => it.planLater());
+    this.#settings = settings;
+    this.#monitor.tick(this.#tickMs);
+    this.#windows.tick();
+    this.#storage?.shared.tick();
+    const journal = this.#storage?.shared.journal;
+    const disk = `${journal?.segments.segment} ${journal?.problem} ${journal?.slowSpells}`;
+    for (const log of this.hosted.values()) log.tick(disk !== this.#disk);
+    this.#disk = disk;
+  }
+
+  #closed(name: string): void {
+    this.#hostedShards -= this.hosted.get(name)!.placers.length;
+    this.hosted.delete(name);
+    this.#sweeper.restart();
+    if (this.hosted.size > 0) return;
+    this.#ticks?.[Symbol.dispose]();
+    this.#ticks = undefined;
+  }
+
+  #receive(link: PeerLink, route: string, body: Uint8Array): void {
+    const batches = route === "" ? splitHostBatch(body) : [[route, body] as const];
+    let isHeard = false;
+    for (const [log, batch] of batches) isHeard = this.#receiveBatch(link, log, batch) || isHeard;
+    if (isHeard) this.#monitor.heard(link.peer.id);
+    this.#channel.flush(); // Reads wait for these answers.
+  }
+
+  /** Returns false if the batch is ignored or refused. */
+  #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
+    const { log: name, generation } = parseGenerationName(route);
+    const { policy } = this.#dependencies;
+    const log = this.hosted.get(name);
+    if (log === undefined && this.#inquirers.size === 0) return false;
+    const reason = policy.refusal(peer, "serve", name);
+    if (reason !== undefined) {
+      policy.refused(peer, "serve", name, reason);
+      return false;
+    }
+    // The entries are views of the body, whose buffer the link may reuse.
+    const messages = decodeShardMessages(isAssembled(body) ? body : copyOf(body));
+    for (const inquirer of this.#inquirers) {
+      for (const it of messages) if (it.kind === "report") inquirer(name, peer.id, it);
+    }
+    if (log?.generation === generation) log.receive(peer.id, messages);
+    return true;
+  }
+}

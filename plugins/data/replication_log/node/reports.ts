@@ -1,0 +1,258 @@
+/** Health, holdings, metrics and admin routes of a node's replication logs. */
+import { z } from "zod";
+import type {
+  Absence,
+  HealthReport,
+  Holding,
+  MetricFamily,
+  MetricSample,
+} from "../../../../core/mod.ts";
+import type { LogConfig } from "../settings/config.ts";
+import type { LogHost } from "../hosting/hosted_log.ts";
+import type { Logs } from "./logs.ts";
+import { unfinalizedPlacement } from "../placement/advice.ts";
+import type { ShardPlacer } from "../placement/placer.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
+import type { Transfer } from "../replication/transfer.ts";
+
+const path = "/api/v1/shards";
+const lossSchema = z.strictObject({
+  name: z.string().min(1).max(63),
+  shard: z.int().min(0).optional(),
+});
+
+/** The shards that a health report lists by number. */
+const maxNamed = 32;
+const maxReasons = 8;
+/** How long a shard may wait to be created before health names it, in ms. */
+const creationMs = 20_000;
+
+/** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
+export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
+  const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
+  const singleCopy = logs.isOnlyNode ? [] : singleCopyProblem(logs);
+  const placement = new Set(logs.hosted.values().flatMap((it) => unfinalizedPlacement(it.records)));
+  const warnings = copies > 1 ? [...singleCopy, ...placement] : [];
+  reasons.push(...warnings);
+  for (const name of logs.unhosted) {
+    reasons.push(
+      `"${name}" has shards out of service, because this node no longer hosts it; ` +
+        `host it again, or delete its data with \`mycnet sessions drop ${name}\``,
+    );
+  }
+  if (reasons.length === 0) return { status: "healthy" };
+  const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
+  const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
+  const blocksDeploy = [...logs.hosted].some(([, log]) => log.hasOtherDefinition);
+  if (blocksDeploy) return { status: "degraded", reason, blocksDeploy };
+  if (reasons.length > warnings.length) return { status: "degraded", reason };
+  // A new type gets its second copy from the next node of the deploy, and finalizing follows one.
+  return { status: "degraded", reason, allowsDeploy: true };
+}
+
+function problemsOf(name: string, log: LogHost): string[] {
+  if (log.problem !== undefined) return [`this node cannot host "${name}": ${log.problem}`];
+  if (log.lacksRecords) {
+    return [`this node cannot serve any shard of "${name}": the Raft group has not answered`];
+  }
+  const overdueMs = log.host.now() - creationMs;
+  const known = log.placers.filter(({ shard, health }) =>
+    shard.record !== undefined || (health.unplacedSinceMs ?? Infinity) <= overdueMs
+  );
+  const stuck = known.filter((it) => it.health.problem !== undefined);
+  const working = known.filter((it) => it.health.problem === undefined);
+  const short = working.filter((it) => it.health.lastingLack !== undefined);
+  const slowed = working.filter((it) => it.health.lastingSlowdown !== undefined);
+  const describe = (placers: ShardPlacer[], state: string, why: string | undefined) => {
+    const numbers = placers.map((it) => it.shard.number);
+    const list = numbers.slice(0, maxNamed).join(", ") + (numbers.length > maxNamed ? ", ..." : "");
+    return `"${name}" has ${count(numbers.length)} ${state} (${list}); shard ${numbers[0]}: ${why}`;
+  };
+  const problems: string[] = [];
+  if (log.holdDownReason !== undefined) {
+    problems.push(`this node leaves "${name}" to the other hosts for now: ${log.holdDownReason}`);
+  }
+  // First, because the remedies below assume that a host is down.
+  const without = stuck.length > 0 ? log.hostsWithoutLog : [];
+  if (without.length > 0) {
+    const nodes = without.slice(0, maxNamed).map((it) => `"${it}"`).join(", ");
+    problems.push(
+      `some nodes answer but do not host "${name}"; check their health first: ${nodes}`,
+    );
+  }
+  if (stuck.length > 0) problems.push(describe(stuck, "out of service", stuck[0].health.problem));
+  if (slowed.length > 0) {
+    problems.push(describe(slowed, "slowed by a lagging copy", slowed[0].health.lastingSlowdown));
+  }
+  if (short.length > 0) {
+    problems.push(describe(short, "short of copies", short[0].health.lastingLack));
+  }
+  return problems;
+}
+
+/** One reason for all logs, since on a single host it is true of each. */
+function singleCopyProblem(logs: Logs): string[] {
+  const names: string[] = [];
+  let shards = 0;
+  for (const [name, log] of logs.hosted) {
+    const single = countSingleCopies(log);
+    if (single > 0) names.push(`"${name}"`);
+    shards += single;
+  }
+  if (names.length === 0) return [];
+  if (names.length === 1) {
+    return [
+      `${names[0]} has only one copy of ${count(shards)}; in production, host it on more nodes`,
+    ];
+  }
+  const more = names.length > maxReasons ? ` and ${names.length - maxReasons} more` : "";
+  const list = names.slice(0, maxReasons).join(", ") + more;
+  return [
+    `this node has only one copy of ${
+      count(shards)
+    } (${list}); in production, host them on more nodes`,
+  ];
+}
+
+/** Counts the shards that this node leads alone, unless the log reports a graver lack. */
+function countSingleCopies(log: LogHost): number {
+  if (log.problem !== undefined || log.lacksRecords) return 0;
+  const working = log.placers.filter((it) => it.shard.record && it.health.problem === undefined);
+  if (working.some((it) => it.health.lastingLack !== undefined)) return 0;
+  return working.filter(({ shard }) => shard.leader && shard.record!.members.length === 1).length;
+}
+
+function isUnavailable(log: LogHost, { shard, health }: ShardPlacer): boolean {
+  if (log.problem === undefined) return log.lacksRecords || health.problem !== undefined;
+  // This node judges no shard now, and no other host may exist to do it.
+  const members = log.records.get(shard.number)?.members ?? [];
+  return members.every((it) => it.lost || it.node === log.replicator.self);
+}
+
+function count(shards: number): string {
+  return shards === 1 ? "1 shard" : `${shards} shards`;
+}
+
+/** Lists the logs that an absence of this node would pause, or leave short of a copy. */
+export function logHoldings(logs: Logs, absence: Absence): Holding[] {
+  if (absence === "short") {
+    return [...logs.hosted].flatMap(([name, log]) => restartHoldings(name, log));
+  }
+  const retired = logs.retained.map((name) => ({
+    name: `shards of "${name}"`,
+    blocker: `it has shards of "${name}", which cannot move because it no longer hosts that; ` +
+      `host it again, or delete its data with \`mycnet sessions drop ${name}\``,
+  }));
+  return [...hostedHoldings(logs), ...retired];
+}
+
+function restartHoldings(name: string, log: LogHost): Holding[] {
+  if (log.isCatchingUp || log.awaitsReplacement) {
+    return [{
+      name: `shards of "${name}"`,
+      waitingFor: `to bring the copies of "${name}" in sync`,
+    }];
+  }
+  if (log.state === undefined) return []; // No shard answers from this node's copies.
+  const needed = log.placers.filter((it) => it.dependence !== undefined);
+  return Array.from(Map.groupBy(needed, (it) => it.redundancy), ([redundancy, placers]) => {
+    const shards = `${count(placers.length)} of "${name}"`;
+    return {
+      name: shards,
+      redundancy,
+      waitingFor: `to get a spare copy of ${shards} on another host`,
+    };
+  });
+}
+
+function hostedHoldings(logs: Logs): Holding[] {
+  return [...logs.hosted].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
+    const transfers = logs.transfers.of(name);
+    return {
+      name: `${count(log.heldShards)} of "${name}"${progressOf(transfers)}`,
+      obstacle: obstacleOf(name, log) ?? failureOf(transfers),
+      blocker: blockerOf(name, log),
+    };
+  });
+}
+
+function progressOf(transfers: readonly Transfer[]): string {
+  const sentMiB = Math.floor(transfers.reduce((sum, it) => sum + it.sentBytes, 0) / 2 ** 20);
+  return sentMiB === 0 ? "" : ` (${sentMiB} MiB sent)`;
+}
+
+function failureOf(transfers: readonly Transfer[]): string | undefined {
+  const failing = transfers.find((it) => it.isFailing);
+  if (failing === undefined) return undefined;
+  const { log, shard, to } = failing;
+  return `copying shard ${shard} of "${log}" to "${to}" keeps failing; see the logs of its hosts`;
+}
+
+function blockerOf(name: string, { dependentShards }: LogHost): string | undefined {
+  if (dependentShards === 0) return undefined;
+  return `${count(dependentShards)} of "${name}" would have too few copies to answer; ` +
+    "host it on another node, or lower plugins.replication-log.minCopies " +
+    "(or minDatacenters) on all hosts";
+}
+
+function obstacleOf(name: string, log: LogHost): string | undefined {
+  const isStuck = log.problem !== undefined || log.placers.some((it) => isUnavailable(log, it));
+  return isStuck ? problemsOf(name, log).join("; ") : undefined;
+}
+
+/** The metrics of each hosted log. */
+export function logFamilies(logs: Logs): MetricFamily[] {
+  const gauge = (
+    name: string,
+    help: string,
+    value: (log: LogHost) => number,
+  ): MetricFamily => ({
+    name: `mycnet_shards_${name}`,
+    help,
+    type: "gauge",
+    read: () => [...logs.hosted].map(([log, it]) => ({ labels: { log }, value: value(it) })),
+  });
+  const led = (log: LogHost) => log.placers.filter((it) => it.shard.leader !== undefined);
+  return [
+    gauge("primary", "Shards of which this node is the primary.", (log) => led(log).length),
+    gauge(
+      "under_replicated",
+      "Shards of this primary with fewer in-sync copies than their running hosts could hold.",
+      (log) => led(log).filter((it) => it.isShort).length,
+    ),
+    gauge(
+      "short_of_copies",
+      "Shards with fewer running in-sync copies than they have had or could have.",
+      (log) => log.placers.filter((it) => it.health.lacksCopies).length,
+    ),
+    gauge(
+      "uncommitted_entries",
+      "Entries of this primary that not all in-sync copies have acknowledged yet.",
+      (log) => led(log).reduce((sum, { shard: { copy } }) => sum + copy.log.last - copy.commit, 0),
+    ),
+  ];
+}
+
+/** The admin routes. */
+export function logRoutes(logs: Logs) {
+  return typedGroup(path, [
+    typedRoute("GET", path, {
+      summary: "Lists the shards of all session types and replication logs.",
+      view: "shards",
+      handler: async () => ({ logs: await logs.status() }),
+    }),
+    typedRoute("POST", `${path}/accept-loss`, {
+      summary: "Restarts shards whose in-sync copies are all gone. Data may be lost.",
+      body: lossSchema,
+      handler: async ({ body }) => ({ shards: await logs.acceptLoss(body.name, body.shard) }),
+    }),
+  ]);
+}
+
+/** Counts the shards of each hosted log that do not answer. */
+export function unavailableShards(logs: Logs): MetricSample[] {
+  return Array.from(logs.hosted, ([name, log]) => ({
+    labels: { log: name },
+    value: log.placers.filter((it) => isUnavailable(log, it)).length,
+  }));
+}

@@ -1,0 +1,163 @@
+/**
+ * Deletes this node's copies of dropped logs, and finds the logs that wait for this node's code.
+ *
+ * It watches the coordination store only while the node has a journal that it does not use. The
+ * journal is deleted after the states, so a sweep that a crash interrupts is repeated. The log's own
+ * files go before its writes in the shared journal, whose removal needs room on the disk.
+ */
+import {
+  backgroundSlackMs,
+  type Coordination,
+  errorFields,
+  type Host,
+  RateLimitedLogger,
+  shardsTable,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
+import { type JournalFile, journalFiles, journalName, markerFile } from "../journal/files.ts";
+import { dropKey } from "../../../shared/shards/log_generation.ts";
+import { decodeDrop, decodeRecord } from "../records/records.ts";
+import type { LogStorage } from "../replication/replicator.ts";
+
+/** The time that the program gets to host its logs, and the pause after a failure, in ms. */
+const delayMs = 5000;
+
+/** See `ReplicationLog.onDropped`. */
+export type EraseStates = (log: string, generation: number) => Promise<void>;
+
+/** The dependencies of {@linkcode Sweeper}. */
+export interface SweeperDependencies {
+  readonly host: Host;
+  readonly node: string;
+  readonly coordination: Coordination;
+  readonly storage: LogStorage | undefined;
+  readonly hosted: ReadonlyMap<string, { readonly generation: number | undefined }>;
+}
+
+/** The generations of a log before this one are dropped. */
+interface DroppedLog {
+  readonly log: string;
+  readonly generation: number;
+  readonly files: readonly JournalFile[];
+}
+
+/** The garbage collector of old generations. */
+export class Sweeper implements Disposable {
+  readonly erasers: Set<EraseStates> = new Set();
+  /** For each log that was swept, the oldest generation that is still whole. */
+  readonly oldest: Map<string, number> = new Map();
+  readonly #dependencies: SweeperDependencies;
+  readonly #log: RateLimitedLogger;
+  /** This node's role in the shards whose records count on an unused journal, by their keys. */
+  readonly #roles = new Map<string, "primary" | "backup">();
+  #pass: DisposableStack | undefined;
+  #isStopped = false;
+
+  constructor(dependencies: SweeperDependencies) {
+    this.#dependencies = dependencies;
+    this.#log = new RateLimitedLogger(dependencies.host);
+    this.restart();
+  }
+
+  /** The logs that this node no longer hosts, and that no other node has taken over. */
+  get unhosted(): string[] {
+    return this.#unhostedAmong(
+      [...this.#roles.keys()].filter((it) => this.#roles.get(it) === "primary"),
+    );
+  }
+
+  /** The logs that this node no longer hosts, but of which it still has an in-sync copy. */
+  get retained(): string[] {
+    return this.#unhostedAmong([...this.#roles.keys()]);
+  }
+
+  #unhostedAmong(shardKeys: readonly string[]): string[] {
+    const logs = new Set(shardKeys.map((it) => it.split("/")[0]));
+    return [...logs].filter((it) => !this.#dependencies.hosted.has(it));
+  }
+
+  /** Looks for unused journals soon. Call it when a log has been closed. */
+  restart(): void {
+    const { host, storage } = this.#dependencies;
+    if (storage === undefined || this.#isStopped) return;
+    this.#pass?.dispose();
+    const pass = this.#pass = new DisposableStack();
+    pass.defer(() => this.#roles.clear());
+    const { signal } = pass.adopt(new AbortController(), (it) => it.abort());
+    const run = () =>
+      this.#watch(storage, signal).then(() => pass.dispose(), (error) => {
+        if (signal.aborted) return;
+        this.#log.say("warn", "Could not delete dropped shards; retrying.", errorFields(error));
+        this.restart();
+      });
+    pass.use(withoutCallContext(() => host.after(delayMs, run, backgroundSlackMs)));
+  }
+
+  [Symbol.dispose](): void {
+    this.#isStopped = true;
+    this.#pass?.dispose();
+  }
+
+  async #watch(storage: LogStorage, signal: AbortSignal): Promise<void> {
+    const { coordination, hosted, node } = this.#dependencies;
+    const isUsed = (file: JournalFile) =>
+      hosted.entries().some(([log, it]) => file.isOf(log) && file.generation === it.generation);
+    const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
+    if (unused.size === 0) return;
+    for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
+      if (kind === "view") this.#roles.clear();
+      const dropped: DroppedLog[] = [];
+      for (const { key, value } of entries) {
+        const [log] = key.split("/");
+        const record = value && unused.values().some((it) => it.isOf(log)) && decodeRecord(value);
+        const place = record ? record.members.findIndex((it) => it.node === node) : -1;
+        if (place >= 0) this.#roles.set(key, place === 0 ? "primary" : "backup");
+        else this.#roles.delete(key);
+        if (key !== dropKey(log)) continue;
+        const { generation } = decodeDrop(value);
+        const isOld = (it: JournalFile) => it.isOf(log) && it.generation < generation;
+        const files = [...unused].filter(isOld);
+        // A host of an old generation is about to close it, which starts another pass.
+        const isOpen = (hosted.get(log)?.generation ?? generation) < generation;
+        if (files.length === 0 || isOpen) continue;
+        this.oldest.set(log, generation);
+        dropped.push({ log, generation, files });
+      }
+      if (dropped.length > 0) await this.#sweep(storage, dropped, signal);
+      for (const file of dropped.flatMap((it) => it.files)) unused.delete(file);
+      if (unused.size === 0) return;
+    }
+  }
+
+  async #sweep(
+    { store, shared }: LogStorage,
+    dropped: readonly DroppedLog[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    const remove = async (file: JournalFile) => {
+      signal.throwIfAborted();
+      await store.remove(file.name);
+    };
+    const names = new Set<string>();
+    for (const { log, generation, files } of dropped) {
+      for (const erase of this.erasers) await erase(log, generation);
+      for (const file of files) {
+        const name = journalName(log, file.generation);
+        names.add(name);
+        if (file.name !== markerFile(name)) await remove(file);
+      }
+    }
+    await shared.erase([...names]);
+    // A log may have been parked since the files were listed.
+    const files = await journalFiles(store);
+    for (const { log, generation } of dropped) {
+      for (const file of files) {
+        if (file.isOf(log) && file.generation < generation) await remove(file);
+      }
+      this.#dependencies.host.log.info(
+        "Deleted this node's copies of a dropped session type or log.",
+        { log },
+      );
+    }
+  }
+}

@@ -1,0 +1,60 @@
+/** Finds what an operator should change so that a log's shards spread well over its hosts. */
+import type { ShardHost } from "@mycnet/protocols/replication";
+import { logLimits } from "../../../../core/mod.ts";
+import { domainsFormat } from "../settings/config.ts";
+import type { LogRecords } from "../records/records.ts";
+
+/** Up to so many hosts are there for the copies, not to share the work. */
+const redundantHosts = 3;
+/** With so many shards for each host, the hosts' shares differ by at most a quarter. */
+const shardsPerHost = 4;
+
+/** Returns advice for the status. None of it is a fault. */
+export function placementAdvice(records: LogRecords): string[] {
+  return [tooFewShards(records), missingLabel(records.hosts)].filter((it) => it !== undefined);
+}
+
+/** Describes the bad placement that lasts until the upgrade is finalized, for health. */
+export function unfinalizedPlacement(records: LogRecords): string[] {
+  if (records.format >= domainsFormat) return [];
+  return [missingLabel(records.hosts), crowdedMachine(records)].filter((it) => it !== undefined)
+    .map((it) => `copies are spread badly until you run \`mycnet upgrade finalize\`: ${it}`);
+}
+
+function tooFewShards({ name, hosts, shards = Infinity }: LogRecords): string | undefined {
+  if (hosts.length <= Math.max(shards, redundantHosts)) return undefined;
+  const enough = Math.min(logLimits.shards, shardsPerHost * hosts.length);
+  return `"${name}" has too few shards: only ${shards} of its ${hosts.length} hosts can own one; ` +
+    `to use all, move its data to a new name with shards: ${enough}, or else host it on fewer nodes`;
+}
+
+function missingLabel(hosts: readonly ShardHost[]): string | undefined {
+  const datacenters = Map.groupBy(hosts, (it) => it.datacenter).values();
+  return missingAmong(hosts, "datacenter") ??
+    datacenters.map((it) => missingAmong(it, "rack")).find((it) => it !== undefined);
+}
+
+function missingAmong(
+  hosts: readonly ShardHost[],
+  label: "datacenter" | "rack",
+): string | undefined {
+  const nodes = hosts.filter((it) => it[label] === undefined).map((it) => it.node).sort();
+  if (nodes.length === 0 || nodes.length === hosts.length) return undefined;
+  const more = nodes.length > 1 ? ` and ${nodes.length - 1} more` : "";
+  return `node.${label} is missing on "${nodes[0]}"${more}; set it on all hosts`;
+}
+
+/** Describes a shard whose copies are on fewer machines than they could be. */
+function crowdedMachine(records: LogRecords): string | undefined {
+  const known = records.hosts.filter((it) => it.machine !== undefined);
+  const machines = new Map(known.map((it) => [it.node, it.machine]));
+  const available = new Set(machines.values()).size;
+  if (available === 1 || available === known.length) return undefined;
+  for (let shard = 0; shard < (records.shards ?? 0); shard++) {
+    const used = records.get(shard)?.members.flatMap((it) => machines.get(it.node) ?? []) ?? [];
+    if (new Set(used).size < Math.min(used.length, available)) {
+      return "some shards have several copies on one machine";
+    }
+  }
+  return undefined;
+}

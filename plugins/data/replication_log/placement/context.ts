@@ -1,0 +1,47 @@
+/** The types and context shared by the placement of all shards of a log. */
+import type { Host, LogDefinition } from "../../../../core/mod.ts";
+import type { LogRecords } from "../records/records.ts";
+import type { Replicator } from "../replication/replicator.ts";
+import type { Shard } from "../shard/shard.ts";
+
+/** A log's definition with its defaults. */
+export type CompleteDefinition = {
+  readonly [K in keyof LogDefinition]-?: NonNullable<LogDefinition[K]>;
+};
+
+/** A change of a shard's placement. It resolves with false if it lost a race. */
+export type PlacementChange = () => Promise<boolean>;
+
+/** The parts of a hosted log that placement uses. */
+export interface PlacementContext {
+  readonly host: Host;
+  readonly definition: CompleteDefinition;
+  readonly records: LogRecords;
+  readonly replicator: Replicator;
+  /** True while this node is held down, and its disk is nearly full. */
+  readonly isOutOfRoom: boolean;
+  /** Aborts when this node stops hosting the log. */
+  readonly signal: AbortSignal;
+  /** Set in a drain: the time at which its shards move, whatever their work. */
+  readonly moveByMs: number | undefined;
+  /** Set while this node hands its copies over, but may yet stay: how long work may delay a move. */
+  readonly handoverWorkMs: number | undefined;
+  /** How long a new log should wait for further hosts to register, in ms. */
+  readonly awaitHostsMs: number;
+  /** The shards of all logs that this node hosts. */
+  readonly hostedShards: number;
+  /** See `Growth.hasGrown`. */
+  hasGrown(shard: Shard): boolean;
+  /** See `HostMonitor.hasEnded`. */
+  hasEnded(node: string): boolean;
+  /** True if a host was removed from the cluster, or its program no longer hosts the log. */
+  isRetired(node: string): boolean;
+  /** Returns the `version` with which a running host hosts the log. */
+  versionOf(node: string): number;
+  /** Schedules a placement step. */
+  planLater(shard?: Shard): void;
+  /** Notes that a shard which should have a copy on this node has dropped it, or is likely to. */
+  dropped(): void;
+  /** Logs a change that failed. */
+  failed(error: unknown): false;
+}

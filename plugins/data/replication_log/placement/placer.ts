@@ -1,0 +1,499 @@
+/**
+ * Keeps one shard's record up to date, as far as that is this node's task.
+ *
+ * The primary adds and drops backups and hands the shard over. A backup takes over from a failed
+ * primary. Each step looks at the present state and proposes at most one change, so a lost race or a
+ * failed write needs no handling beyond the next step.
+ */
+import {
+  canCommit,
+  isRunning,
+  nextShardMembers,
+  type PlacementView,
+  requiredCopies,
+  type ShardLeader,
+  type ShardMember,
+  type ShardRecord,
+  spansDatacenters,
+  successorOf,
+  takeoverRank,
+  wantedHosts,
+  withWantedHosts,
+} from "@mycnet/protocols/replication";
+import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
+import { DropWait } from "./drop_wait.ts";
+import { MoveWait } from "./move_wait.ts";
+import { OutdatedCopy } from "./outdated_copy.ts";
+import type { PlacementContext } from "./context.ts";
+import { keepsPreference, newerHost, withPreference } from "./preference.ts";
+import { ShardRecovery } from "./recovery.ts";
+import { canRegainSpare } from "./redundancy.ts";
+import type { Shard } from "../shard/shard.ts";
+import { ShardHealth, shortage } from "./shard_health.ts";
+import { recordProblem, shardProblem } from "../records/status.ts";
+import { needsCopy, substituteHosts } from "./substitutes.ts";
+import { ShardVerifier } from "./verifier.ts";
+
+/** How much longer each further backup waits before it takes over, in ms. */
+const takeoverStaggerMs = 500;
+/** The same while any log's records are changing: the first backup's write may be in a queue. */
+const busyStaggerMs = 3000;
+/** How long a shard's first backup waits for the others, so that one write adds all, in ms. */
+const gatherMs = 2000;
+/** How long work in progress may delay a planned move, in ms. */
+const quiesceMs = 2000;
+/** How long a shard may lack copies before appends fail instead of waiting, in ms. */
+const refuseAfterMs = 3000;
+/** How long a request for a newer host stands, in ms. The work that waits repeats it. */
+const requestMs = 1000;
+/** A shard that only waits for an event gets a step once in so many ticks, to keep its health current. */
+const slowTicks = 4;
+/** The bytes of applied entries that a log keeps while it expects a host back. */
+const retainedBytes = 32 * 1024 * 1024;
+
+/** The placement logic of one shard on one host. */
+export class ShardPlacer {
+  readonly shard: Shard;
+  readonly recovery: ShardRecovery;
+  readonly verifier: ShardVerifier;
+  readonly outdatedCopy: OutdatedCopy;
+  readonly health: ShardHealth;
+  readonly moveWait: MoveWait;
+  /** True while the shard has a primary and enough copies to answer, as far as this node knows. */
+  isAnswering = false;
+  /** True while the shard has fewer in-sync copies than its running hosts could hold. */
+  isShort = false;
+  /** True while this node is the primary and another host could take over. */
+  canHandOver = false;
+  /** Set while the shard needs this node's copy: whether other hosts could replace it. */
+  dependence: "replaceable" | "irreplaceable" | undefined;
+  readonly #context: PlacementContext;
+  readonly #dropWait: DropWait;
+  #previous: { node: string; planned: boolean } | undefined;
+  /** The condition that this node is waiting on, and since when. */
+  #waiting: { readonly what: string; readonly sinceMs: number } | undefined;
+  #isBusy = false;
+  #isFirstRefresh = true;
+  /** The view of the last step, without the record's preference. */
+  #view: PlacementView | undefined;
+  #requestedMs = -Infinity;
+  /** The record on which a change has failed since the last tick. */
+  #failedOn: { readonly record: ShardRecord | undefined } | undefined;
+  /** The copy and term at the last step. */
+  #steppedCopy: number | undefined;
+  #steppedLeader: ShardLeader | undefined;
+  /** What the last step has left to do: nothing, to wait for an event, or to look again at each tick. */
+  #rest: "complete" | "waiting" | "polling" = "polling";
+  #ticksSinceStep = 0;
+  /** The commit position at the last tick. */
+  #tickCommit = 0;
+
+  constructor(context: PlacementContext, shard: Shard) {
+    this.#context = context;
+    this.shard = shard;
+    this.recovery = new ShardRecovery(context, shard);
+    this.verifier = new ShardVerifier(context, shard);
+    this.outdatedCopy = new OutdatedCopy(context, shard);
+    this.health = new ShardHealth(
+      shard,
+      context.host.now(),
+      (it) => context.replicator.isDiskShort(it),
+    );
+    this.#dropWait = new DropWait(context, shard);
+    this.moveWait = new MoveWait(context, shard);
+  }
+
+  /** False until this process has seen the stored record, which tells the epochs to refuse. */
+  get isInformed(): boolean {
+    return !this.#isFirstRefresh;
+  }
+
+  /** True if another step would only find again that shard 0 must be created first. */
+  get awaitsFirstShard(): boolean {
+    const { number, record } = this.shard;
+    const { records } = this.#context;
+    const isUnknown = record === undefined && records.get(number) === undefined;
+    return isUnknown && number > 0 && this.#view !== undefined && records.get(0) === undefined;
+  }
+
+  /** True if another step would do nothing, provided that the record and the view are the same. */
+  get isAtRest(): boolean {
+    const { copy, leader } = this.shard;
+    // Only the primary watches for commits that stall.
+    const isCommitted = leader === undefined || copy.commit === copy.log.last;
+    return this.#rest === "complete" && isCommitted && !this.#hasChanged;
+  }
+
+  /** Set while the shard would pause without this node. See `Holding.redundancy`. */
+  get redundancy(): "lost" | "none" | undefined {
+    const { record } = this.shard;
+    if (this.dependence === undefined || record === undefined) return undefined;
+    const view = withPreference(this.#view!, record);
+    return canRegainSpare(view, record, (it) => this.#context.isRetired(it)) ? "lost" : "none";
+  }
+
+  /** True if the shard lacks a copy here or elsewhere only because that host has no room for it. */
+  get awaitsRoom(): boolean {
+    const { record } = this.shard;
+    if (this.#view === undefined || record === undefined) return false;
+    const view = withPreference(this.#view, record);
+    const hosts = this.#isMember(view.self) ? wantedHosts(view) : [view.self];
+    const missing = hosts.filter((it) => !this.#isMember(it) && view.stateOf(it) === "up");
+    return missing.length > 0 && missing.every((it) => this.#context.replicator.isDiskShort(it));
+  }
+
+  get #hasChanged(): boolean {
+    return this.#steppedCopy !== this.shard.copy.id || this.#steppedLeader !== this.shard.leader;
+  }
+
+  /** Returns true if the shard needs a step at this tick. A busy one does only if its commits stall. */
+  handleTick(): boolean {
+    const { commit } = this.shard.copy;
+    const hasCommitted = commit !== this.#tickCommit;
+    this.#tickCommit = commit;
+    if (this.#rest === "polling" || this.#hasChanged) return true;
+    if (this.#rest === "complete" && (hasCommitted || this.isAtRest)) this.#ticksSinceStep = 0;
+    else this.#ticksSinceStep++;
+    return this.#ticksSinceStep >= slowTicks;
+  }
+
+  /** Adopts the stored record, if it is later than the known one. */
+  refresh(view: PlacementView): void {
+    const { self } = view;
+    const { shard } = this;
+    const stored = this.#context.records.get(shard.number);
+    const known = shard.record;
+    if (this.#isFirstRefresh && stored !== undefined) {
+      // An earlier process may have led or accepted this epoch, and its disk may have lost that.
+      shard.seenEpoch = Math.max(shard.seenEpoch, stored.epoch);
+      if (shard.copy.id !== 0) shard.copy.promise(stored.epoch);
+    }
+    this.#isFirstRefresh = false;
+    if (stored === undefined || stored.version <= (known?.version ?? 0)) return;
+    const former = known?.members[0];
+    if (stored.members[0].node !== self) this.#previous = undefined;
+    else if (former !== undefined && former.node !== self) {
+      this.#previous = { node: former.node, planned: stored.handover === stored.epoch };
+    }
+    const wasMember = this.#isMember(self);
+    shard.adopt(stored);
+    if (
+      wasMember && !this.#isMember(self) && wantedHosts(withPreference(view, stored)).includes(self)
+    ) {
+      this.#context.dropped();
+    }
+  }
+
+  /** See `ShardPrimary.requestNewerHost`. */
+  requestNewerHost(): boolean {
+    const view = this.#view;
+    const { record } = this.shard;
+    if (view === undefined || record === undefined) return false;
+    const isPossible = newerHost(view, record, this.#context) !== undefined ||
+      view.ranked.some(({ node }) => view.stateOf(node) === "unknown");
+    if (!isPossible) return false;
+    this.#requestedMs = this.#context.host.now();
+    this.#context.planLater(this.shard);
+    return true;
+  }
+
+  /** Takes the next step. A change that failed is tried again at a tick or for a new record. */
+  step(usual: PlacementView, nowMs: number, isTick: boolean): void {
+    const { shard } = this;
+    this.#view = usual;
+    const view = withWantedHosts(withPreference(usual, shard.record));
+    const { records } = this.#context;
+    const waiting = this.#waiting;
+    this.#waiting = undefined;
+    /** Returns for how long the same thing has been waited for, in ms. */
+    const waited = (what: string) => {
+      this.#waiting = waiting?.what === what ? waiting : { what, sinceMs: nowMs };
+      return nowMs - this.#waiting.sinceMs;
+    };
+    const stored = records.get(shard.number);
+    if (isTick || this.#failedOn?.record !== stored) this.#failedOn = undefined;
+    this.health.review(view, shardProblem(records, shard.number), nowMs);
+    this.#dropWait.beginStep();
+    this.isShort = this.canHandOver = false;
+    this.dependence = undefined;
+    const isSettled = recordProblem(records, shard.number) === undefined &&
+      stored!.version === shard.record?.version;
+    if (shard.leader !== undefined) this.#tend(view, shard.leader, waited);
+    const change = isSettled
+      ? this.#plan(view, shard.record!, waited, isTick)
+      : this.recovery.plan(view, waited, isTick) ?? this.#markCopy(view);
+    this.isAnswering = isSettled && this.#isAnswering(view, shard.record!);
+    if (!this.canHandOver) this.moveWait.reset();
+    this.#steppedCopy = shard.copy.id;
+    this.#steppedLeader = shard.leader;
+    this.#ticksSinceStep = 0;
+    this.#rest = this.#restAfter(change !== undefined, isSettled, nowMs);
+    if (change === undefined || this.#isBusy || this.#failedOn !== undefined) return;
+    this.#isBusy = true;
+    change().catch((error) => this.#context.failed(error)).then((isDone) => {
+      this.#isBusy = false;
+      if (!isDone) this.#failedOn = { record: stored };
+      this.#context.planLater(shard);
+    });
+  }
+
+  /** Has a primary's state take no more work, and waits briefly until its work is committed. */
+  async finishWork(): Promise<void> {
+    const { state, primary } = this.shard;
+    if (primary === undefined) return this.shard.withholdTerm();
+    const finished = (async () => {
+      await state.quiesce?.();
+      primary.isEnding = true;
+      await primary.committed();
+    })();
+    await raceTimeout(this.#context.host, quiesceMs, finished.catch(() => {}), () => {});
+  }
+
+  /** A shard is complete if it answers from the hosts that should have it. */
+  #restAfter(hasChange: boolean, isSettled: boolean, nowMs: number) {
+    const { shard, health } = this;
+    if (this.#failedOn !== undefined) return "polling";
+    // The end of a change asks for a step, and so does a new record. Shard 0 is created first.
+    const awaitsRecord = shard.record === undefined && shard.number > 0;
+    if (hasChange || this.#isBusy || awaitsRecord) return "waiting";
+    const isTimed = this.#waiting !== undefined || nowMs - this.#requestedMs < requestMs;
+    const mayMove = this.canHandOver || shard.record?.preferred !== undefined;
+    if (!isSettled || isTimed || mayMove) return "polling";
+    const isShort = this.isShort || health.lacksCopies || shard.retainBytes > 0;
+    return this.isAnswering && health.problem === undefined && !isShort ? "complete" : "waiting";
+  }
+
+  #isAnswering(view: PlacementView, record: ShardRecord): boolean {
+    const up = record.members.filter((it) => !it.lost && view.stateOf(it.node) === "up");
+    if (record.unverified || !canCommit(view, record, up.map((it) => it.node))) return false;
+    if (record.members[0].node === view.self) return this.shard.primary !== undefined;
+    return up[0] === record.members[0] && hasFirstBackups(view, record);
+  }
+
+  #isMember(self: string): boolean {
+    return this.shard.record?.members.some((it) => it.node === self) ?? false;
+  }
+
+  #plan(
+    view: PlacementView,
+    record: ShardRecord,
+    waited: (what: string) => number,
+    isTick: boolean,
+  ) {
+    const { shard } = this;
+    const { copy } = shard;
+    const own = record.members.find((it) => it.node === view.self);
+    if (own === undefined) {
+      this.isShort = wantedHosts(view).includes(view.self);
+      return this.outdatedCopy.plan(view, record, waited);
+    }
+    if (own.copy !== copy.id || own.lost) return this.#markCopy(view);
+    const wanted = wantedHosts(view);
+    const missing = wanted.filter((node) => !record.members.some((it) => it.node === node));
+    shard.retainBytes = missing.length > 0 ? retainedBytes / record.shards : 0;
+    this.isShort = record.members.filter((it) => !it.lost).length <
+      wanted.filter((node) => view.stateOf(node) === "up").length;
+    this.dependence = dependenceOn(view, record);
+    const running = record.members.filter((it) => isRunning(view.stateOf(it.node)));
+    // A node that is cut off may be a member again before it learns that it was dropped.
+    if (running.length === 1 && record.members.length > 2) this.#context.dropped();
+    if (own !== record.members[0]) return this.#planAsBackup(view, record, own, waited);
+    if (shard.leader === undefined) {
+      if (this.#isBusy) return undefined;
+      const used = Math.max(copy.epoch, shard.seenEpoch);
+      if (record.epoch <= used) return () => this.#write(record, { epoch: used + 1 });
+      const best = this.verifier.choose(record, isTick);
+      if (best === undefined) {
+        const isOverdue = waited("verify") >= refuseAfterMs && !record.unverified;
+        return isOverdue ? () => this.#write(record, { unverified: true }) : undefined;
+      }
+      if (best !== own) {
+        return () => this.#write(record, { epoch: record.epoch + 1, members: ledBy(best, record) });
+      }
+      const leasedMs = record.handover === record.epoch ? 0 : shard.promisedMs;
+      if (leasedMs > 0) return () => this.#pause(leasedMs);
+      shard.lead(record, this.#previous);
+      this.#previous = undefined;
+      this.#tend(view, shard.leader!, waited);
+    }
+    return this.#planAsPrimary(view, record, shard.leader!, waited);
+  }
+
+  /** Tells the others whether this node still has the copy that the record names. */
+  #markCopy({ self }: PlacementView) {
+    const { records } = this.#context;
+    const record = records.get(this.shard.number);
+    if (record === undefined || record.abandoned || records.isUnconfirmed(record)) return undefined;
+    const own = record.members.find((it) => it.node === self);
+    const lost = own?.copy !== this.shard.copy.id;
+    if (own === undefined || lost === (own.lost ?? false)) return undefined;
+    const members = record.members.map((it) =>
+      it === own ? { ...it, lost: lost || undefined } : it
+    );
+    return () => this.#write(record, { members });
+  }
+
+  #planAsBackup(
+    view: PlacementView,
+    record: ShardRecord,
+    own: ShardMember,
+    waited: (what: string) => number,
+  ) {
+    const rank = takeoverRank(view, record);
+    if (rank === undefined) return undefined;
+    const isBusy = rank > 0 && this.#context.records.quietMs < takeoverStaggerMs;
+    const staggerMs = isBusy ? busyStaggerMs : takeoverStaggerMs;
+    if (waited(`takeover ${record.epoch}`) < rank * staggerMs) return undefined;
+    const others = record.members.filter((it) => it !== own);
+    // An unverified copy drops nobody: the others may have entries that it has lost.
+    const members = this.shard.copy.isVerified
+      ? nextShardMembers(view, record, own, others, [])
+      : ledBy(own, record);
+    const epoch = Math.max(record.epoch, this.shard.copy.epoch) + 1;
+    return () => this.#write(record, { epoch, members });
+  }
+
+  /** Gives a running primary its learners and limits. This needs no write. */
+  #tend(view: PlacementView, leader: ShardLeader, waited: (what: string) => number): void {
+    const { shard } = this;
+    const record = shard.record!;
+    const wanted = wantedHosts(view);
+    const isUp = (node: string) => view.stateOf(node) === "up";
+    leader.setMinCopies(
+      requiredCopies(record, view.minCopies),
+      (backups) => spansDatacenters(view, [view.self, ...backups.map((it) => it.node)]),
+    );
+    shard.needsCopy = needsCopy(view, record);
+    const learners = [...wanted, ...substituteHosts(view, shard, this.#context.replicator)];
+    leader.setLearners(learners.filter((node) => node !== view.self && isUp(node)));
+    const expected = wanted.filter((node) => isRunning(view.stateOf(node)));
+    shard.mayLead ||= hasFirstBackups(view, record);
+    const problem = shortage(view, record);
+    const isHopeless = problem !== undefined && !canCommit(view, record, expected);
+    shard.refusal = isHopeless && waited("copies") >= refuseAfterMs
+      ? shard.refusal ?? new MycnetError("unavailable", `${shard.label} ${problem}`, {
+        remedy: "Nothing was changed. Start the stopped nodes first: no copy can be replaced " +
+          "while `mycnet status` shows a lost quorum. With a lower minCopies or minDatacenters, " +
+          "one more failure could lose changes.",
+      })
+      : undefined;
+    this.#context.replicator.snapshots.start(shard, isUp);
+    this.#context.replicator.flushLater(shard);
+  }
+
+  #planAsPrimary(
+    view: PlacementView,
+    record: ShardRecord,
+    leader: ShardLeader,
+    waited: (what: string) => number,
+  ) {
+    const [own, ...recorded] = record.members;
+    const backups = recorded.map((it) => {
+      const { copy = it.copy, needsSnapshot = false } = leader.progressOf(it.node) ?? {};
+      return copy === it.copy && !needsSnapshot ? it : { ...it, lost: true };
+    });
+    const members = nextShardMembers(view, record, own, backups, leader.caughtUp);
+    const isSame = members.length === record.members.length &&
+      members.every(({ copy }) => record.members.some((it) => it.copy === copy));
+    const successor = successorOf(view, record);
+    this.canHandOver = successor !== undefined;
+    const isGathering = !isSame && record.peak === 1 && !leader.hasProposal &&
+      members.length <= [...leader.followers].length;
+    if (isGathering && waited("backups") < gatherMs) return undefined;
+    const isUrgent = leader.hasProposal || record.unverified || this.canHandOver ||
+      this.#isRequested || view.stateOf(view.self) !== "up";
+    if (!isSame && !isUrgent && this.#dropWait.isPostponed(members)) return undefined;
+    if (!isSame || leader.hasProposal || record.unverified) {
+      return () => {
+        leader.propose(members);
+        return this.#write(record, { members });
+      };
+    }
+    // An offset takes effect with the next term.
+    const isBelowFloor = (record.epochOffset ?? 0) < this.#context.records.epochFloor;
+    if (isBelowFloor) return () => this.#handOver(record, own);
+    const preferred = this.#preferred(record);
+    if (preferred !== record.preferred) return () => this.#write(record, { preferred });
+    if (successor === undefined || this.shard.copy.commit < leader.start) return undefined;
+    if (leader.progressOf(successor.node)?.copy !== successor.copy) return undefined;
+    if (this.moveWait.isPostponed(this.#isRequested)) return undefined;
+    return () => this.#handOver(record, successor);
+  }
+
+  /** True while work waits for a newer host. */
+  get #isRequested(): boolean {
+    return this.#context.host.now() - this.#requestedMs < requestMs;
+  }
+
+  /** Returns the host that the record should prefer. */
+  #preferred(record: ShardRecord): string | undefined {
+    const context = this.#context;
+    const view = this.#view!;
+    const newer = this.#isRequested ? newerHost(view, record, context) : undefined;
+    const preferred = newer ?? record.preferred;
+    const isKept = preferred && keepsPreference(view, { ...record, preferred }, context);
+    return isKept ? preferred : undefined;
+  }
+
+  /** Lets the work in progress finish, so that none of it runs twice, and names the successor. */
+  async #handOver(record: ShardRecord, successor: ShardMember): Promise<boolean> {
+    const { shard } = this;
+    try {
+      shard.term?.lease.end();
+      await this.finishWork();
+      const members = ledBy(successor, record);
+      const epoch = record.epoch + 1;
+      return await this.#write(record, { epoch, handover: epoch, members });
+    } finally {
+      if (shard.leader?.epoch === record.epoch) shard.resign("the shard is moving");
+    }
+  }
+
+  async #pause(ms: number): Promise<boolean> {
+    await this.#context.host.sleep(Math.ceil(ms), this.#context.signal);
+    return true;
+  }
+
+  async #write(record: ShardRecord, change: Partial<ShardRecord>): Promise<boolean> {
+    const { records, signal } = this.#context;
+    const stored = records.get(this.shard.number);
+    if (stored?.version !== record.version || records.isUnconfirmed(stored)) return false;
+    const next = {
+      ...record,
+      unverified: undefined,
+      ...change,
+      version: records.versionAfter(record),
+    };
+    if (next.epoch > record.epoch && records.epochFloor > (record.epochOffset ?? 0)) {
+      next.epochOffset = records.epochFloor;
+    }
+    const peak = Math.max(next.peak, next.members.length);
+    return await records.write(this.shard.number, { ...next, peak }, signal);
+  }
+}
+
+/** A new shard does not answer from one copy while its first backups are on their way. */
+function hasFirstBackups(view: PlacementView, { epoch, peak }: ShardRecord): boolean {
+  if (epoch > 1) return true;
+  const expected = wantedHosts(view).filter((node) => isRunning(view.stateOf(node)));
+  return peak >= Math.min(view.minCopies, expected.length);
+}
+
+/** Returns a record's members with one of them as the primary. */
+function ledBy(primary: ShardMember, { members }: ShardRecord): ShardMember[] {
+  return [primary, ...members.filter((it) => it !== primary)];
+}
+
+/** Returns whether a shard would have too few copies without this node. */
+function dependenceOn(view: PlacementView, record: ShardRecord): ShardPlacer["dependence"] {
+  const sufficeWithoutSelf = (hosts: readonly { node: string }[]) => {
+    const nodes: string[] = [];
+    // One by one, because asking for a host's state starts to monitor it.
+    return hosts.some(({ node }) => {
+      if (node !== view.self && view.stateOf(node) === "up") nodes.push(node);
+      return canCommit(view, record, nodes);
+    });
+  };
+  if (sufficeWithoutSelf(record.members.filter((it) => !it.lost))) return undefined;
+  return sufficeWithoutSelf(view.ranked) ? "replaceable" : "irreplaceable";
+}

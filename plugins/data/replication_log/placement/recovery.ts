@@ -1,0 +1,219 @@
+/**
+ * Gives a shard a usable record: when it is new, after a restore of the coordination store, and after
+ * the loss of all its copies.
+ *
+ * A restored store may name members that are no longer in sync. But each record was written by a member
+ * of the one before it, which stored it before acting on it. So a host that knows a later record puts
+ * it back, and a record is the latest once all its members report that they know no later one.
+ */
+import {
+  type PlacementView,
+  type ShardRecord,
+  type ShardReport,
+} from "@mycnet/protocols/replication";
+import { lineageAfterLoss } from "../../../shared/shards/lineage.ts";
+import type { PlacementChange, PlacementContext } from "./context.ts";
+import { randomId, type Shard } from "../shard/shard.ts";
+
+/**
+ * How much longer each further host waits before it creates a shard, in ms. The first one may have
+ * hundreds to create, and a second creator would only race it, and then hand the shard over.
+ */
+const createStaggerMs = 5000;
+/** The same for a shard that has lost its copies, and starts again empty. */
+const restartStaggerMs = 1000;
+/** After a restore, the time that hosts get to put a missing record back, in ms. */
+const restoreMs = 3000;
+/**
+ * The sequence numbers that a history skips for each epoch before it. A stored state has only its
+ * number to show, so one from before an accepted loss must not have any that is used afterwards.
+ */
+const historyGap = 1_000_000_000;
+
+/** Plans the changes of a shard whose record is missing, unconfirmed or without copies. */
+export class ShardRecovery {
+  readonly #context: PlacementContext;
+  readonly #shard: Shard;
+  readonly #reports = new Map<string, ShardReport>();
+  /** The record that the reports were asked for. */
+  #asked: ShardRecord | undefined;
+  /** The copy with which this node last tried to create the shard. */
+  #createdCopy: number | undefined;
+
+  constructor(context: PlacementContext, shard: Shard) {
+    this.#context = context;
+    this.#shard = shard;
+  }
+
+  /** Takes a host's answer to an inquiry. */
+  handleReport(node: string, report: ShardReport): void {
+    if (this.#asked === undefined) return;
+    this.#reports.set(node, report);
+    this.#context.planLater(this.#shard);
+  }
+
+  /** Returns the change that this node should make now, if any. */
+  plan(
+    view: PlacementView,
+    waited: (what: string) => number,
+    isTick: boolean,
+  ): PlacementChange | undefined {
+    const { records, signal, definition } = this.#context;
+    const { number, record: known } = this.#shard;
+    const stored = records.get(number);
+    if (known !== undefined && known.version > (stored?.version ?? 0)) {
+      return () => records.write(number, { ...known, restored: true }, signal);
+    }
+    if (stored?.abandoned) return this.#claim(view, stored, isTick);
+    if (view.stateOf(view.self) !== "up") return undefined;
+    if (stored === undefined) {
+      // Shard 0 fixes the number of shards.
+      if (number > 0 && records.get(0) === undefined) return undefined;
+      const awaitHostsMs = number === 0 ? this.#context.awaitHostsMs : 0;
+      const delayMs = records.recovery > 0 ? restoreMs : awaitHostsMs;
+      const isDue = this.#isDue(view, waited("create") - delayMs, createStaggerMs);
+      return isDue ? () => this.#restart(view) : undefined;
+    }
+    if (records.isUnconfirmed(stored)) return this.#confirm(view, stored, isTick);
+    const own = stored.members.find((it) => it.node === view.self);
+    if (definition.ifLost !== "empty" || own?.copy === this.#shard.copy.id) return undefined;
+    const isDue = this.#isDue(view, waited("empty"), restartStaggerMs);
+    return isDue ? () => this.#restart(view) : undefined;
+  }
+
+  /** True if the hosts that rank higher have had their time to act. */
+  #isDue(view: PlacementView, waitedMs: number, staggerMs: number): boolean {
+    let dueMs = 0;
+    for (const { node } of view.ranked) {
+      if (node === view.self) return waitedMs >= dueMs;
+      const state = view.stateOf(node);
+      if (state === "up" || state === "unknown") dueMs += staggerMs;
+      if (dueMs > waitedMs) break;
+    }
+    return false;
+  }
+
+  #confirm(view: PlacementView, stored: ShardRecord, isTick: boolean): PlacementChange | undefined {
+    const { records, signal, definition } = this.#context;
+    const members = stored.members.filter((it) => !it.lost);
+    const reports = this.#collect(view, stored, members.map((it) => it.node), isTick);
+    const isLatest = reports?.every((it, at) =>
+      it.version <= stored.version &&
+      // A node that lost its disk cannot tell.
+      (it.version > 0 || it.copy === members[at].copy || definition.durability === "memory")
+    );
+    if (!isLatest) return undefined;
+    const next = { ...stored, restored: undefined, version: records.versionAfter(stored) };
+    return () => records.write(this.#shard.number, next, signal);
+  }
+
+  /** Restarts an abandoned shard here, if no running host has a more recent copy. */
+  #claim(view: PlacementView, stored: ShardRecord, isTick: boolean): PlacementChange | undefined {
+    const nodes = this.#claimants(view);
+    const reports = this.#collect(view, stored, nodes, isTick);
+    if (reports === undefined || reports.length === 0) return undefined;
+    const best = reports.reduce((a, b) =>
+      (b.lastEpoch - a.lastEpoch || b.last - a.last) > 0 ? b : a
+    );
+    if (nodes[reports.indexOf(best)] !== view.self) return undefined;
+    return () => this.#restart(view, best.copy !== 0);
+  }
+
+  /**
+   * Returns the hosts that may restart an abandoned shard; the first wins a tie. One that is held down
+   * or drained may have the latest copy, so it counts too, provided that it can hand the shard over.
+   */
+  #claimants(view: PlacementView): string[] {
+    const nodes = view.ranked.map((it) => it.node);
+    const staying = nodes.filter((it) => ["up", "unknown"].includes(view.stateOf(it)));
+    if (staying.length === 0) return [];
+    const departing = nodes.filter((it) => ["stopping", "leaving"].includes(view.stateOf(it)));
+    return [...staying, ...departing];
+  }
+
+  /** Returns the reports of all these nodes, or undefined while some are missing. */
+  #collect(
+    { self }: PlacementView,
+    stored: ShardRecord,
+    nodes: readonly string[],
+    isTick: boolean,
+  ): ShardReport[] | undefined {
+    const { records, replicator } = this.#context;
+    const isNew = this.#asked !== stored;
+    if (isNew) this.#reports.clear();
+    this.#asked = stored;
+    this.#reports.set(self, this.#shard.report(records.recovery));
+    if (isNew || isTick) {
+      for (const node of nodes) {
+        if (node !== self) replicator.send(node, { kind: "inquiry", shard: this.#shard.number });
+      }
+    }
+    const reports = nodes.flatMap((node) => this.#reports.get(node) ?? [])
+      .filter((it) => it.recovery === records.recovery);
+    return reports.length === nodes.length ? reports : undefined;
+  }
+
+  /** Starts a new history with this node as its only member. */
+  async #restart({ self }: PlacementView, keepsCopy = false): Promise<boolean> {
+    const { host, records, signal, definition } = this.#context;
+    const shard = this.#shard;
+    const stored = records.get(shard.number);
+    const epoch = Math.max(stored?.epoch ?? 0, shard.copy.epoch) + 1;
+    // A write that failed may still take effect. With another copy, the new shard would be lost.
+    const isRetry = stored === undefined && shard.copy.id === this.#createdCopy;
+    const { id, lineage } = isRetry
+      ? shard.copy
+      : await this.#startHistory(stored !== undefined, epoch, keepsCopy);
+    this.#createdCopy = stored === undefined ? id : undefined;
+    if (records.get(shard.number) !== stored || shard.copy.id !== id) return false;
+    // The lost copies may have granted a lease.
+    if (stored !== undefined) shard.promiseNotToLead();
+    const isWritten = await records.write(shard.number, {
+      version: records.versionAfter(stored),
+      epoch: Math.max(epoch, shard.copy.epoch + 1),
+      epochOffset: Math.max(stored?.epochOffset ?? 0, records.epochFloor) || undefined,
+      lineage,
+      members: [{ node: self, copy: id }],
+      peak: 1,
+      shards: definition.shards,
+      durability: definition.durability,
+      ...definition.partitioned && { partitioned: true },
+    }, signal);
+    if (isWritten && stored !== undefined) {
+      host.log.warn("Restarted a shard whose in-sync copies were lost.", {
+        log: definition.name,
+        shard: shard.number,
+        from: keepsCopy ? "this node's older copy" : "an empty state",
+      });
+    }
+    return isWritten;
+  }
+
+  /** Gives this node's copy a new history, and returns the ids of both. */
+  async #startHistory(
+    hadRecord: boolean,
+    epoch: number,
+    keepsCopy: boolean,
+  ): Promise<{ id: number; lineage: number }> {
+    const { host, replicator } = this.#context;
+    const shard = this.#shard;
+    const isLoss = hadRecord && replicator.isDurable;
+    const lineage = isLoss ? lineageAfterLoss(randomId(host)) : randomId(host);
+    const id = keepsCopy ? shard.copy.id : randomId(host);
+    const { log } = shard.copy;
+    if (keepsCopy) {
+      shard.copy.commitTo(log.last);
+      shard.advance();
+      if (shard.isDelayed) await replicator.applyDelayed(shard);
+    } else {
+      replicator.snapshots.forget(shard);
+      await shard.discard();
+    }
+    const gap = isLoss ? epoch * historyGap : 0;
+    await shard.install(
+      { id, lineage, sequence: shard.applied + gap, epoch: log.epochAt(shard.applied)! },
+      () => !replicator.snapshots.isLoading(shard) && (!keepsCopy || shard.copy.id === id),
+    );
+    return { id, lineage };
+  }
+}

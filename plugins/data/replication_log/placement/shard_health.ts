@@ -1,0 +1,149 @@
+/**
+ * Judges one shard from one host. Every host judges every shard, since none of a shard's own members
+ * may be left to report it.
+ */
+import {
+  datacenterCount,
+  isRunning,
+  type PlacementView,
+  requiredCopies,
+  type ShardRecord,
+  spansDatacenters,
+} from "@mycnet/protocols/replication";
+import type { Shard } from "../shard/shard.ts";
+import { nodesOf } from "../records/status.ts";
+
+/** How long a state that an ordinary failover passes through may last before it is reported, in ms. */
+export const stalledAfterMs = 10_000;
+/** How long a shard may be short of copies before health says so. A restart takes less, in ms. */
+const shortAfterMs = 20_000;
+/** A learner that has not delayed a write for this long no longer slows its shard, in ms. */
+const slowdownGapMs = 5000;
+
+/** Tracks a shard's problems, as far as this host can tell. */
+export class ShardHealth {
+  /** Why the shard does not answer. */
+  problem: string | undefined;
+  /** True while the shard is out of service until a member that seems not to run comes back. */
+  awaitsAbsentMember = false;
+  /** True while the shard has fewer running in-sync copies than it has had, or could have. */
+  lacksCopies = false;
+  /** Describes that lack once it has lasted too long. */
+  lastingLack: string | undefined;
+  /** Names the learner that has slowed this primary's writes for too long. */
+  lastingSlowdown: string | undefined;
+  /** Since when the shard has waited for its first record, in monotonic ms. */
+  unplacedSinceMs: number | undefined;
+  readonly #shard: Shard;
+  readonly #isDiskShort: (node: string) => boolean;
+  #slowdown: { node: string; readonly sinceMs: number; lastMs: number } | undefined;
+  #stalledSinceMs: number | undefined;
+  #shortSinceMs: number | undefined;
+  /** The commit position at the last review, if entries were waiting then. */
+  #waitingAt: number | undefined;
+
+  /** A shard counts as short of copies from `nowMs` until its members have been heard. */
+  constructor(shard: Shard, nowMs: number, isDiskShort: (node: string) => boolean) {
+    this.#isDiskShort = isDiskShort;
+    this.#shard = shard;
+    this.#shortSinceMs = nowMs;
+  }
+
+  /** @param recordProblem why the stored record gives the shard no primary, if it does not. */
+  review(view: PlacementView, recordProblem: string | undefined, nowMs: number): void {
+    const { record } = this.#shard;
+    this.problem = recordProblem;
+    this.unplacedSinceMs = record === undefined ? this.unplacedSinceMs ?? nowMs : undefined;
+    if (record === undefined) return;
+    const running = runningMembers(view, record);
+    const tooFew = shortage(view, record);
+    const stall = tooFew ?? this.#stall(view, record, running);
+    this.#stalledSinceMs = stall === undefined ? undefined : this.#stalledSinceMs ?? nowMs;
+    if (record.members.some((it) => it.node === view.self)) this.problem ??= tooFew;
+    if (nowMs - (this.#stalledSinceMs ?? nowMs) >= stalledAfterMs) this.problem ??= stall;
+    const hasNoneToCompare = record.unverified === true && running.length === 1;
+    const needsAbsentMember = running.length === 0 || hasNoneToCompare;
+    this.awaitsAbsentMember = needsAbsentMember && this.problem !== undefined;
+
+    const expected = Math.min(view.copies, Math.max(record.peak, view.ranked.length));
+    this.lacksCopies = running.length < expected;
+    if (this.lacksCopies) this.#shortSinceMs ??= nowMs;
+    else if (!running.some((it) => view.stateOf(it) === "unknown")) this.#shortSinceMs = undefined;
+    this.lastingLack = !this.lacksCopies || nowMs - this.#shortSinceMs! < shortAfterMs
+      ? undefined
+      : `it has ${running.length} of ${expected} in sync; ` + this.#lackRemedy(view, running);
+    this.lastingSlowdown = this.#reviewSlowdown(record, nowMs);
+  }
+
+  #lackRemedy(view: PlacementView, running: readonly string[]): string {
+    const others = view.ranked.map((it) => it.node).filter((it) => !running.includes(it));
+    const next = others.find((it) => view.stateOf(it) === "up" && !this.#isDiskShort(it));
+    if (next !== undefined) return `"${next}" has not caught up yet`;
+    const short = others.find((it) => isRunning(view.stateOf(it)) && this.#isDiskShort(it));
+    return short === undefined
+      ? "start another host, or lower plugins.replication-log.copies"
+      : `a copy waits for disk space on "${short}"; make room there, or add a host`;
+  }
+
+  #reviewSlowdown(record: ShardRecord, nowMs: number): string | undefined {
+    const { leader, slowedBy } = this.#shard;
+    if (slowedBy !== undefined) {
+      this.#slowdown ??= { node: slowedBy, sinceMs: nowMs, lastMs: nowMs };
+      this.#slowdown.node = slowedBy;
+      this.#slowdown.lastMs = nowMs;
+    }
+    if (this.#slowdown === undefined) return undefined;
+    const { node, sinceMs, lastMs } = this.#slowdown;
+    const isLearner = leader?.progressOf(node) !== undefined &&
+      !record.members.some((it) => it.node === node);
+    if (!isLearner || nowMs - lastMs >= slowdownGapMs) {
+      this.#slowdown = undefined;
+      return undefined;
+    }
+    if (lastMs - sinceMs < stalledAfterMs) return undefined;
+    return `writes wait for the copy on "${node}" to catch up; if this lasts, check the disk ` +
+      "and network of that node";
+  }
+
+  /** Describes a shard that has enough copies, but cannot commit. */
+  #stall(view: PlacementView, record: ShardRecord, running: string[]): string | undefined {
+    const isPrimary = record.members[0].node === view.self;
+    // Only the primary knows which backups it waits for.
+    const down = record.members.slice(0, isPrimary ? undefined : 1)
+      .find((it) => !running.includes(it.node));
+    if (down !== undefined) {
+      return `it waits for its copy on "${down.node}", which is ${down.lost ? "lost" : "down"}; ` +
+        "replacing a copy needs a Raft quorum, so check `mycnet coordination`";
+    }
+    if (!isPrimary) return undefined;
+    const { primary, copy: { commit, log } } = this.#shard;
+    if (primary === undefined) return "its primary, this node, has not been able to start its term";
+    const isStuck = this.#waitingAt === commit;
+    this.#waitingAt = log.last > commit ? commit : undefined;
+    if (!isStuck) return undefined;
+    return `its copies on ${nodesOf(record)} do not all acknowledge entries; check their disks`;
+  }
+}
+
+function runningMembers(view: PlacementView, { members }: ShardRecord): string[] {
+  return members.filter((it) => !it.lost && isRunning(view.stateOf(it.node))).map((it) => it.node);
+}
+
+/** Describes a shard whose running copies are too few, or in too few datacenters, to commit. */
+export function shortage(view: PlacementView, record: ShardRecord): string | undefined {
+  const required = requiredCopies(record, view.minCopies);
+  const running = runningMembers(view, record);
+  if (running.length === 0) {
+    return `none of its in-sync copies is running; start one of ${nodesOf(record)}, or give ` +
+      "them up with `mycnet sessions accept-loss`";
+  }
+  if (running.length < required) {
+    return `needs ${required} in-sync copies, and has ${running.length} running ` +
+      `(its members are ${nodesOf(record)}); start another host, or lower ` +
+      "plugins.replication-log.minCopies";
+  }
+  if (spansDatacenters(view, running)) return undefined;
+  return `needs in-sync copies in ${view.minDatacenters} datacenters, and has them in ` +
+    `${datacenterCount(view, running)} (its members are ${nodesOf(record)}); start a host with ` +
+    "another node.datacenter, or lower plugins.replication-log.minDatacenters";
+}

@@ -1,0 +1,47 @@
+/**
+ * Keeps a shard's number of copies while a host that should get one has no room for it.
+ *
+ * Only the primary knows the substitutes. The ranking stays the same on all hosts, and ordinary
+ * placement drops a substitute once the wanted host has caught up.
+ */
+import {
+  type HostState,
+  type PlacementView,
+  type ShardRecord,
+  spansDatacenters,
+  wantedHosts,
+} from "@mycnet/protocols/replication";
+import type { Replicator } from "../replication/replicator.ts";
+import type { Shard } from "../shard/shard.ts";
+
+/** True if the members that stay are too few to commit. The record keeps failed ones until then. */
+export function needsCopy(view: PlacementView, record: ShardRecord): boolean {
+  const staying = stayingMembers(view, record);
+  return staying.length < view.minCopies || !spansDatacenters(view, staying);
+}
+
+/** Returns the hosts that should get the copies which wait for room on the wanted ones. */
+export function substituteHosts(
+  view: PlacementView,
+  shard: Shard,
+  replicator: Replicator,
+): string[] {
+  const wanted = wantedHosts(view);
+  const waiting = wanted.filter((it) => replicator.snapshots.waitsForRoom(shard, it));
+  if (waiting.length === 0) return [];
+  const members = stayingMembers(view, shard.record!);
+  const expected = new Set([...members, ...wanted.filter((it) => !waiting.includes(it))]);
+  const stateOf = (node: string): HostState => {
+    const hasBegun = expected.has(node) || shard.snapshots.has(node) ||
+      Boolean(shard.leader?.progressOf(node)?.copy);
+    return hasBegun || !replicator.isDiskShort(node) ? view.stateOf(node) : "gone";
+  };
+  const { wanted: _stored, ...usual } = view;
+  const others = wantedHosts({ ...usual, stateOf }).filter((it) => !expected.has(it));
+  return others.slice(0, Math.max(0, view.copies - expected.size));
+}
+
+function stayingMembers(view: PlacementView, { members }: ShardRecord): string[] {
+  const intact = members.filter((it) => !it.lost).map((it) => it.node);
+  return intact.filter((it) => ["up", "unknown"].includes(view.stateOf(it)));
+}

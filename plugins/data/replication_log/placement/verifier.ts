@@ -1,0 +1,54 @@
+/** Keeps a restarted primary from leading until it has compared its log with another member's. */
+import {
+  isAheadOfCopy,
+  type ShardMember,
+  shardProbe,
+  type ShardRecord,
+  type ShardReject,
+} from "@mycnet/protocols/replication";
+import type { PlacementContext } from "./context.ts";
+import type { Shard } from "../shard/shard.ts";
+
+/** Probes the other members of one shard. */
+export class ShardVerifier {
+  readonly #context: PlacementContext;
+  readonly #shard: Shard;
+  /** The answers to the probes of `#epoch`, by copy id. */
+  readonly #answers = new Map<number, ShardReject>();
+  #epoch = 0;
+
+  constructor(context: PlacementContext, shard: Shard) {
+    this.#context = context;
+    this.#shard = shard;
+  }
+
+  /** Takes a member's answer to a probe. */
+  handleAnswer(answer: ShardReject): void {
+    const shard = this.#shard;
+    if (answer.epoch > this.#epoch) shard.seenEpoch = Math.max(shard.seenEpoch, answer.epoch);
+    const isMember = shard.record?.members.some((it) => it.copy === answer.copy);
+    if (answer.epoch === this.#epoch && isMember) this.#answers.set(answer.copy, answer);
+    this.#context.planLater(shard);
+  }
+
+  /**
+   * Returns the member that should lead, given a record that names this node as the primary.
+   * Undefined while no other member has answered.
+   */
+  choose(record: ShardRecord, isTick: boolean): ShardMember | undefined {
+    const { copy, number } = this.#shard;
+    const [own, ...backups] = record.members;
+    const others = backups.filter((it) => !it.lost);
+    if (copy.isVerified || others.length === 0) return own;
+    const isNew = record.epoch !== this.#epoch;
+    if (isNew) this.#answers.clear();
+    this.#epoch = record.epoch;
+    const heard = others.filter((it) => this.#answers.has(it.copy));
+    if (heard.length > 0) {
+      return heard.find((it) => isAheadOfCopy(this.#answers.get(it.copy)!, copy)) ?? own;
+    }
+    if (!isNew && !isTick) return undefined;
+    for (const { node } of others) this.#context.replicator.send(node, shardProbe(number, record));
+    return undefined;
+  }
+}

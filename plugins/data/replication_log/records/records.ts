@@ -1,0 +1,438 @@
+/**
+ * A log's records in the coordination store: one for each shard, and one for each host.
+ *
+ * Keys are `<log>/<shard>` and `<log>/@<node>`, and `<log>/drop` for drop.ts. A watch keeps this node's
+ * view current. Every write compares the record's revision, the drop record, the latest recovery and
+ * the cluster's format, so a stale view changes nothing. The log's user may add other keys, such as
+ * `<log>/schemas`, which a drop deletes too.
+ */
+import { decode, defined, encode } from "@mycnet/protocols/codec";
+import { recoveryMark } from "@mycnet/protocols/coordination/commands";
+import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
+import { z } from "zod";
+import {
+  backOff,
+  boundedInt,
+  type Coordination,
+  errorFields,
+  type Host,
+  logLimits,
+  type LogRoutes,
+  parseValue,
+  type SchemaResult,
+  shardsTable,
+  type TableChanges,
+  type TableComparison,
+  type TableRange,
+} from "../../../../core/mod.ts";
+import { decodeFloor, floorRecord } from "../../../shared/backup/records.ts";
+import { baseFormat, decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
+import { dropKey } from "../../../shared/shards/log_generation.ts";
+import { shardIn } from "../../../shared/shards/placement.ts";
+import { maxBatchRecords } from "./record_batch.ts";
+import type { RecordWriter } from "./record_writer.ts";
+import { describeShard } from "./status.ts";
+
+const table = shardsTable;
+const retries = { initial: 50, cap: 1000, least: 0.5 };
+
+const id = boundedInt(1);
+const recordSchema = z.object({
+  version: id,
+  epoch: id,
+  epochOffset: id.optional(),
+  lineage: id,
+  members: z.array(z.object({ node: z.string(), copy: id, lost: z.boolean().optional() })).min(1),
+  peak: id,
+  shards: id.max(logLimits.shards),
+  durability: z.enum(["disk", "memory"]),
+  handover: id.optional(),
+  preferred: z.string().optional(),
+  restored: z.boolean().optional(),
+  unverified: z.boolean().optional(),
+  abandoned: z.boolean().optional(),
+});
+/** A caller of release 5 would send keys to the wrong shards. Without `shards`, it ignores a record. */
+const partitionedSchema = z.lazy(() =>
+  recordSchema.omit({ shards: true }).extend({ partitionedShards: recordSchema.shape.shards })
+    .transform(({ partitionedShards, ...rest }) => ({
+      ...rest,
+      shards: partitionedShards,
+      partitioned: true,
+    }))
+);
+const hostSchema = z.object({
+  datacenter: z.string().optional(),
+  rack: z.string().optional(),
+  machine: z.string().optional(),
+});
+
+/** The state of a log's drops. See drop.ts. */
+export interface DropRecord {
+  readonly generation: number;
+  readonly phase?: "proposed" | "deleting" | undefined;
+  /** The host that has refused the last proposal. */
+  readonly vetoedBy?: string | undefined;
+}
+
+const dropSchema = z.lazy(() =>
+  z.object({
+    generation: boundedInt(0),
+    phase: z.enum(["proposed", "deleting"]).optional(),
+    vetoedBy: z.string().optional(),
+  })
+);
+const neverDropped: DropRecord = { generation: 0 };
+
+/** Decodes a drop record, which may be absent. */
+export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {
+  return parse(dropSchema, bytes) ?? neverDropped;
+}
+
+function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array | undefined): T | undefined {
+  try {
+    // These schemas are synchronous.
+    const parsed = bytes && parseValue(schema, decode(bytes)) as SchemaResult<T>;
+    return parsed?.issues === undefined ? parsed?.value : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The bytes of the records in use. A host stores each record that it reads or writes. */
+const encodings = new WeakMap<ShardRecord, Uint8Array>();
+
+/** Decodes a shard's record. Returns undefined for anything else. */
+export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
+  const record = parse(recordSchema, bytes) ?? parse(partitionedSchema, bytes);
+  if (record !== undefined) encodings.set(record, bytes.slice());
+  return record;
+}
+
+/** Encodes a shard's record. */
+export function encodeRecord(record: ShardRecord): Uint8Array {
+  return encodings.getOrInsertComputed(
+    record,
+    () => {
+      const { partitioned, shards, ...rest } = record;
+      return encode(defined(partitioned ? { ...rest, partitionedShards: shards } : record));
+    },
+  );
+}
+
+/** This node's view of one log's records. */
+export class LogRecords implements LogRoutes {
+  readonly name: string;
+  partitioned = false;
+  readonly #host: Host;
+  readonly #engine: Coordination;
+  readonly #writer: RecordWriter;
+  readonly #shards = new Map<number, { record: ShardRecord | undefined; revision: number }>();
+  readonly #listeners = new Set<() => void>();
+  #hosts: readonly ShardHost[] = [];
+  #count: number | undefined;
+  #drop = neverDropped;
+  #dropRevision = 0;
+  #isChangeDue = false;
+  #isWatched = false;
+  #isLoaded = false;
+  #recovery: number | undefined;
+  /** Undefined until its watch has answered. */
+  #epochFloor: number | undefined = 0;
+  #format: { readonly value: number; readonly revision: number } | undefined;
+
+  constructor(
+    host: Host,
+    engine: Coordination,
+    name: string,
+    writer: RecordWriter,
+  ) {
+    this.#host = host;
+    this.#writer = writer;
+    this.#engine = engine;
+    this.name = name;
+  }
+
+  /** True once the records, the latest recovery and the cluster's format are known. */
+  get isLoaded(): boolean {
+    return this.#isLoaded && this.#recovery !== undefined && this.#format !== undefined &&
+      this.#epochFloor !== undefined;
+  }
+
+  /** The number above which a restore has raised the epochs; 0 if none has. */
+  get epochFloor(): number {
+    return this.#epochFloor ?? 0;
+  }
+
+  /** The cluster's format. */
+  get format(): number {
+    return this.#format?.value ?? baseFormat;
+  }
+
+  /** The revision of the latest recovery of the store; 0 if there was none. */
+  get recovery(): number {
+    return this.#recovery ?? 0;
+  }
+
+  /** The registered hosts. The array is replaced when they change. */
+  get hosts(): readonly ShardHost[] {
+    return this.#hosts;
+  }
+
+  get shards(): number | undefined {
+    return this.#count;
+  }
+
+  get drop(): DropRecord {
+    return this.#drop;
+  }
+
+  /** See {@linkcode RecordWriter.quietMs}. */
+  get quietMs(): number {
+    return this.#writer.quietMs;
+  }
+
+  /** True if any shard has a record that is known to be its latest. */
+  get hasConfirmed(): boolean {
+    return this.#shards.values().some(({ record }) => record && !this.isUnconfirmed(record));
+  }
+
+  /** Returns a shard's record. */
+  get(shard: number): ShardRecord | undefined {
+    return this.#shards.get(shard)?.record;
+  }
+
+  /** True if the store may have lost a later record than this one. */
+  isUnconfirmed(record: ShardRecord): boolean {
+    return record.restored === true || record.version < this.recovery;
+  }
+
+  shardOf(key: string): number | undefined {
+    return this.#count === undefined ? undefined : shardIn(key, this.#count, this.partitioned);
+  }
+
+  owner(shard: number): string | undefined {
+    return this.get(shard)?.members[0].node;
+  }
+
+  term(shard: number): ShardRecord | undefined {
+    const record = this.get(shard);
+    if (record?.epochOffset === undefined) return record;
+    return { ...record, epoch: record.epoch + record.epochOffset };
+  }
+
+  isLost(shard: number): boolean {
+    const record = this.get(shard);
+    return record !== undefined && !record.abandoned && record.members.every((it) => it.lost);
+  }
+
+  describe(shard: number | undefined): string {
+    return describeShard(this, this.#isLoaded, shard);
+  }
+
+  onChange(listener: () => void): Disposable {
+    const own = () => listener();
+    this.#listeners.add(own);
+    return { [Symbol.dispose]: () => void this.#listeners.delete(own) };
+  }
+
+  /** Follows the cluster's format and the log's records until the signal aborts. */
+  watch(signal: AbortSignal): void {
+    this.#isWatched = true;
+    void this.#follow(formatRecord.table, {}, signal, ({ kind, entries: [entry] }) => {
+      if (kind === "view" || entry !== undefined) this.setFormat(entry);
+    });
+    const prefix = `${this.name}/`;
+    void this.#follow(table, { prefix }, signal, (changes) => this.apply(changes));
+  }
+
+  /** Follows recoveries of the store, which only writers need. */
+  watchAsWriter(signal: AbortSignal): void {
+    const { table, key } = recoveryMark;
+    void this.#follow(table, { key }, signal, ({ entries }) => {
+      this.setRecovery(entries.find((it) => it.key === key)?.revision ?? 0);
+    });
+  }
+
+  /** Follows the restores that raise the epochs. */
+  watchEpochFloor(signal: AbortSignal, onChange: () => void): void {
+    this.#epochFloor = undefined;
+    void this.#follow(floorRecord.table, { key: floorRecord.key }, signal, ({ entries }) => {
+      this.#epochFloor = Math.max(this.epochFloor, decodeFloor(entries[0]?.value));
+      this.#changed();
+      onChange();
+    });
+  }
+
+  /** Notes a recovery. An answer from a Raft group that predates it changes nothing. */
+  setRecovery(revision: number): void {
+    this.#recovery = Math.max(this.recovery, revision);
+    this.#changed();
+  }
+
+  /** Notes the cluster's format record, or that there is none. */
+  setFormat(entry: TableChanges["entries"][number] | undefined): void {
+    const revision = entry?.value === undefined ? 0 : entry.revision;
+    this.#format = { value: decodeFormat(entry?.value), revision };
+    this.#changed();
+  }
+
+  /** Applies a snapshot of the table, or a change. */
+  apply({ kind, entries }: TableChanges): void {
+    if (kind === "view") {
+      this.#shards.clear();
+      this.#hosts = [];
+      this.#isLoaded = true;
+      this.#setDrop(neverDropped, 0);
+    }
+    const prefix = `${this.name}/`;
+    for (const { key, value, revision } of entries) {
+      if (!key.startsWith(prefix)) continue;
+      const rest = key.slice(prefix.length);
+      if (rest.startsWith("@")) {
+        const node = rest.slice(1);
+        const place = parse(hostSchema, value);
+        this.#hosts = this.#hosts.filter((it) => it.node !== node)
+          .concat(place ? [{ node, ...place }] : []);
+      } else if (/^\d{1,4}$/.test(rest)) {
+        const shard = Number(rest);
+        if (value === undefined) this.#shards.delete(shard);
+        else if (this.#isNew(shard, revision)) this.#set(shard, decodeRecord(value), revision);
+      } else if (key === dropKey(this.name)) this.#setDrop(decodeDrop(value), value ? revision : 0);
+    }
+    if (this.#drop.phase === "deleting") this.#shards.clear();
+    if (this.#drop.generation > 0 && this.#shards.size === 0) this.#count = undefined;
+    this.#changed();
+  }
+
+  /**
+   * Replaces a shard's record, as this node sees it now. Concurrent writes share a transaction.
+   * @returns false if the store holds something else. @throws `no_quorum`: the outcome is unknown.
+   */
+  async write(shard: number, record: ShardRecord, signal: AbortSignal): Promise<boolean> {
+    const key = `${this.name}/${shard}`;
+    const { recovery, drop } = this;
+    if (drop.phase !== undefined || signal.aborted) return false;
+    const { held, revision } = await this.#writer.write({
+      key,
+      revision: this.#shards.get(shard)?.revision ?? 0,
+      value: encodeRecord(record),
+      fences: this.#fences,
+      signal,
+    });
+    if (!held || recovery !== this.recovery || drop.generation !== this.#drop.generation) {
+      return false;
+    }
+    if (this.#isNew(shard, revision)) this.#set(shard, record, revision);
+    this.#changedSoon();
+    return true;
+  }
+
+  /** Like `write`, for the drop record. */
+  writeDrop(drop: DropRecord, signal: AbortSignal): Promise<boolean> {
+    return this.#writeDrop(drop, this.#fences, signal);
+  }
+
+  /** Deletes the other records during the phase `deleting`, and ends it, unless another node does. */
+  async finishDrop(signal: AbortSignal): Promise<void> {
+    const [{ generation }, fences] = [this.#drop, this.#fences];
+    const { entries } = await this.#engine.read(table, { prefix: `${this.name}/`, signal });
+    const deletes = entries.filter(({ key }) => key !== dropKey(this.name))
+      .map(({ key }) => ({ table, key }));
+    while (deletes.length > 0) {
+      await this.#engine.commit({ if: fences, then: deletes.splice(0, maxBatchRecords) }, {
+        signal,
+      });
+    }
+    await this.#writeDrop({ generation }, fences, signal);
+  }
+
+  /** Returns the version for the record that follows `record`. */
+  versionAfter(record: ShardRecord | undefined): number {
+    return Math.max(record?.version ?? 0, this.recovery) + 1;
+  }
+
+  /** Registers a host, or without `place` removes it. @param others are updated in the same commit. */
+  async setHost(
+    node: string,
+    place: Omit<ShardHost, "node"> | undefined,
+    signal: AbortSignal,
+    others: readonly ShardHost[] = [],
+  ): Promise<void> {
+    const writeOf = (node: string, place: Omit<ShardHost, "node"> | undefined) => (
+      { table, key: `${this.name}/@${node}`, value: place && encode(defined(place)) }
+    );
+    const writes = [writeOf(node, place), ...others.map(({ node, ...it }) => writeOf(node, it))];
+    // It is written in any format. The comparison only tells the Raft leader that this node is new.
+    const compared = [{ ...formatRecord, revision: 0 }];
+    await this.#engine.commit({ if: compared, then: writes, else: writes }, { signal });
+  }
+
+  /** The comparisons that fail if this node has missed a drop, a recovery or a new format. */
+  get #fences(): TableComparison[] {
+    return [
+      { table, key: dropKey(this.name), revision: this.#dropRevision },
+      { ...recoveryMark, revision: this.recovery },
+      { ...formatRecord, revision: this.#format?.revision ?? 0 },
+    ];
+  }
+
+  async #writeDrop(
+    drop: DropRecord,
+    fences: TableComparison[],
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    // Readers of the whole table expect members in every record that is not a host's.
+    const write = { table, key: dropKey(this.name), value: encode({ ...drop, members: [] }) };
+    const { held, revision } = await this.#engine.commit({ if: fences, then: [write] }, { signal });
+    // A watched view must not get ahead of the deletions that precede this write.
+    if (held && !this.#isWatched) this.#setDrop(drop, revision);
+    return held;
+  }
+
+  #setDrop(drop: DropRecord, revision: number): void {
+    this.#drop = drop;
+    this.#dropRevision = revision;
+  }
+
+  #isNew(shard: number, revision: number): boolean {
+    return revision > (this.#shards.get(shard)?.revision ?? 0);
+  }
+
+  #set(shard: number, record: ShardRecord | undefined, revision: number): void {
+    this.#shards.set(shard, { record, revision });
+    this.#count = record?.shards ?? this.#count;
+    if (record !== undefined) this.partitioned = record.partitioned === true;
+    this.#writer.noteChange();
+  }
+
+  #changed(): void {
+    for (const listener of [...this.#listeners]) listener();
+  }
+
+  /** Tells the listeners once for all writes of a batch. */
+  #changedSoon(): void {
+    if (this.#isChangeDue) return;
+    this.#isChangeDue = true;
+    queueMicrotask(() => {
+      this.#isChangeDue = false;
+      this.#changed();
+    });
+  }
+
+  async #follow(
+    table: string,
+    range: TableRange,
+    signal: AbortSignal,
+    take: (changes: TableChanges) => void,
+  ): Promise<void> {
+    for (let failures = 0; !signal.aborted; failures++) {
+      try {
+        for await (const changes of this.#engine.watch(table, signal, range)) take(changes);
+      } catch (error) {
+        this.#host.log.debug("Watch on the shard records failed; retrying.", errorFields(error));
+      }
+      await backOff(this.#host, retries, failures, signal);
+    }
+  }
+}

@@ -1,0 +1,524 @@
+/**
+ * The data path of one log on one node: entries go to the disk and to the followers, and
+ * acknowledgements come back. flusher.ts does that for all logs together.
+ */
+import {
+  type CopyWrite,
+  copyWriteBytes,
+  type ShardConfirmation,
+  type ShardMessage,
+  type ShardReject,
+} from "@mycnet/protocols/replication";
+import {
+  Condition,
+  errorFields,
+  type Host,
+  MycnetError,
+  orAborted,
+  RateLimitedLogger,
+  type ShardState,
+  type Store,
+  textOf,
+} from "../../../../core/mod.ts";
+import { generationName } from "../../../shared/shards/log_generation.ts";
+import type { Channel } from "../hosts/channel.ts";
+import { checkpointAll } from "./checkpoint.ts";
+import type { CommitSampler } from "./commit_sampler.ts";
+import type { CopyWindows } from "../flow_control/window.ts";
+import type { EntryBudgets } from "../flow_control/entry_budget.ts";
+import type { Flushable, Flusher } from "./flusher.ts";
+import { type DiskContents, LogDisk } from "../journal/log_disk.ts";
+import type { SharedJournal } from "../journal/shared_journal.ts";
+import {
+  answerConfirmation,
+  type ConfirmationDependencies,
+  Confirmations,
+} from "./confirmations.ts";
+import { Shard, type ShardOwner } from "../shard/shard.ts";
+import { Snapshots } from "./snapshots.ts";
+
+/**
+ * The ticks that a shard gets after it was last active. They must outlast a primary's waits for a
+ * resend and for spreading its commit position.
+ */
+const awakeTicks = 10;
+
+/** Where a node keeps its durable logs. */
+export interface LogStorage {
+  readonly store: Store;
+  readonly shared: SharedJournal;
+}
+
+/** The dependencies of {@linkcode Replicator}. */
+export interface ReplicatorDependencies
+  extends
+    Pick<ConfirmationDependencies, "usesLeases">,
+    Pick<ShardOwner, "diskShortage" | "isDiskShort"> {
+  readonly host: Host;
+  readonly self: string;
+  readonly name: string;
+  readonly shards: number;
+  /** Undefined for a memory-only log. */
+  readonly storage: LogStorage | undefined;
+  readonly channel: Channel;
+  readonly flusher: Flusher;
+  readonly sampler: CommitSampler;
+  readonly budgets: EntryBudgets;
+  readonly windows: CopyWindows;
+  /** True if entries may be sent to a node now. */
+  readonly canSend: (node: string) => boolean;
+  /** Schedules a placement step for one shard, or for all. */
+  planLater(shard?: Shard): void;
+  /** See `ShardPrimary.requestNewerHost`. */
+  requestNewerHost(shard: Shard): boolean;
+}
+
+/** Stores, ships and applies the entries of all shards of a log. */
+export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
+  readonly host: Host;
+  readonly self: string;
+  readonly name: string;
+  readonly isDurable: boolean;
+  readonly budgets: EntryBudgets;
+  readonly windows: CopyWindows;
+  readonly shards: readonly Shard[];
+  readonly snapshots: Snapshots;
+  readonly #dependencies: ReplicatorDependencies;
+  readonly #confirmations: Confirmations;
+  readonly #log: RateLimitedLogger;
+  readonly #stopped = new AbortController();
+  /** The same as the signal says, which is too slow to ask for each message. */
+  #isStopped = false;
+  readonly #writes = new Condition();
+  /** The number of writes in flight, by shard. */
+  readonly #writing: number[];
+  /** The ticks that each shard still gets. */
+  readonly #ticksLeft: number[];
+  #isAsleep = false;
+  /** Nothing is flushed meanwhile, since the journal takes no writes yet. */
+  #isAttaching = false;
+  /** The shards for the next flush, each once. */
+  #dirty: Shard[] = [];
+  readonly #isDirty: boolean[];
+  /** The shards of the flush in progress. */
+  #collected: readonly Shard[] = [];
+  /** Not a map, because a log has few hosts, and many logs may each send one message in a flush. */
+  #outbox: { readonly node: string; readonly messages: ShardMessage[] }[] = [];
+  /** The name of this generation in messages. */
+  #route = "";
+  #disk: LogDisk | undefined;
+  #compacting: Promise<void> | undefined;
+  #checkpointProblem: string | undefined;
+  #failure: string | undefined;
+  #refusal: MycnetError | undefined;
+
+  constructor(dependencies: ReplicatorDependencies) {
+    this.#dependencies = dependencies;
+    this.host = dependencies.host;
+    this.self = dependencies.self;
+    this.name = dependencies.name;
+    this.isDurable = dependencies.storage !== undefined;
+    this.budgets = dependencies.budgets;
+    this.windows = dependencies.windows;
+    this.#log = new RateLimitedLogger(dependencies.host);
+    this.shards = Array.from(
+      { length: dependencies.shards },
+      (_, number) => new Shard(this, number),
+    );
+    this.#writing = this.shards.map(() => 0);
+    this.#ticksLeft = this.shards.map(() => 0);
+    this.#isDirty = this.shards.map(() => false);
+    this.snapshots = new Snapshots(this);
+    this.#confirmations = new Confirmations({
+      ...dependencies,
+      owner: this,
+      queue: (node, messages) => dependencies.channel.queueBatch(node, this.#route, messages),
+      advance: (shard) => this.#advance(shard),
+    });
+  }
+
+  /** Why this node cannot take part in the log for now, if it cannot. */
+  get problem(): string | undefined {
+    return this.#failure ?? this.#disk?.problem ?? this.#checkpointProblem;
+  }
+
+  /** True while the disk takes no new entries, but nothing has failed for good. */
+  get isWaitingForRoom(): boolean {
+    return this.problem !== undefined && !this.#isStopped;
+  }
+
+  /** True if no shard has been active for a while. */
+  get isAsleep(): boolean {
+    return this.#isAsleep;
+  }
+
+  /** As {@linkcode LogDisk.takeSlowness}. */
+  takeSlowness(): boolean {
+    return this.#disk?.takeSlowness() ?? false;
+  }
+
+  /** Reads the journal, up to any damage. @throws as {@linkcode LogDisk.open}; `invalid_argument`. */
+  async open(generation: number): Promise<void> {
+    this.#route = generationName(this.name, generation);
+    await this.#openDisk(generation);
+    for (const shard of this.shards) shard.recall();
+  }
+
+  /** Connects each shard to its state, after {@linkcode open}. After a failure, call it again. */
+  async attach(states: readonly ShardState[]): Promise<void> {
+    this.#isAttaching = true;
+    for (const shard of this.shards) {
+      if (shard.state !== undefined) continue;
+      this.#attach(shard, states[shard.number]);
+      if (shard.isDelayed) await this.applyDelayed(shard);
+      if (this.#disk?.damage !== undefined) shard.disown();
+    }
+    await this.#disk?.start();
+    this.#isAttaching = false;
+    for (const shard of this.shards) this.flushLater(shard);
+  }
+
+  /** Resolves once a shard's state has applied the entries that it has delayed. @throws `closed`. */
+  async applyDelayed(shard: Shard): Promise<void> {
+    while (shard.isDelayed) {
+      await orAborted(shard.afterDelay(), this.#stopped.signal);
+      this.#advance(shard);
+      this.#stopped.signal.throwIfAborted();
+    }
+  }
+
+  /** Writes the journal in the cluster's format from now on. */
+  useFormat(format: number): void {
+    this.#disk?.useFormat(format).catch((error) =>
+      this.#fail("its journal cannot be written", error)
+    );
+  }
+
+  refusal(): MycnetError | undefined {
+    return this.#refusal;
+  }
+
+  planLater(shard?: Shard): void {
+    this.#dependencies.planLater(shard);
+  }
+
+  requestNewerHost(shard: Shard): boolean {
+    return this.#dependencies.requestNewerHost(shard);
+  }
+
+  diskShortage(shard: Shard): string | undefined {
+    return this.#dependencies.diskShortage(shard);
+  }
+
+  isDiskShort(node: string): boolean {
+    return this.#dependencies.isDiskShort(node);
+  }
+
+  flushLater(shard: Shard): void {
+    this.#wake(shard);
+    this.#markDirty(shard);
+  }
+
+  confirmLater(shard: Shard): void {
+    this.#wake(shard);
+    this.#confirmations.askSoon(shard);
+  }
+
+  useLease(shard: Shard): boolean {
+    return this.#confirmations.useLease(shard);
+  }
+
+  /** Answers a primary's questions in the channel's next flush. */
+  confirm(node: string, questions: readonly ShardConfirmation[]): void {
+    if (this.#isStopped) return;
+    const answers = questions.map((it) => answerConfirmation(this.shards[it.shard], it))
+      .filter((it) => it !== undefined);
+    if (answers.length > 0) this.#dependencies.channel.queueBatch(node, this.#route, answers);
+  }
+
+  send(node: string, message: ShardMessage): void {
+    this.#queue(node, message);
+    this.#dependencies.flusher.flushSoon(this);
+  }
+
+  sendChunk(node: string, message: ShardMessage): void {
+    this.#dependencies.channel.sendChunk(node, this.#route, message);
+  }
+
+  async written(shard: Shard): Promise<void> {
+    this.flushLater(shard);
+    const isWritten = () => !shard.copy.hasWrite && this.#writing[shard.number] === 0;
+    if (this.isDurable) await this.#writes.until(isWritten, this.#stopped.signal);
+  }
+
+  /** Handles a message from another host. */
+  receive(node: string, shard: Shard, message: ShardMessage): void {
+    if (this.#isStopped) return;
+    this.#wake(shard);
+    switch (message.kind) {
+      case "append": {
+        if (message.epoch > shard.copy.epoch) shard.resign(`"${node}" took over`);
+        const reject = shard.copy.handleAppend(message);
+        if (reject !== undefined) this.#queue(node, reject);
+        else shard.primaryNode = node;
+        break;
+      }
+      case "ack":
+        shard.catchUp.handleAck(node, message.matched);
+        if (shard.leader?.handleAck(node, message)) this.planLater(shard);
+        this.#advance(shard);
+        if (shard.leader?.hasAppends) break;
+        return;
+      case "confirmed":
+        shard.leader?.handleConfirmed(node, message);
+        return this.#advance(shard);
+      case "reject":
+        shard.catchUp.handleLoss(node);
+        this.#handleReject(shard, node, message);
+        break;
+      case "snapshot":
+        return void this.snapshots.handleSnapshot(shard, node, message);
+      case "loaded":
+        return this.snapshots.handleLoaded(node, message);
+    }
+    this.flushLater(shard);
+  }
+
+  /** Sends again what a lost link to the node may have dropped. */
+  resend(node: string): void {
+    this.snapshots.cancel(node);
+    for (const shard of this.shards) {
+      shard.catchUp.handleLoss(node);
+      if (shard.leader?.progressOf(node) === undefined || shard.snapshots.has(node)) continue;
+      shard.leader.resend(node);
+      this.flushLater(shard);
+    }
+  }
+
+  /** Repeats lost messages, and looks after the disk. */
+  tick(): void {
+    if (!this.#isAsleep) this.#tickShards();
+    this.#dependencies.sampler.tick();
+    this.#disk?.tick();
+    this.#checkDisk();
+    this.#compact();
+  }
+
+  collect(): void {
+    if (this.#isStopped || this.#isAttaching) return;
+    const shards = this.#dirty;
+    this.#dirty = [];
+    for (const shard of shards) this.#isDirty[shard.number] = false;
+    this.#collected = shards;
+    try {
+      for (const shard of shards) shard.term?.appendReserved();
+    } catch (error) {
+      return this.#fail("the state of a shard could not encode an entry", error);
+    }
+    if (this.#disk !== undefined) this.#write(this.#disk, shards);
+    const { channel, canSend, sampler } = this.#dependencies;
+    for (const shard of shards) {
+      if (this.#disk === undefined) shard.copy.skipWrites();
+      shard.term?.seal();
+      sampler.handleSending(shard);
+      shard.leader?.takeAppends(canSend, this.#queue, shard.catchUp.admit);
+      shard.catchUp.releaseUnused();
+      // Its acknowledgement may make it the primary, which must not begin with a backlog.
+      if (shard.isCatchingUp) this.#advance(shard);
+      const ack = shard.isBacklogged ? undefined : shard.copy.takeAck();
+      if (ack !== undefined) this.#queue(shard.primaryNode!, ack);
+    }
+    if (this.#outbox.length === 0) return;
+    const outbox = this.#outbox;
+    this.#outbox = [];
+    for (const { node, messages } of outbox) channel.queueBatch(node, this.#route, messages);
+  }
+
+  apply(): void {
+    for (const shard of this.#collected) this.#advance(shard);
+  }
+
+  /** Ends all terms. The checkpoint only shortens the next start: the journal has everything. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stop("this node stopped hosting it");
+    await this.#compacting;
+    if (this.#disk !== undefined && this.problem === undefined) {
+      await Promise.allSettled(this.shards.map((it) => it.checkpoint()));
+    }
+    await Promise.all(this.shards.map((it) => it.idle()));
+    await this.#disk?.[Symbol.asyncDispose]();
+  }
+
+  async #openDisk(generation: number): Promise<void> {
+    const { host, storage, name, shards, flusher } = this.#dependencies;
+    if (storage === undefined) return;
+    const contents: DiskContents = {
+      shards,
+      replay: (write) => {
+        if (write.shard < shards) return this.shards[write.shard].copy.replay(write);
+        const message = `"${name}" is defined with ${shards} shards, but was stored with more`;
+        throw new MycnetError("invalid_argument", message, {
+          remedy: "Restore the previous value of shards. It cannot change.",
+        });
+      },
+      summary: () => this.shards.values().map((it) => it.copy.summary(it.applied)),
+      checkpoint: () => checkpointAll(host, this.shards, this.#stopped.signal),
+      written: () => flusher.handleWritten(),
+    };
+    this.#disk = await LogDisk.open({ ...storage, host, log: name, generation, contents });
+  }
+
+  #attach(shard: Shard, state: ShardState): void {
+    shard.attach(state);
+    const isDamaged = this.#disk?.damage !== undefined;
+    // Entries that the only member has stored are committed, although it has not noted that yet.
+    if (isDamaged && shard.record?.members.length === 1) shard.copy.commitTo(shard.copy.log.last);
+    this.#advance(shard);
+  }
+
+  #wake(shard: Shard): void {
+    this.#ticksLeft[shard.number] = awakeTicks;
+    this.#isAsleep = false;
+  }
+
+  #markDirty(shard: Shard): void {
+    const { flusher } = this.#dependencies;
+    this.#addDirty(shard);
+    // New entries must wait for the next fdatasync anyway, so they gather until this one is done.
+    if (this.#disk?.isBusy) flusher.flushAfterWrite(this);
+    else flusher.flushSoon(this);
+  }
+
+  #addDirty(shard: Shard): void {
+    if (this.#isDirty[shard.number]) return;
+    this.#isDirty[shard.number] = true;
+    this.#dirty.push(shard);
+  }
+
+  #tickShards(): void {
+    this.#isAsleep = true;
+    for (let number = 0; number < this.shards.length; number++) {
+      if (this.#ticksLeft[number] === 0) continue;
+      this.#ticksLeft[number]--;
+      this.#isAsleep = false;
+      const shard = this.shards[number];
+      const { leader, copy } = shard;
+      const wasPaced = leader?.isPaced; // If the tick ends the pace, held entries must be committed.
+      (leader ?? copy).handleTick();
+      if (copy.hasWrite || leader?.hasAppends || wasPaced) this.flushLater(shard);
+    }
+    // Even if the disk has stalled.
+    if (this.#dirty.length > 0) this.#dependencies.flusher.flushSoon(this);
+  }
+
+  readonly #queue = (node: string, message: ShardMessage): void => {
+    const queued = this.#outbox.find((it) => it.node === node);
+    if (queued === undefined) this.#outbox.push({ node, messages: [message] });
+    else queued.messages.push(message);
+  };
+
+  #write(disk: LogDisk, shards: readonly Shard[]): void {
+    const writes: CopyWrite[] = [];
+    let { room } = disk;
+    for (const shard of shards) {
+      if (room > 0 && shard.copy.hasWrite) {
+        const write = shard.copy.takeWrite();
+        room -= copyWriteBytes(write);
+        writes.push(write);
+        this.#writing[shard.number]++;
+      }
+      if (shard.copy.hasWrite) this.#addDirty(shard);
+    }
+    if (this.#dirty.length > 0) this.#dependencies.flusher.flushAfterWrite(this);
+    if (writes.length === 0) return;
+    disk.write(writes).then(() => this.#handleWritten(writes), (error) => {
+      this.#fail("its journal cannot be written", error);
+    });
+  }
+
+  #handleWritten(writes: readonly CopyWrite[]): void {
+    for (const { shard } of writes) {
+      this.#writing[shard]--;
+      this.shards[shard].copy.handleWritten();
+      this.#wake(this.shards[shard]);
+      this.#addDirty(this.shards[shard]);
+    }
+    this.#dependencies.flusher.flushSoon(this);
+    this.#writes.changed();
+    this.#checkDisk();
+    if (this.#checkpointProblem === undefined) this.#compact();
+  }
+
+  #advance(shard: Shard): void {
+    if (this.#isStopped) return;
+    this.#dependencies.sampler.handleProgress(shard);
+    try {
+      shard.advance();
+    } catch (error) {
+      this.#fail(`the state of shard ${shard.number} threw`, error);
+    }
+  }
+
+  #handleReject(shard: Shard, node: string, reject: ShardReject): void {
+    const outcome = shard.leader?.handleReject(node, reject);
+    if (outcome === "deposed") {
+      shard.seenEpoch = Math.max(shard.seenEpoch, reject.epoch);
+      shard.resign(`"${node}" follows the primary of epoch ${reject.epoch}`);
+    } else if (outcome === "behind") {
+      this.host.log.warn("This node's copy of a shard lacks committed entries, and is replaced.", {
+        log: this.name,
+        shard: shard.number,
+        node,
+      });
+      shard.discard().catch(() => {}); // The next snapshot clears the state again.
+    }
+    this.planLater(shard);
+  }
+
+  #checkDisk(): void {
+    const { problem } = this;
+    if ((problem === undefined) === (this.#refusal === undefined)) return;
+    this.#refusal = problem === undefined ? undefined : new MycnetError(
+      "unavailable",
+      `node "${this.self}" cannot store changes of "${this.name}": ${problem}`,
+      { remedy: "Free disk space on that node, or host it on more nodes. Nothing was changed." },
+    );
+    this.planLater();
+  }
+
+  #compact(): void {
+    const disk = this.#disk;
+    if (!disk?.wantsCheckpoint || this.#compacting || this.#isStopped) return;
+    this.#compacting = disk.compact().then(() => {
+      this.#checkpointProblem = undefined;
+    }, (error) => {
+      if (error === this.#stopped.signal.reason) return;
+      this.#checkpointProblem = `its state cannot be stored: ${textOf(error)}`;
+      const fields = { log: this.name, ...errorFields(error) };
+      this.#log.say("error", "Could not store a checkpoint of the shards; retrying.", fields);
+    }).finally(() => this.#compacting = undefined);
+  }
+
+  #fail(what: string, error: unknown): void {
+    if (this.#isStopped) return;
+    this.#failure = `${what} (${textOf(error)}); fix the cause and restart the node`;
+    this.host.log.error("This node has stopped hosting a replication log.", {
+      log: this.name,
+      reason: what,
+      ...errorFields(error),
+    });
+    this.#stop(what);
+    // It makes no more checkpoints, and must not hold up the journal of the other logs.
+    this.#disk?.[Symbol.asyncDispose]().catch(() => {});
+    this.planLater();
+  }
+
+  #stop(reason: string): void {
+    this.#isStopped = true;
+    this.#stopped.abort(new MycnetError("closed", reason));
+    for (const shard of this.shards) {
+      shard.resign(reason);
+      shard.releaseBudgets();
+    }
+  }
+}

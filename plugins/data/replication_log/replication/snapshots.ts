@@ -1,0 +1,282 @@
+/**
+ * Copies a shard's state to a host that the log alone cannot catch up.
+ *
+ * A transfer has one chunk in flight at a time, within its receiver's window (flow_control/window.ts).
+ * A transfer that stalls is abandoned, and the primary starts again
+ * by asking what the follower has. An empty state takes a single step, and waits for no other transfer.
+ */
+import type { FollowerProgress, ShardLoaded, ShardSnapshot } from "@mycnet/protocols/replication";
+import {
+  errorFields,
+  logLimits,
+  MycnetError,
+  orAborted,
+  raceTimeout,
+  RateLimitedLogger,
+} from "../../../../core/mod.ts";
+import { randomId, type Shard, type ShardOwner } from "../shard/shard.ts";
+import type { Transfer } from "./transfer.ts";
+
+/** The transfers that one log sends at a time, besides those of empty states. */
+const maxTransfers = 4;
+/** How long one step may take, in ms. */
+const stepMs = 15_000;
+/** The pause after a failed transfer, in ms. */
+const retryMs = 500;
+/** A transfer is failing after this many attempts in a row. */
+const maxFailures = 3;
+/** The step with which a receiver refuses a transfer. */
+const refusedStep = 2 ** 31 - 1;
+/** The only step of the transfer of an empty state. */
+const emptyStep = 2 ** 31 - 2;
+const end = new Uint8Array(0);
+
+interface Outgoing {
+  readonly node: string;
+  readonly cancel: AbortController;
+  step: number;
+  loaded: () => void;
+}
+
+/** Sends and receives the snapshots of one log. */
+export class Snapshots {
+  readonly #owner: ShardOwner;
+  readonly #log: RateLimitedLogger;
+  /** By the id of the new copy. */
+  readonly #outgoing = new Map<number, Outgoing>();
+  /** The shards that wait for a transfer to end. */
+  readonly #waiting = new Set<Shard>();
+  /** The id and next step of the copy that each shard is loading. */
+  readonly #incoming = new Map<Shard, { readonly copy: number; step: number }>();
+  /** The attempts that have failed in a row, and the most bytes that one of them has sent. */
+  readonly #failures = new WeakMap<FollowerProgress, { count: number; sentBytes: number }>();
+
+  constructor(owner: ShardOwner) {
+    this.#owner = owner;
+    this.#log = new RateLimitedLogger(owner.host);
+  }
+
+  /** Starts the transfers that a primary's followers need, as far as the limit allows. */
+  start(shard: Shard, isUp: (node: string) => boolean): void {
+    this.#waiting.delete(shard);
+    for (const { node, needsSnapshot } of shard.leader?.followers ?? []) {
+      if (!needsSnapshot || shard.snapshots.has(node) || !isUp(node)) continue;
+      if (this.waitsForRoom(shard, node)) continue;
+      if (shard.isEmpty) void this.#send(shard, node, emptyStep);
+      else if (this.#mayStart(shard, node)) void this.#send(shard, node, 0);
+      else this.#waiting.add(shard);
+    }
+  }
+
+  /** True if a follower's transfer does not start, because its host is short of disk space. */
+  waitsForRoom(shard: Shard, node: string): boolean {
+    const follower = shard.leader?.progressOf(node);
+    // A copy that replaces another takes its space.
+    if (!follower?.needsSnapshot || follower.copy || shard.snapshots.has(node)) return false;
+    return !shard.isEmpty && !shard.needsCopy && this.#owner.isDiskShort(node);
+  }
+
+  /** Lists the transfers of a shard that are running or have failed. */
+  transfersOf(shard: Shard): Transfer[] {
+    return [...shard.leader?.followers ?? []].flatMap((follower) => {
+      const failures = this.#failures.get(follower);
+      const isRetried = failures !== undefined && follower.needsSnapshot;
+      if (!isRetried && !shard.snapshots.has(follower.node)) return [];
+      const sentBytes = shard.snapshotBytes.get(follower) ?? 0;
+      const isFailing = failures !== undefined && failures.count >= maxFailures &&
+        sentBytes <= failures.sentBytes;
+      return {
+        log: this.#owner.name,
+        shard: shard.number,
+        to: follower.node,
+        sentBytes,
+        isFailing,
+      };
+    });
+  }
+
+  /** Abandons the transfers to a node, whose link was lost. */
+  cancel(node: string): void {
+    for (const it of this.#outgoing.values()) {
+      if (it.node === node) it.cancel.abort(new MycnetError("link_lost", "the link was lost"));
+    }
+  }
+
+  /** Handles a receiver's confirmation. */
+  handleLoaded(node: string, { copy, step }: ShardLoaded): void {
+    const it = this.#outgoing.get(copy);
+    if (it?.node !== node) return;
+    if (step === it.step) it.loaded();
+    if (step === refusedStep) it.cancel.abort(new MycnetError("conflict", "the copy has changed"));
+  }
+
+  /** True while the shard loads a snapshot. */
+  isLoading(shard: Shard): boolean {
+    return this.#incoming.has(shard);
+  }
+
+  /** Forgets a transfer to this node, whose state is about to be replaced. */
+  forget(shard: Shard): void {
+    this.#incoming.delete(shard);
+  }
+
+  /** Handles a step of a transfer to this node. */
+  async handleSnapshot(shard: Shard, node: string, message: ShardSnapshot): Promise<void> {
+    const { copy, step, chunk } = message;
+    if (message.epoch < shard.copy.epoch) return this.#owner.send(node, shard.copy.reject(0, 0));
+    const isFirst = step === 0 || step === emptyStep;
+    const isLast = step > 0 && chunk.length === 0;
+    if (isFirst && message.replaces === shard.copy.id) this.#incoming.set(shard, { copy, step });
+    const incoming = this.#incoming.get(shard);
+    // The copy has changed since the primary asked, as when this node too tried to create the shard.
+    if (incoming?.copy !== copy) {
+      return this.#owner.send(node, {
+        kind: "loaded",
+        shard: shard.number,
+        copy,
+        step: refusedStep,
+      });
+    }
+    if (incoming.step !== step) return;
+    incoming.step++;
+    const isCurrent = () => this.#incoming.get(shard) === incoming;
+    try {
+      if (isFirst) {
+        shard.copy.promise(message.epoch);
+        await shard.discard();
+      } else if (chunk.length > 0) await shard.load(chunk);
+      if (isLast && isCurrent()) {
+        const { lineage, sequence, sequenceEpoch: epoch } = message;
+        await shard.install({ id: copy, lineage, sequence, epoch }, isCurrent);
+      }
+      if (!isCurrent()) return;
+      if (isLast) this.#incoming.delete(shard);
+      this.#owner.send(node, { kind: "loaded", shard: shard.number, copy, step });
+    } catch (error) {
+      if (isCurrent()) this.#incoming.delete(shard);
+      const fields = { log: this.#owner.name, shard: shard.number, ...errorFields(error) };
+      this.#log.say("warn", "Could not load the snapshot of a shard.", fields);
+    }
+  }
+
+  /** A shard that cannot answer without the copy does not wait for the snapshots of other logs. */
+  #mayStart(shard: Shard, node: string): boolean {
+    if (this.#isFull) return false;
+    return shard.needsCopy || this.#owner.windows.to(node).admitsSnapshot(this.#wakeWaiting);
+  }
+
+  readonly #wakeWaiting = (): void => {
+    for (const next of this.#waiting.values().take(maxTransfers)) {
+      this.#waiting.delete(next);
+      this.#owner.planLater(next);
+    }
+  };
+
+  get #isFull(): boolean {
+    let transfers = 0;
+    for (const { step } of this.#outgoing.values()) if (step < emptyStep) transfers++;
+    return transfers >= maxTransfers;
+  }
+
+  async #send(shard: Shard, node: string, step: number): Promise<void> {
+    const { host, name } = this.#owner;
+    const leader = shard.leader!;
+    const follower = leader.progressOf(node)!;
+    const copy = randomId(host);
+    const it: Outgoing = { node, cancel: new AbortController(), step, loaded() {} };
+    const signal = AbortSignal.any([it.cancel.signal, shard.term!.signal]);
+    this.#outgoing.set(copy, it);
+    shard.snapshots.set(node, shard.applied);
+    try {
+      using _counted = step === emptyStep
+        ? undefined
+        : this.#owner.windows.to(node).countSnapshot();
+      const sequence = await this.#transfer(shard, it, copy, signal);
+      this.#failures.delete(follower);
+      leader.handleInstalled(node, copy, sequence);
+      // Otherwise the follower's next acknowledgement asks for a step.
+      if (step !== emptyStep) this.#owner.planLater(shard);
+    } catch (error) {
+      if (!signal.aborted) {
+        this.#noteFailure(follower, shard.snapshotBytes.get(follower) ?? 0);
+        const fields = { log: name, shard: shard.number, node, ...errorFields(error) };
+        this.#log.say("warn", "Could not copy a shard to another node; retrying.", fields);
+        await host.sleep(retryMs, signal).catch(() => {});
+      }
+      leader.resend(node);
+      this.#owner.planLater(shard);
+    } finally {
+      this.#outgoing.delete(copy);
+      if (shard.leader === leader) shard.snapshots.delete(node);
+      this.#owner.flushLater(shard);
+      this.#wakeWaiting();
+    }
+  }
+
+  #noteFailure(follower: FollowerProgress, sentBytes: number): void {
+    const failures = this.#failures.get(follower) ?? { count: 0, sentBytes };
+    failures.count++;
+    failures.sentBytes = Math.max(failures.sentBytes, sentBytes);
+    this.#failures.set(follower, failures);
+  }
+
+  /** Sends all steps, and returns the snapshot's sequence number. */
+  async #transfer(shard: Shard, it: Outgoing, copy: number, signal: AbortSignal): Promise<number> {
+    const { host, windows } = this.#owner;
+    const { epoch } = shard.leader!;
+    const follower = shard.leader!.progressOf(it.node)!;
+    const replaces = follower.copy ?? 0;
+    let sentBytes = 0;
+    const { lineage, log } = shard.copy;
+    const header = {
+      kind: "snapshot",
+      shard: shard.number,
+      epoch,
+      lineage,
+      replaces,
+      copy,
+    } as const;
+    const send = async (chunk: Uint8Array, sequence: number, sequenceEpoch: number) => {
+      const hasData = chunk.length > 0;
+      using grant = hasData ? await windows.to(it.node).take(chunk.length, signal) : undefined;
+      signal.throwIfAborted();
+      shard.snapshotBytes.set(follower, sentBytes += chunk.length);
+      const loaded = new Promise<void>((resolve) => it.loaded = resolve);
+      const message = { ...header, step: it.step, sequence, sequenceEpoch, chunk };
+      if (hasData) this.#owner.sendChunk(it.node, message);
+      else this.#owner.send(it.node, message);
+      await raceTimeout(host, stepMs, orAborted(loaded, signal), () => {
+        throw new MycnetError("timeout", `no confirmation within ${stepMs / 1000} s`);
+      });
+      grant?.confirm();
+      it.step++;
+    };
+    if (it.step === emptyStep) {
+      const { applied } = shard;
+      await send(end, applied, log.epochAt(applied)!);
+      return applied;
+    }
+    await send(end, 0, 0);
+    let sequence = 0;
+    let sequenceEpoch = 0;
+    const advance = (): void => {
+      signal.throwIfAborted();
+      sequence = shard.applied;
+      sequenceEpoch = log.epochAt(sequence)!;
+      shard.snapshots.set(it.node, sequence);
+    };
+    advance();
+    for await (const chunk of shard.state.snapshot(advance)) {
+      if (chunk.length > logLimits.entryBytes) {
+        const message = `a chunk is ${chunk.length} bytes; the limit is ${logLimits.entryBytes}`;
+        throw new MycnetError("too_large", message);
+      }
+      if (log.base > sequence) {
+        throw new MycnetError("overloaded", "the shard changes faster than it can be copied");
+      }
+      if (chunk.length > 0) await send(chunk, sequence, sequenceEpoch);
+    }
+    await send(end, sequence, sequenceEpoch);
+    return sequence;
+  }
+}

@@ -1,0 +1,93 @@
+/** The logs whose primaries a node looks up, whether it hosts them or not. */
+import {
+  type Coordination,
+  type Host,
+  type MetricFamily,
+  type MetricSample,
+  MycnetError,
+  type Peers,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
+import { HostLinks } from "../hosts/host_links.ts";
+import { Reachability } from "./reachability.ts";
+import { RecordWriter } from "../records/record_writer.ts";
+import { LogRecords } from "../records/records.ts";
+
+/** The logs whose records one node follows. */
+const maxFollowed = 1024;
+/** The hosts that a health report names. */
+const maxNamed = 32;
+
+/** The dependencies of {@linkcode FollowedLogs}. */
+export interface FollowedLogsDependencies {
+  readonly host: Host;
+  readonly peers: Peers;
+  readonly coordination: Coordination;
+  readonly isHosted: (name: string) => boolean;
+}
+
+/** Follows the records of logs. It has no periodic work until it is used. */
+export class FollowedLogs implements Disposable {
+  readonly #dependencies: FollowedLogsDependencies;
+  readonly #stopped = new AbortController();
+  readonly #records = new Map<string, LogRecords>();
+  readonly #writer: RecordWriter;
+  readonly #reachability: Reachability;
+
+  constructor(dependencies: FollowedLogsDependencies) {
+    const { host, peers, coordination, isHosted } = dependencies;
+    this.#dependencies = dependencies;
+    this.#writer = new RecordWriter(host, coordination, this.#stopped.signal);
+    const links = new HostLinks(peers, this.#stopped.signal);
+    this.#reachability = new Reachability(host, links, isHosted);
+  }
+
+  /** Describes the logs that this node only calls, and of which it reaches no host. */
+  get problems(): string[] {
+    return this.#reachability.unreachable.map(({ name, hosts }) => {
+      const nodes = hosts.slice(0, maxNamed).map((it) => `"${it.node}"`).join(", ");
+      return `"${name}" has all shards out of service: none of its hosts answers (${nodes})`;
+    });
+  }
+
+  /** The samples of the hosted logs for {@linkcode metric}. */
+  hostedSamples: () => MetricSample[] = () => [];
+
+  /** Counts the shards that do not answer, of hosted and of unreachable logs. */
+  readonly metric: MetricFamily = {
+    name: "mycnet_shards_unavailable",
+    help: "Shards that do not answer, as far as this node can tell.",
+    type: "gauge",
+    read: () => [
+      ...this.hostedSamples(),
+      ...this.#reachability.unreachable.map((it) => ({
+        labels: { log: it.name },
+        value: it.shards ?? 0,
+      })),
+    ],
+  };
+
+  /** See `ReplicationLog.routes`. */
+  routes(name: string): LogRecords {
+    return this.#records.get(name) ?? this.#follow(name);
+  }
+
+  #follow(name: string): LogRecords {
+    if (this.#records.size >= maxFollowed) {
+      throw new MycnetError("overloaded", `this node already follows ${maxFollowed} logs`);
+    }
+    const { host, coordination } = this.#dependencies;
+    const records = new LogRecords(host, coordination, name, this.#writer);
+    this.#records.set(name, records);
+    withoutCallContext(() => {
+      records.watch(this.#stopped.signal);
+      this.#reachability.follow(records);
+    });
+    return records;
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopped.abort(new MycnetError("closed", "this node is stopping or reloading"));
+    this.#reachability[Symbol.dispose]();
+  }
+}

@@ -1,0 +1,185 @@
+/** One term of this node as a shard's primary, as the shard's state sees it. */
+import type { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
+import { bindMethods, logLimits, MycnetError, type ShardPrimary } from "../../../../core/mod.ts";
+import type { ReadLease } from "./lease.ts";
+import { RoundWaiters } from "./round_waiters.ts";
+
+/** The most that may be reserved in one entry, in bytes. */
+const maxReservedBytes = 1024 * 1024;
+
+/** The dependencies of {@linkcode Term}. */
+export interface TermDependencies {
+  /** The shard's name for messages, such as `shard 3 of "cart"`. */
+  readonly label: string;
+  readonly copy: ShardCopy;
+  readonly leader: ShardLeader;
+  readonly previous: ShardPrimary["previous"];
+  /** See `ShardRecord.epochOffset`. */
+  readonly epochOffset?: number | undefined;
+  /** Returns the error with which appends are refused for now, if any. */
+  refusal(): MycnetError | undefined;
+  /** Schedules a flush. */
+  changed(): void;
+  readonly lease: ReadLease;
+  /** See `Confirmations.useLease`. */
+  useLease(): boolean;
+  /** Schedules a round for reads. */
+  confirmLater(): void;
+  requestNewerHost(): boolean;
+  diskShortage(): string | undefined;
+}
+
+/** Takes a primary's entries, and tells when they are committed. */
+export class Term implements ShardPrimary {
+  static {
+    bindMethods(this);
+  }
+
+  readonly shard: number;
+  readonly epoch: number;
+  readonly lineage: number;
+  readonly previous: ShardPrimary["previous"];
+  readonly signal: AbortSignal;
+  readonly lease: ReadLease;
+  /** The last entry that may be applied, during a hold. */
+  heldAt: number | undefined;
+  /** True once a planned move waits for the last commit. A later one might be rejected. */
+  isEnding = false;
+  readonly #dependencies: TermDependencies;
+  readonly #ended = new AbortController();
+  readonly #commits = new RoundWaiters();
+  readonly #reads = new RoundWaiters();
+  #encode: ((sequence: number) => Uint8Array) | undefined;
+  #reservedBytes = 0;
+  #error: MycnetError | undefined;
+
+  constructor(dependencies: TermDependencies) {
+    this.#dependencies = dependencies;
+    this.shard = dependencies.copy.shard;
+    this.epoch = dependencies.leader.epoch + (dependencies.epochOffset ?? 0);
+    this.lineage = dependencies.copy.lineage;
+    this.previous = dependencies.previous;
+    this.lease = dependencies.lease;
+    this.signal = this.#ended.signal;
+  }
+
+  /** True if nothing waits for the backups. */
+  get isIdle(): boolean {
+    const { copy } = this.#dependencies;
+    const isAwaited = !this.#commits.isEmpty || !this.#reads.isEmpty;
+    return !isAwaited && this.#encode === undefined && copy.commit === copy.log.last;
+  }
+
+  append(entry: Uint8Array): number {
+    this.#checkOpen();
+    if (!(entry instanceof Uint8Array) || entry.length === 0) {
+      throw new MycnetError("invalid_argument", "entry: must be a non-empty Uint8Array");
+    }
+    if (entry.length > logLimits.entryBytes) {
+      const message = `the entry is ${entry.length} bytes; the limit is ${logLimits.entryBytes}`;
+      throw new MycnetError("too_large", message);
+    }
+    this.appendReserved();
+    this.#checkRoom(entry.length);
+    this.#dependencies.changed();
+    return this.#dependencies.leader.append(entry);
+  }
+
+  reserve(bytes: number, encode: (sequence: number) => Uint8Array): boolean {
+    this.#checkOpen();
+    if (bytes > maxReservedBytes) return false;
+    const fits = encode === this.#encode && this.#reservedBytes + bytes <= maxReservedBytes;
+    if (!fits) this.appendReserved();
+    this.#checkRoom(bytes);
+    if (!fits) this.#dependencies.changed();
+    this.#encode = encode;
+    this.#reservedBytes += bytes;
+    return true;
+  }
+
+  /** Appends the reserved entry, if there is one. Call it before the turn's entries are written. */
+  appendReserved(): void {
+    const { copy, leader } = this.#dependencies;
+    const encode = this.#encode;
+    this.#encode = undefined;
+    this.#reservedBytes = 0;
+    if (encode !== undefined) leader.append(encode(copy.log.last + 1));
+  }
+
+  committed(): Promise<void> {
+    if (this.#error !== undefined) return Promise.reject(this.#error);
+    const { unsealed } = this.#commits;
+    if (unsealed !== undefined) return unsealed;
+    this.#dependencies.changed();
+    return this.#commits.open();
+  }
+
+  confirmed(): Promise<void> | undefined {
+    if (this.#error !== undefined) return Promise.reject(this.#error);
+    if (this.#dependencies.useLease()) return undefined;
+    const { unsealed } = this.#reads;
+    if (unsealed !== undefined) return unsealed;
+    this.#dependencies.confirmLater();
+    return this.#reads.open();
+  }
+
+  hold(): Disposable {
+    this.appendReserved();
+    this.heldAt = this.#dependencies.copy.log.last;
+    const release = (): void => {
+      this.heldAt = undefined;
+      this.#dependencies.changed();
+    };
+    return { [Symbol.dispose]: release };
+  }
+
+  requestNewerHost(): boolean {
+    return this.#error === undefined && this.#dependencies.requestNewerHost();
+  }
+
+  diskShortage(): string | undefined {
+    return this.#dependencies.diskShortage();
+  }
+
+  /** Closes this turn's batch. Call it before the turn's messages are sent. */
+  seal(): void {
+    const { copy, leader } = this.#dependencies;
+    if (this.#commits.unsealed !== undefined) this.#commits.seal(copy.log.last, leader.nextRound());
+  }
+
+  /** Has this turn's reads wait for a round. */
+  sealReads(round: number): void {
+    this.#reads.seal(0, round);
+  }
+
+  /** Resolves the batches that are applied and confirmed. */
+  settle(applied: number): void {
+    const { confirmed } = this.#dependencies.leader;
+    this.#reads.settle(applied, confirmed);
+    this.#commits.settle(applied, confirmed);
+  }
+
+  /** Ends the term and rejects all waiters. */
+  end(reason: string): void {
+    const message = `this node is no longer the primary of ${this.#dependencies.label}: ${reason}`;
+    const error = this.#error = new MycnetError("lease_lost", message, {
+      remedy: "Retry on the shard's current primary.",
+    });
+    this.#encode = undefined;
+    this.#ended.abort(error);
+    this.#reads.rejectAll(error);
+    this.#commits.rejectAll(error);
+  }
+
+  #checkOpen(): void {
+    const error = this.#error ?? this.#dependencies.refusal();
+    if (error !== undefined) throw error;
+  }
+
+  #checkRoom(bytes: number): void {
+    const { label, copy } = this.#dependencies;
+    const pending = copy.log.bytesBetween(copy.commit, copy.log.last) + this.#reservedBytes;
+    if (pending + bytes <= logLimits.pendingBytes) return;
+    throw new MycnetError("overloaded", `${label} has ${pending} bytes waiting to be replicated`);
+  }
+}
