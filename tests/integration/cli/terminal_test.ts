@@ -133,12 +133,15 @@ Deno.test("events and logs of another node are followed, also over a restart of 
   assert.equal((await events).code, exitCodes.ok);
 });
 
-/** An endpoint that gives these answers in turn, and then takes the token no more. */
-function scripted(...answers: Response[]) {
-  const server = Deno.serve(
-    { hostname: "127.0.0.1", port: 0, onListen() {} },
-    () => answers.shift() ?? Response.json({ code: "unauthenticated" }, { status: 401 }),
-  );
+/**
+ * An endpoint whose route gives these answers in turn, and then takes the token no more. It has no
+ * other route, so a command's further requests use up no answer.
+ */
+function scripted(path: string, ...answers: Response[]) {
+  const server = Deno.serve({ hostname: "127.0.0.1", port: 0, onListen() {} }, (request) => {
+    if (new URL(request.url).pathname !== path) return new Response(null, { status: 404 });
+    return answers.shift() ?? Response.json({ code: "unauthenticated" }, { status: 401 });
+  });
   return Object.assign(server, { address: `127.0.0.1:${server.addr.port}` });
 }
 
@@ -155,6 +158,7 @@ Deno.test("a log is followed over a restart with each line once, until the token
   });
   const [old, last, twin] = [line("b", 5, "old"), line("a", 90, "last"), line("b", 7, "twin")];
   await using it = scripted(
+    "/api/v1/cluster/logs",
     Response.json({ lines: [old, last] }),
     streamOf(old, last, twin, line("a", 80, "clock-set-back")),
     new Response("<html>", { status: 502 }),
@@ -175,6 +179,7 @@ Deno.test("a log is followed over a restart with each line once, until the token
 
 Deno.test("top says that a node has fallen silent, and asks it again", async () => {
   await using it = scripted(
+    "/api/v1/cluster/watch",
     new Response(new ReadableStream({ start: (it) => it.enqueue(Uint8Array.of(10)) })),
   );
   const [io, runtime] = [new FakeIo(), new FakeRuntime()];
