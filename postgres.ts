@@ -30,7 +30,7 @@ export type {
   PgPool,
   PostgresJsClient,
   PostgresResult,
-} from "./plugins/shared/postgres/connections.ts";
+} from "./plugins/data/shared/postgres/connections.ts";
 export {
   type PostgresOptions,
   postgresParticipant,

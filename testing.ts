@@ -57,7 +57,7 @@ import {
 import { inProcessGateway } from "./plugins/communication/gateways/in_process.ts";
 import { config as gatewayConfig } from "./plugins/communication/gateways/public/config.ts";
 import { formatIssues } from "./core/kit/parsing.ts";
-import { checkStates } from "./plugins/data/sessions/schema/backup_check.ts";
+import { checkStates } from "./plugins/data/sessions/backup_check.ts";
 import { checkRuns } from "./plugins/data/workflows/check/check.ts";
 import { catalog } from "./plugins/catalog/mod.ts";
 import { MemoryNetwork } from "./plugins/transports/memory.ts";

@@ -1,6 +1,6 @@
 /** Counts what a node's process does for its jobs and runs. It needs Linux. */
-import { ChangeBatch } from "../../plugins/data/shard_store/replication/change_batch.ts";
-import { EngineRunner } from "../../plugins/data/sessions/host/engine_runner.ts";
+import { ChangeBatch } from "../../plugins/data/shards/store/replication/change_batch.ts";
+import { EngineRunner } from "../../plugins/data/shards/engines/engine_runner.ts";
 import { cpuUs } from "./cpu.ts";
 
 /** What a process has done so far. Only a shard's primary counts calls, entries and rows. */

@@ -1,10 +1,10 @@
 // Reads and damages the rows of a `sessions.db` behind its node's back.
 import type { DatabaseSync } from "node:sqlite";
 import type { Sealer } from "../../core/contracts/store.ts";
-import type { StoredWrite } from "../../plugins/data/shard_store/database/checksums.ts";
-import { openOnDisk } from "../../plugins/data/shard_store/database/database.ts";
-import { RowCursor } from "../../plugins/data/shard_store/lsm/block.ts";
-import { StoredRows } from "../../plugins/data/shard_store/database/stored_rows.ts";
+import type { StoredWrite } from "../../plugins/data/shards/store/database/checksums.ts";
+import { openOnDisk } from "../../plugins/data/shards/store/database/database.ts";
+import { RowCursor } from "../../plugins/data/shards/store/lsm/block.ts";
+import { StoredRows } from "../../plugins/data/shards/store/database/stored_rows.ts";
 
 export interface RowName {
   readonly type: string;

@@ -1,13 +1,13 @@
 /** Checks that the layers beneath queues and workflows know them only through their contracts. */
 import { type Finding, isTest, lineAt, type SourceFile } from "./tree.ts";
 
-const lowerLayers = /^plugins\/data\/(replication_log|shard_store|sessions|transactions|backups)\//;
+const lowerLayers = /^plugins\/data\/(replication_log|shards|sessions|transactions|backups)\//;
 /** A plain "queue" or "job" may be a data structure or a cron job. */
 const workflowNames = /workflow/gi;
 const queueNames = /mycnet[. ]queues|\bqueues[A-Z]|\b(Queue|Job)[A-Z]|\/(queues|jobs)\.ts/g;
 /** These implement the methods `queue` and `workflow` of a handler's context and of `tx`, by passing the call on. */
 const forwarders: readonly string[] = [
-  "plugins/data/sessions/host/calls/draft.ts",
+  "plugins/data/sessions/handlers/draft.ts",
   "plugins/data/transactions/attempt.ts",
 ];
 
@@ -24,7 +24,7 @@ export function checkFeatureNames(files: readonly SourceFile[]): Finding[] {
     return patterns.flatMap((pattern) => [...text.matchAll(pattern)]).map((match) => ({
       path,
       line: lineAt(text, match.index),
-      message: `names a feature above it ("${match[0]}"): use a contract of plugins/shared/shards`,
+      message: `names a feature above it ("${match[0]}"): use a contract of plugins/data/shards`,
     }));
   });
 }

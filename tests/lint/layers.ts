@@ -30,7 +30,9 @@ const layers: readonly Layer[] = [
   { name: "the core module", holds: /^core\/mod\.ts$/, packages: [] },
   { name: "core/node", holds: /^core\/node\//, packages: ["*"] },
   { name: "plugins/shared", holds: /^plugins\/shared\//, packages: ["*"] },
-  { name: "the shard store", holds: /^plugins\/data\/shard_store\//, packages: ["*"] },
+  { name: "the shard store", holds: /^plugins\/data\/shards\/(?:store|rows)\//, packages: ["*"] },
+  { name: "the shard runtime", holds: /^plugins\/data\/shards\/(?!plugin\.ts)/, packages: ["*"] },
+  { name: "plugins/data/shared", holds: /^plugins\/data\/shared\//, packages: ["*"] },
   { name: "plugins", holds: pluginFolder, packages: ["*"] },
   { name: "the catalog", holds: /^plugins\/catalog\/(?!compat\/)/, packages: ["*"] },
   { name: "simulator", holds: /^simulator\//, packages: ["*"] },
@@ -50,6 +52,8 @@ const nodeObject = /^core\/node\/(node|create_node|public)\.ts$/;
 /** The contracts of the shard store's users, which are in lower layers than the store. */
 const storeUsers =
   /^(core\/contracts\/(session|service|queue|workflow)\w+\.ts|plugins\/shared\/shards\/)/;
+/** The files of the store, except the one through which others use it. */
+const storeInternals = /^plugins\/data\/shards\/store\/(?!mod\.ts)/;
 
 /** The protocols that core/ may run (balancing for its token bucket). The others implement features. */
 const coreProtocols =
@@ -202,8 +206,10 @@ export function checkLayers(
         );
       } else if (layers[layer].name === "the shard store" && storeUsers.test(target)) {
         say(`imports "${target}", but the store knows only rows: have its user pass that in`);
+      } else if (storeInternals.test(target) && layers[layer].name !== "the shard store") {
+        say(`imports "${target}" from inside the shard store: use its mod.ts`);
       } else if (target === "core/contracts/queues.ts" && isBeneathFeatures(file.path)) {
-        say(`imports "${target}" from beneath queues: use a contract of plugins/shared/shards`);
+        say(`imports "${target}" from beneath queues: use a contract of plugins/data/shards`);
       } else if (layers[layer].name === "core/contracts") {
         if (target.startsWith("protocols/") && !typeOnly) {
           say(`takes more than types from "${specifier}": write \`import type\``);

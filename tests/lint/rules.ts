@@ -5,6 +5,7 @@
 import { checkCoreImports } from "./core_module.ts";
 import { checkFeatureNames } from "./feature_names.ts";
 import { checkFileReferences } from "./file_references.ts";
+import { checkFolderCycles } from "./folder_cycles.ts";
 import { checkImportedNames } from "./imported_names.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import house, { directReaders, impure, longFunctions } from "./plugin.ts";
@@ -41,6 +42,7 @@ export function repositoryRules(
     "the layers beneath queues and workflows name neither": () => checkFeatureNames(files),
     "every imported name is exported": () => checkImportedNames(code, members),
     "nothing imports in a circle": () => checkCycles(code, members),
+    "no folders of the data layer import each other in a circle": () => checkFolderCycles(code),
     "clocks, timers and randomness are read in one file, and protocols/ is pure": () =>
       code.filter(needsPlugin).flatMap(({ path, text }) =>
         Deno.lint.runPlugin(house, path, text).map(({ message, range }) => ({

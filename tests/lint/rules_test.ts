@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { checkCoreImports } from "./core_module.ts";
 import { checkFileReferences } from "./file_references.ts";
 import { checkImportedNames } from "./imported_names.ts";
+import { checkFolderCycles } from "./folder_cycles.ts";
 import { checkCore, checkCycles, checkLayers, type Member } from "./layers.ts";
 import plugin, { maxFunctionLines } from "./plugin.ts";
 import { scan } from "./scan.ts";
@@ -153,13 +154,29 @@ Deno.test("plugins import core and plugins/shared, but not the Node object", () 
 
 Deno.test("the shard store imports neither its users nor their contracts", () => {
   const importing = (from: string, path: string) =>
-    layersOf({ [from]: `import "../../../${path}";`, [path]: "" });
-  const store = "plugins/data/shard_store/x.ts";
-  sees(importing("plugins/data/sessions/y.ts", store));
+    layersOf({
+      [from]: `import "${"../".repeat(from.split("/").length - 1)}${path}";`,
+      [path]: "",
+    });
+  const store = "plugins/data/shards/store/x.ts";
+  sees(importing("plugins/data/sessions/y.ts", "plugins/data/shards/store/mod.ts"));
+  sees(importing("plugins/data/sessions/y.ts", store), /use its mod\.ts/);
   sees(importing(store, "plugins/shared/storage/y.ts"));
   sees(importing(store, "plugins/data/sessions/y.ts"), /higher layer/);
+  sees(importing(store, "plugins/data/shards/engines/engine.ts"), /higher layer/);
   sees(importing(store, "core/contracts/sessions.ts"), /knows only rows/);
-  sees(importing(store, "plugins/shared/shards/engine.ts"), /knows only rows/);
+});
+
+Deno.test("the folders of the data layer import each other in no circle", () => {
+  const found = (imports: Record<string, string>) => {
+    const files = Object.entries(imports)
+      .map(([path, target]) => [`plugins/data/a/${path}`, `import type {} from "${target}";`]);
+    return checkFolderCycles(plant(Object.fromEntries(files)).map(scan)).map((it) => it.message);
+  };
+  sees(found({ "plugin.ts": "./b/x.ts", "b/x.ts": "../c/x.ts", "b/y.ts": "./x.ts" }));
+  sees(found({ "plugin.ts": "./b/x.ts", "b/y.ts": "../wire.ts" }), /b\/y\.ts imports a\/wire\.ts/);
+  sees(found({ "b/x.ts": "../c/x.ts", "c/y.ts": "../d/x.ts", "d/y.ts": "../b/y.ts" }), /circle/);
+  sees(found({ "b/inner/x.ts": "../../c/x.ts", "c/y.ts": "../b/y.ts" }), /circle/);
 });
 
 Deno.test("core neither runs a feature's protocol nor keeps its state", () => {
@@ -188,7 +205,7 @@ Deno.test("core's parts are imported as one module, and keep their rules", () =>
   const inStore = (name) =>
     found(
       checkLayers,
-      "plugins/data/shard_store/a.ts",
+      "plugins/data/shards/store/a.ts",
       `import { ${name} } from "../../../core/mod.ts";`,
     );
   sees(inStore("sessions"), /knows only rows/);

@@ -1,6 +1,6 @@
 // Watches how hosts read their stored rows.
-import { ShardDatabase } from "../../plugins/data/shard_store/database/database.ts";
-import { BlockStore } from "../../plugins/data/shard_store/lsm/block_store.ts";
+import { ShardDatabase } from "../../plugins/data/shards/store/database/database.ts";
+import { BlockStore } from "../../plugins/data/shards/store/lsm/block_store.ts";
 import type { Simulation } from "../../simulation.ts";
 
 /** Counts the reads of blocks until disposed. Those in the background take `delayMs`. */

@@ -5,7 +5,7 @@ import type { Block, SessionImage } from "../../../plugins/shared/backup/blocks.
 import { sessionJson, storedJson, timeJson } from "../../../plugins/shared/backup/json.ts";
 import { cronTable } from "../../../plugins/shared/coordination/cron_records.ts";
 import { queuesTypeName } from "../../../plugins/shared/shards/internal_types.ts";
-import type { JobBatch } from "../../../plugins/shared/shards/jobs.ts";
+import type { JobBatch } from "../../../plugins/data/shared/jobs.ts";
 import { routingTable } from "../../../plugins/shared/stores/tables.ts";
 
 /** Returns one object for each item of a block. */

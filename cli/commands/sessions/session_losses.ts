@@ -1,6 +1,6 @@
 /** Shows what shards have lost, for `mycnet sessions accept-loss` and `mycnet sessions losses`. */
 import { type Host, textOf } from "../../../core/mod.ts";
-import type { ShardLoss } from "../../../plugins/shared/backup/shard_requests.ts";
+import type { ShardLoss } from "../../../plugins/data/shards/requests/requests.ts";
 import type { AdminClient } from "../../admin_client.ts";
 import { type Output, printable } from "../../output.ts";
 

@@ -9,7 +9,7 @@
  * wait for room, so the terms are compared with the shards' records of that revision instead.
  */
 import { shardsTable, type TableEntry } from "../../../core/mod.ts";
-import type { ResultOf, TypeShards } from "../../shared/backup/shard_requests.ts";
+import type { ResultOf, TypeShards } from "../shards/requests/requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import { type BackupRun, findTypes } from "./run.ts";
 

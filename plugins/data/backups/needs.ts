@@ -13,9 +13,9 @@ import {
   spores,
 } from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { restoreComparisons } from "../../shared/backup/partial_restores.ts";
-import { sessionShards } from "../../shared/backup/shard_requests.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { restoreComparisons } from "../shared/partial_restores.ts";
+import { sessionShards } from "../shards/requests/requests.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import type { BackupsConfig } from "./config.ts";
 
 export const needs = {

@@ -9,7 +9,7 @@ import { encode } from "@mycnet/protocols/codec";
 import { restoreFloor } from "@mycnet/protocols/coordination";
 import { removedMemoriesKey } from "../../../core/mod.ts";
 import { floorRecord, raiseFormat } from "../../shared/backup/records.ts";
-import { backupLock } from "../../shared/backup/shard_requests.ts";
+import { backupLock } from "../shards/requests/requests.ts";
 import { decodeFormat, formatRecord } from "../../shared/node/cluster_format.ts";
 import { isOwnBackup } from "./own_backups.ts";
 import type { RestorePlan } from "./restore_plan.ts";

@@ -13,7 +13,7 @@
 import { encode } from "@mycnet/protocols/codec";
 import { codeOf, type TableWrite } from "../../../core/mod.ts";
 import type { SessionImage } from "../../shared/backup/blocks.ts";
-import { type Period, undonePeriods } from "../../shared/backup/partial_restores.ts";
+import { type Period, undonePeriods } from "../shared/partial_restores.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
 import { internalTypes, keyTypeName } from "../../shared/shards/internal_types.ts";
 import { isOwnBackup } from "./own_backups.ts";

@@ -21,10 +21,10 @@ import {
 } from "../../../core/mod.ts";
 import { keyPaths, s3Permissions } from "../../shared/backup/s3/config.ts";
 import { isS3Url } from "../../shared/backup/s3/location.ts";
-import { sessionShards } from "../../shared/backup/shard_requests.ts";
+import { sessionShards } from "../shards/requests/requests.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { type BackupsConfig, config } from "./config.ts";
 import { needs } from "./needs.ts";
 import { OpenedStores } from "./opened_stores.ts";

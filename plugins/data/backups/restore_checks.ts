@@ -7,7 +7,7 @@ import {
 } from "../../../core/mod.ts";
 import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { decodeFormat, formatRecord, notFinalized } from "../../shared/node/cluster_format.ts";
-import { rowsAreLinked } from "../../shared/shards/engine.ts";
+import { rowsAreLinked } from "../shards/engines/engine.ts";
 import type { Checklist } from "./checklist.ts";
 import { checkLatentRoom, latentKeys } from "./latent.ts";
 import type { RestorePlan } from "./restore_plan.ts";

@@ -14,7 +14,7 @@ import type {
   SessionsBlock,
 } from "../../shared/backup/blocks.ts";
 import type { FileBlock } from "../../shared/backup/file.ts";
-import type { Period, RestoreComparison } from "../../shared/backup/partial_restores.ts";
+import type { Period, RestoreComparison } from "../shared/partial_restores.ts";
 import { summarize } from "../../shared/backup/summary.ts";
 import { plainRowBytes, treeRowBytes } from "./row_size.ts";
 

@@ -13,9 +13,9 @@ import {
 import type { ResultImage, SessionsBlock } from "../../shared/backup/blocks.ts";
 import type { FileBlock } from "../../shared/backup/file.ts";
 import { storesClosed } from "../../shared/backup/records.ts";
-import type { TypeShards } from "../../shared/backup/shard_requests.ts";
+import type { TypeShards } from "../shards/requests/requests.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
-import { parseDestination } from "../../shared/shards/outbox.ts";
+import { parseDestination } from "../shards/outbox/receiver.ts";
 import { placementKey } from "../../shared/shards/placement.ts";
 import { replaceLatent } from "./latent.ts";
 import { raiseNumbers } from "./numbers.ts";

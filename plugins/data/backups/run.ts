@@ -16,15 +16,11 @@ import {
 } from "../../../core/mod.ts";
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import type { AuditSink } from "../../shared/node/audit.ts";
-import type { RestoreComparison } from "../../shared/backup/partial_restores.ts";
+import type { RestoreComparison } from "../shared/partial_restores.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
-import {
-  backupLock,
-  type OpenShards,
-  type TypeShards,
-} from "../../shared/backup/shard_requests.ts";
+import { backupLock, type OpenShards, type TypeShards } from "../shards/requests/requests.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
-import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
+import type { OutboxReceiver } from "../shards/outbox/receiver.ts";
 import type { OpenedStores } from "./opened_stores.ts";
 import { isRetired } from "./retired_types.ts";
 

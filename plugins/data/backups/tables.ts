@@ -1,7 +1,7 @@
 /** Backs up and restores stores, cron jobs and routing rules. */
 import { MycnetError, type Spores, type TableEntry, type TableWrite } from "../../../core/mod.ts";
 import { blockBytes, type RecordImage, type RecordsBlock } from "../../shared/backup/blocks.ts";
-import { type Period, undonePeriods } from "../../shared/backup/partial_restores.ts";
+import { type Period, undonePeriods } from "../shared/partial_restores.ts";
 import { cronTable } from "../../shared/coordination/cron_records.ts";
 import {
   decodeExpiry,

@@ -5,12 +5,7 @@
  */
 import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../core/mod.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
-import {
-  BatchSize,
-  formatOfJobs,
-  type NewJob,
-  type QueueSettings,
-} from "../../shared/shards/jobs.ts";
+import { BatchSize, formatOfJobs, type NewJob, type QueueSettings } from "../shared/jobs.ts";
 import { RecentDurations } from "../../shared/calls/recent_durations.ts";
 import type { Connection } from "./connection.ts";
 import { queueFull } from "./wire.ts";

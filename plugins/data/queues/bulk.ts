@@ -8,7 +8,7 @@ import {
   option,
   validateStrictly,
 } from "../../../core/mod.ts";
-import { jobName } from "../../shared/shards/jobs.ts";
+import { jobName } from "../shared/jobs.ts";
 import { eachPage, validDate } from "../../shared/shards/paging.ts";
 import type { Connection } from "./connection.ts";
 import { type BulkAction, bulkStates } from "./wire.ts";

@@ -21,8 +21,8 @@ import {
   type QueueDefinition,
   validateStrictly,
 } from "../../../core/mod.ts";
-import { requestMs } from "../../shared/shards/client.ts";
-import { jobName, type NewJob, newJob, settingsOf } from "../../shared/shards/jobs.ts";
+import { requestMs } from "../shards/requests/engine_client.ts";
+import { jobName, type NewJob, newJob, settingsOf } from "../shared/jobs.ts";
 import { awaitOtherWork } from "../../shared/calls/suspects.ts";
 import { eachPage } from "../../shared/shards/paging.ts";
 import { Adder } from "./adder.ts";

@@ -21,15 +21,15 @@ import {
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";
-import { formatOfJobs, jobChangesFormat, queuesFormat } from "../../shared/shards/jobs.ts";
-import type { RequiredFormat } from "../../shared/shards/outbox.ts";
+import { formatOfJobs, jobChangesFormat, queuesFormat } from "../shared/jobs.ts";
+import type { RequiredFormat } from "../shards/outbox/receiver.ts";
 import { formatTraceparent, Tracing } from "../../shared/calls/tracing.ts";
 import {
   EngineClient,
   type RequestAnswer,
   type RequestInput,
   requestMs,
-} from "../../shared/shards/client.ts";
+} from "../shards/requests/engine_client.ts";
 import { type BulkRequest, queuesType, type Requests } from "./wire.ts";
 
 /** The start of the message of a failed call: its route and key. */

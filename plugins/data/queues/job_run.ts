@@ -25,12 +25,12 @@ import {
 } from "../../../core/mod.ts";
 import { hasUnknownOutcome } from "../../shared/calls/unknown_outcome.ts";
 import { shortageDelayMs } from "../../shared/node/memory_shortage.ts";
-import { encodeValue } from "../../shared/shards/jobs.ts";
+import { encodeValue } from "../shared/jobs.ts";
 import { parseTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
 import { newerVersionReason, type Outcome, unstarted } from "./state/outcome.ts";
 import { describeThrown } from "./thrown.ts";
 import type { Assignment } from "./wire.ts";
-import { logDroppedFields } from "../../shared/encoding/dropped_fields.ts";
+import { logDroppedFields } from "../shared/dropped_fields.ts";
 
 /** How long an aborted handler gets to end before its attempt is reported without it, in ms. */
 export const abortGraceMs = 1000;

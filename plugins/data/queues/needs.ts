@@ -13,7 +13,7 @@ import {
 import { auditLogs } from "../../shared/node/audit.ts";
 import { memoryShortages } from "../../shared/node/memory_shortage.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { engineHosts } from "../../shared/shards/engine.ts";
+import { engineHosts } from "../shards/engines/engine.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 
 export const needs = {

@@ -19,8 +19,8 @@ import {
   type UntypedAuthorize,
 } from "../../../core/mod.ts";
 import { callIdKey, claimsDigest, shortDigest } from "../../shared/calls/gateway_client.ts";
-import { requestMs } from "../../shared/shards/client.ts";
-import { type NewJob, newJob, settingsOf } from "../../shared/shards/jobs.ts";
+import { requestMs } from "../shards/requests/engine_client.ts";
+import { type NewJob, newJob, settingsOf } from "../shared/jobs.ts";
 import { Adder } from "./adder.ts";
 import type { Connection } from "./connection.ts";
 import type { AddAnswer } from "./state/adding.ts";

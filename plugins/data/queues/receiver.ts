@@ -1,6 +1,6 @@
 /** Takes the jobs that sessions' handlers and transactions add. */
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
-import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../../shared/shards/jobs.ts";
+import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../shared/jobs.ts";
 import { type Connection, nameOperation } from "./connection.ts";
 import { queuesType } from "./wire.ts";
 import { currentRequestId } from "../../../core/mod.ts";

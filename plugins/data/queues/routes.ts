@@ -21,9 +21,9 @@ import {
 } from "../../shared/http/data_routes.ts";
 import { fromJsonValue, parseJson } from "../../shared/http/json_values.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
-import { jobName, newJob, priorities, userId } from "../../shared/shards/jobs.ts";
+import { jobName, newJob, priorities, userId } from "../shared/jobs.ts";
 import { infoOf } from "./client.ts";
-import type { RequestAnswer, RequestInput } from "../../shared/shards/client.ts";
+import type { RequestAnswer, RequestInput } from "../shards/requests/engine_client.ts";
 import type { Connection } from "./connection.ts";
 import { bulkStates, jobStates, noSuchJob, type Requests } from "./wire.ts";
 

@@ -10,7 +10,7 @@ import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { Connection } from "./connection.ts";
-import { HeldCalls } from "../../shared/shards/held_calls.ts";
+import { HeldCalls } from "../shards/engines/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
 import { JobStarts } from "./job_starts.ts";
 import type { QueuesScope } from "./needs.ts";

@@ -1,7 +1,7 @@
 /** The queues as an engine that waits for jobs uses them. */
 import type { QueueDefinition } from "../../../core/mod.ts";
-import { newJob, settingsOf } from "../../shared/shards/jobs.ts";
-import type { WatchedJobs } from "../../shared/shards/watched_jobs.ts";
+import { newJob, settingsOf } from "../shared/jobs.ts";
+import type { WatchedJobs } from "../shared/watched_jobs.ts";
 import { Adder } from "./adder.ts";
 import type { Connection } from "./connection.ts";
 import { longPollMs } from "./wire.ts";

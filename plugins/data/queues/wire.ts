@@ -18,9 +18,9 @@ import {
   priorities,
   type QueueSettings,
   userId,
-} from "../../shared/shards/jobs.ts";
+} from "../shared/jobs.ts";
 import type { Isolation } from "../../shared/calls/suspects.ts";
-import type { OutcomePage, OutcomeRequest } from "../../shared/shards/watched_jobs.ts";
+import type { OutcomePage, OutcomeRequest } from "../shared/watched_jobs.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
 import type { Job, WorkerRef } from "./state/jobs.ts";
 import type { Outcome } from "./state/outcome.ts";

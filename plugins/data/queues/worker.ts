@@ -21,7 +21,7 @@ import {
   type WorkOptions,
 } from "../../../core/mod.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
-import { settingsOf } from "../../shared/shards/jobs.ts";
+import { settingsOf } from "../shared/jobs.ts";
 import type { Suspects } from "../../shared/calls/suspects.ts";
 import type { Connection } from "./connection.ts";
 import { abortGraceMs, JobRun, type RunOwner } from "./job_run.ts";

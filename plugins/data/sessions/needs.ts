@@ -17,7 +17,7 @@ import {
   transactions,
 } from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 
 export const needs = {

@@ -8,21 +8,21 @@ import {
   type Sessions,
   sessions,
 } from "../../../core/mod.ts";
-import { sessionShards } from "../../shared/backup/shard_requests.ts";
+import { sessionShards } from "../shards/requests/requests.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { QueryAdmission } from "../../shared/queries/query_admission.ts";
-import { engineHosts } from "../../shared/shards/engine.ts";
+import { QueryAdmission } from "../shards/queries/query_admission.ts";
+import { engineHosts } from "../shards/engines/engine.ts";
 import { bulkOf } from "./bulk/client.ts";
-import { checkHandlers } from "./check_handlers.ts";
-import { sessionClients } from "./client.ts";
-import { collectionOf } from "./collection.ts";
-import { type OpenClient, shardOpener } from "./data/client.ts";
+import { checkHandlers } from "./handlers/check_handlers.ts";
+import { sessionClients } from "../shards/requests/key_client.ts";
+import { collectionOf } from "./requests/collection.ts";
+import { type OpenClient, shardOpener } from "../shards/requests/client.ts";
 import { startHistoryClient } from "./history/client.ts";
-import type { AnyHandlers } from "./host/session_type.ts";
+import type { AnyHandlers } from "./handlers/session_type.ts";
 import { IndexClient } from "./indexes/client.ts";
 import { needs } from "./needs.ts";
-import { transactionalSessions } from "./participant/branches.ts";
+import { transactionalSessions } from "../shards/transactions/branches.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 

@@ -10,22 +10,27 @@ import {
 } from "../../../core/mod.ts";
 import { nativeMemory } from "../../shared/node/memory_shortage.ts";
 import { isReady } from "../../shared/node/readiness.ts";
-import { isRunning } from "../../shared/backup/shard_requests.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
-import { QueryScheduler } from "../../shared/queries/query_scheduler.ts";
+import { isRunning } from "../shards/requests/requests.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
+import { QueryScheduler } from "../shards/queries/query_scheduler.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { sessionBulkRoutes } from "./bulk/routes.ts";
-import type { OpenClient } from "./data/client.ts";
-import { lossRoutes } from "./data/losses.ts";
-import { answer } from "./data/server.ts";
-import { dataHandler, dataRoutes } from "./data_access.ts";
-import { dropRoutes } from "./drop.ts";
+import type { OpenClient } from "../shards/requests/client.ts";
+import { lossRoutes } from "../shards/admin/losses.ts";
+import { answer } from "../shards/hosting/request_server.ts";
+import { dataHandler, dataRoutes } from "./requests/routes.ts";
+import { dropRoutes } from "../shards/admin/drop.ts";
 import { consumerRoutes } from "./history/consumer_routes.ts";
 import { historyRoutes } from "./history/routes.ts";
 import { historySource } from "./history/status.ts";
 import { lagMetric } from "./history/type_history.ts";
-import { SessionHost } from "./host/session_host.ts";
-import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./host/telemetry.ts";
+import { SessionHost } from "../shards/hosting/shard_host.ts";
+import {
+  conversionMetric,
+  diskMetric,
+  sessionMetrics,
+  sessionRoutes,
+} from "../shards/admin/telemetry.ts";
 import { indexRoutes } from "./indexes/routes.ts";
 import type { SessionsScope } from "./needs.ts";
 import { migrationRoutes } from "./schema/routes.ts";

@@ -21,9 +21,9 @@ import {
   type TransactionBodyContext,
   transactionLimits,
 } from "../../../core/mod.ts";
-import { runInTransaction } from "../../shared/shards/run_messages.ts";
-import { addJobInTransaction } from "../../shared/shards/jobs.ts";
-import type { OutboxReceiver } from "../../shared/shards/outbox.ts";
+import { runInTransaction } from "../shared/run_messages.ts";
+import { addJobInTransaction } from "../shared/jobs.ts";
+import type { OutboxReceiver } from "../shards/outbox/receiver.ts";
 import { BodyCalls, notAwaited } from "./body_calls.ts";
 import { watchRejections } from "./body_rejections.ts";
 import type { Receipted } from "./failover.ts";

@@ -32,7 +32,7 @@ import {
 } from "../../../core/mod.ts";
 import { missingPlugin } from "../../shared/node/missing_plugin.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import type { CommitSetup } from "./commit.ts";
 import { Coordinator } from "./coordinator.ts";
 import { enableKeys, hostKeys, whenKeysEnabled } from "./key_rows.ts";

@@ -16,11 +16,11 @@ import {
   type RequestAnswer,
   type RequestInput,
   requestMs,
-} from "../../shared/shards/client.ts";
+} from "../shards/requests/engine_client.ts";
 import type { Upgrade } from "../../shared/node/cluster_format.ts";
-import type { RequiredFormat } from "../../shared/shards/outbox.ts";
+import type { RequiredFormat } from "../shards/outbox/receiver.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
-import { ownQuery, QueryAdmission } from "../../shared/queries/query_admission.ts";
+import { ownQuery, QueryAdmission } from "../shards/queries/query_admission.ts";
 import { numberAt } from "./bulk_wire.ts";
 import { defaultShards, wholeShardKeyOf } from "./shard_keys.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";

@@ -16,10 +16,10 @@ import {
   transactions,
 } from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { engineHosts } from "../../shared/shards/engine.ts";
+import { engineHosts } from "../shards/engines/engine.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
-import { watchedJobs } from "../../shared/shards/watched_jobs.ts";
+import { watchedJobs } from "../shared/watched_jobs.ts";
 
 export const needs = {
   identity,

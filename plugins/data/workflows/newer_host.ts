@@ -11,7 +11,7 @@ import {
   statedReason,
   type WorkflowDefinition,
 } from "../../../core/mod.ts";
-import { requestMs } from "../../shared/shards/client.ts";
+import { requestMs } from "../shards/requests/engine_client.ts";
 
 /** Longer than running steps can put off a move, in ms. */
 const moveMs = 6 * 60_000;

@@ -21,7 +21,7 @@ import { Tracing } from "../../shared/calls/tracing.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { outboxReceivers } from "../../shared/shards/outbox.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { runClient, runCollection } from "./client.ts";
 import { Connection } from "./connection.ts";
 import { needs } from "./needs.ts";

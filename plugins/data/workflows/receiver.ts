@@ -11,14 +11,14 @@ import {
   type WorkflowDefinition,
 } from "../../../core/mod.ts";
 import { formatTraceparent, type Tracing } from "../../shared/calls/tracing.ts";
-import type { BatchLimit, Destination } from "../../shared/shards/outbox.ts";
+import type { BatchLimit, Destination } from "../shards/outbox/receiver.ts";
 import { keyInShard } from "../../shared/shards/placement.ts";
 import {
   type RunBatch,
   type RunMessage,
   type RunReceiver,
   runReceiverName,
-} from "../../shared/shards/run_messages.ts";
+} from "../shared/run_messages.ts";
 import type { Connection } from "./connection.ts";
 import { defaultShards, stagedKeyOf, wholeShardKeyOf } from "./shard_keys.ts";
 import { checkRunId, encodeParsed, encodeValue, signalSchema, startRule } from "./values.ts";

@@ -15,7 +15,7 @@ import {
 import { fromJsonValue, parseJson } from "../../shared/http/json_values.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
 import type { RunPage, WorkflowListing } from "../../shared/views/workflow_views.ts";
-import type { RequestAnswer, RequestInput } from "../../shared/shards/client.ts";
+import type { RequestAnswer, RequestInput } from "../shards/requests/engine_client.ts";
 import { changeNextRuns } from "./bulk.ts";
 import { bulkFormat, bulkStates } from "./bulk_wire.ts";
 import type { Connection } from "./connection.ts";

@@ -1,10 +1,10 @@
 /** Compares a backup's runs with the present ones, before a restore takes them back alone. */
 import { encode } from "@mycnet/protocols/codec";
 import type { SessionImage } from "../../shared/backup/blocks.ts";
-import type { RestoreComparison } from "../../shared/backup/partial_restores.ts";
-import type { TypeShards } from "../../shared/backup/shard_requests.ts";
+import type { RestoreComparison } from "../shared/partial_restores.ts";
+import type { TypeShards } from "../shards/requests/requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
-import { unbundle } from "../../shared/shards/bundles.ts";
+import { unbundle } from "../shards/engines/bundles.ts";
 import { eachPage } from "../../shared/shards/paging.ts";
 import { runBundling, runLayout, stepLayout } from "./host/layouts.ts";
 import type { Meta } from "./host/store.ts";

@@ -9,13 +9,9 @@ import {
   type Workflows,
 } from "../../../core/mod.ts";
 import { ChurnSet } from "../../shared/collections/churn_set.ts";
-import {
-  decodePeriods,
-  restoreComparisons,
-  undonePeriods,
-} from "../../shared/backup/partial_restores.ts";
+import { decodePeriods, restoreComparisons, undonePeriods } from "../shared/partial_restores.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
-import { HeldCalls } from "../../shared/shards/held_calls.ts";
+import { HeldCalls } from "../shards/engines/held_calls.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import type { WorkflowsScope } from "./needs.ts";

@@ -9,7 +9,7 @@ import {
   type WorkflowStatus,
 } from "../../../core/mod.ts";
 import type { PlacedType } from "../../shared/shards/placement.ts";
-import type { RunBatch } from "../../shared/shards/run_messages.ts";
+import type { RunBatch } from "../shared/run_messages.ts";
 import { type BulkPage, type BulkRequest, bulkRequest } from "./bulk_wire.ts";
 import {
   type Outcome,

@@ -1,6 +1,6 @@
 /** Sessions as JSON, for the admin endpoint and for the export of a backup. */
 import { toJsonValue } from "../http/json_values.ts";
-import { decodeState } from "../shards/stored_state.ts";
+import { decodeState } from "../encoding/stored_state.ts";
 import type { SessionImage } from "./blocks.ts";
 
 /** A timer. Times are in ISO 8601. */

@@ -1,6 +1,6 @@
 /** What `mycnet status` and the dashboard's overview say about jobs, runs and backups. */
 import { type Slot, slot } from "../../../core/mod.ts";
-import type { ConsumerStatus } from "../shards/history_requests.ts";
+import type { ConsumerStatus } from "../../data/sessions/history/requests.ts";
 
 /** The states in which a run needs attention. */
 export const troubledStates = ["stuck", "blocked", "failed"] as const;

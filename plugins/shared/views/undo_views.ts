@@ -1,6 +1,6 @@
 /** Adds up the steps of an undo, for programs and the command line. */
 import { MycnetError, type UndoReport } from "../../../core/mod.ts";
-import type { UndoCounts } from "../shards/history_requests.ts";
+import type { UndoCounts } from "../../data/sessions/history/requests.ts";
 import { eachPage } from "../shards/paging.ts";
 
 const maxNamed = 1000;

@@ -5,7 +5,7 @@ import pg from "pg";
 import postgres from "postgres";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { mirrorToPostgres } from "../../../postgres.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";

@@ -1,6 +1,6 @@
 // No effect repeats or vanishes if a restore leaves some types alone.
 import assert from "node:assert/strict";
-import { Outbox } from "../../../plugins/data/sessions/host/outbox/outbox.ts";
+import { Outbox } from "../../../plugins/data/shards/outbox/outbox.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { Cluster } from "../queues/fixture.ts";
 import { scenario } from "../harness.ts";

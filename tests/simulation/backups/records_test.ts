@@ -1,6 +1,6 @@
 // Each record that something was done goes back exactly when its effect does, or work waits.
 import assert from "node:assert/strict";
-import { Outbox } from "../../../plugins/data/sessions/host/outbox/outbox.ts";
+import { Outbox } from "../../../plugins/data/shards/outbox/outbox.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { account, mails, patient, payout, Shop } from "./shop.ts";

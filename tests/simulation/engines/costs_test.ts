@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { decodeChange } from "@mycnet/protocols/sessions";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { backups } from "../../../plugin.ts";
-import { ChangeBatch } from "../../../plugins/data/shard_store/replication/change_batch.ts";
+import { ChangeBatch } from "../../../plugins/data/shards/store/replication/change_batch.ts";
 import { readBlocks } from "../../../plugins/shared/backup/file.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { many } from "../queues/fixture.ts";

@@ -3,9 +3,9 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { capability, definePlugin, live, sessions } from "../../../plugin.ts";
-import { EngineClient } from "../../../plugins/shared/shards/client.ts";
-import { engineHosts, type EngineShard } from "../../../plugins/shared/shards/engine.ts";
-import { outboxOf, outboxReceivers } from "../../../plugins/shared/shards/outbox.ts";
+import { EngineClient } from "../../../plugins/data/shards/requests/engine_client.ts";
+import { engineHosts, type EngineShard } from "../../../plugins/data/shards/engines/engine.ts";
+import { outboxOf, outboxReceivers } from "../../../plugins/data/shards/outbox/receiver.ts";
 
 type Gain = readonly [member: string, points: number];
 type Batch = { gains: Gain[]; from?: readonly [sender: string, sequence: number] };

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
-import { EngineRunner } from "../../../plugins/data/sessions/host/engine_runner.ts";
+import { EngineRunner } from "../../../plugins/data/shards/engines/engine_runner.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, once, queueOf } from "../queues/fixture.ts";
 import plugin, { addInHandler, sortedSets } from "./sorted_sets.ts";

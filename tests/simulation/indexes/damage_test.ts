@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { databases } from "../../../core/contracts/store.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { rotRows, type RowName, storedRows } from "../../harness/session_rows.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { journalsOf } from "../damaged_disk.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { indexLimits } from "../../../core/contracts/session_indexes.ts";
-import { ShardParticipant } from "../../../plugins/data/sessions/participant/shard_participant.ts";
+import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
 import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import { scenario } from "../harness.ts";
 import { byEmail, byOwner, byTag, item, Items, keyOf, keysOf, once, patient } from "./fixture.ts";

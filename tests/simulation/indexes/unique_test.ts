@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { claimantsOf } from "../../../plugins/data/sessions/indexes/claims.ts";
 import { encodeValue } from "../../../plugins/data/sessions/indexes/encoding.ts";
-import { HostedShard } from "../../../plugins/data/sessions/host/hosted_shard.ts";
+import { HostedShard } from "../../../plugins/data/shards/hosting/hosted_shard.ts";
 import { scenario } from "../harness.ts";
 import { byEmail, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 

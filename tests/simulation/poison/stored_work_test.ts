@@ -1,8 +1,8 @@
 // Jobs, timers, steps and bodies that kill their process are set aside, and all other work finishes.
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
-import { lossesOf, withLosses } from "../../../plugins/data/sessions/host/timers/timers.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { lossesOf, withLosses } from "../../../plugins/data/sessions/handlers/timer_rules.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";

@@ -1,7 +1,7 @@
 // A cluster whose nodes run every kind of stored work, and a supervisor that restarts them.
 import { z } from "zod";
 import { defineSession, type Node } from "../../../mod.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { Cluster, queueOf, sleep } from "../queues/fixture.ts";
 import { workflowOf } from "../workflows/fixture.ts";
 

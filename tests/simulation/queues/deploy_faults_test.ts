@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { WorkerSettings } from "../../../plugins/data/queues/host/worker_settings.ts";
 import { Keys } from "../../../plugins/data/queues/state/keys.ts";
-import { priorities } from "../../../plugins/shared/shards/jobs.ts";
+import { priorities } from "../../../plugins/data/shared/jobs.ts";
 import { simulate } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, once, queueOf, sleep } from "./fixture.ts";

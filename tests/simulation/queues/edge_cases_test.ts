@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../plugin.ts";
-import { Table } from "../../../plugins/shared/shards/table.ts";
+import { Table } from "../../../plugins/data/shards/engines/table.ts";
 import { many, queueOf, sleep, test } from "./fixture.ts";
 import { restartPlugins } from "../../harness/reload.ts";
 

@@ -12,7 +12,7 @@ import {
   isServiceError,
   type Node,
 } from "../../../mod.ts";
-import { transactionClient } from "../../../plugins/data/sessions/client.ts";
+import { transactionClient } from "../../../plugins/data/shards/requests/key_client.ts";
 import { simulate, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { FakeOwners, journal } from "../../harness/fake_owners.ts";
 import { restartPlugins } from "../../harness/reload.ts";

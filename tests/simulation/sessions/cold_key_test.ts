@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { ShardDatabase } from "../../../plugins/data/shard_store/database/database.ts";
+import { ShardDatabase } from "../../../plugins/data/shards/store/database/database.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";

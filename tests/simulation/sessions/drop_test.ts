@@ -7,7 +7,7 @@ import { replicationLog, shardsTable } from "../../../core/contracts/replication
 import { databases, store } from "../../../core/contracts/store.ts";
 import { defineSession, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
-import { dropRoutes } from "../../../plugins/data/sessions/drop.ts";
+import { dropRoutes } from "../../../plugins/data/shards/admin/drop.ts";
 import { formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";

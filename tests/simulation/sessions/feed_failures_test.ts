@@ -9,7 +9,7 @@ import {
 } from "../../../plugins/shared/node/cluster_format.ts";
 import { MycnetError } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { alone, Copy, healthOf, hosting, note, typeWith } from "./history_fixture.ts";

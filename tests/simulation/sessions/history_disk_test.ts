@@ -1,7 +1,7 @@
 // A history on a disk that is short of space.
 import assert from "node:assert/strict";
 import { statedReason } from "../../../core/kit/error_reason.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { Copy, entriesOf, healthOf, hosting, typeWith } from "./history_fixture.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";

@@ -7,7 +7,7 @@ import {
   formatRecord,
   upgrade,
 } from "../../../plugins/shared/node/cluster_format.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";

@@ -6,7 +6,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { databases } from "../../../core/contracts/store.ts";
 import { forEachConcurrently } from "../../../core/kit/concurrency.ts";
 import { defineSession } from "../../../mod.ts";
-import { ShardDatabase } from "../../../plugins/data/shard_store/database/database.ts";
+import { ShardDatabase } from "../../../plugins/data/shards/store/database/database.ts";
 import {
   encodeFormat,
   formatRecord,

@@ -6,7 +6,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { defineQueue, defineSession, defineWorkflow, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { readBlocks } from "../../../plugins/shared/backup/file.ts";
-import { sessionShards } from "../../../plugins/shared/backup/shard_requests.ts";
+import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { rotRows, storedRows, storeRows } from "../../harness/session_rows.ts";

@@ -9,7 +9,7 @@ import {
   defineWorkflow,
   type Node,
 } from "../../../mod.ts";
-import { userId } from "../../../plugins/shared/shards/jobs.ts";
+import { userId } from "../../../plugins/data/shared/jobs.ts";
 import { awkwardTexts, texts } from "../../harness/texts.ts";
 import { Bank, once, patient } from "../backups/fixture.ts";
 import { scenario } from "../harness.ts";

@@ -9,7 +9,7 @@ import {
   type SessionHandlers,
   type TransactionOptions,
 } from "../../../mod.ts";
-import { controlMethod } from "../../../plugins/data/sessions/participant/wire.ts";
+import { controlMethod } from "../../../plugins/data/shards/transactions/wire.ts";
 import type { SimNode, Simulation } from "../../../simulation.ts";
 import { startCluster } from "./ledger.ts";
 

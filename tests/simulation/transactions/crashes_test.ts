@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import type { Node } from "../../../mod.ts";
-import { PreparedStore } from "../../../plugins/data/sessions/participant/prepared_store.ts";
+import { PreparedStore } from "../../../plugins/data/shards/transactions/prepared_store.ts";
 import { type SimNode, simulate, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { balances, once, start, transfer, transferByRaft, untilPlaced } from "./accounts.ts";

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { CallError, defineSession, type Node, type TransactionOptions } from "../../../mod.ts";
-import { controlMethod } from "../../../plugins/data/sessions/participant/wire.ts";
+import { controlMethod } from "../../../plugins/data/shards/transactions/wire.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";

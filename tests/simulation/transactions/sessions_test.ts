@@ -8,7 +8,7 @@ import type { Node, TransactionContext } from "../../../mod.ts";
 import {
   controlMethod,
   withControlMethod,
-} from "../../../plugins/data/sessions/participant/wire.ts";
+} from "../../../plugins/data/shards/transactions/wire.ts";
 import { type SimNode, simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";

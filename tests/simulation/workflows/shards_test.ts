@@ -8,7 +8,7 @@ import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { workflowType } from "../../../plugins/data/workflows/wire.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
-import { EngineClient } from "../../../plugins/shared/shards/client.ts";
+import { EngineClient } from "../../../plugins/data/shards/requests/engine_client.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, test, workflowOf } from "./fixture.ts";
 

@@ -12,11 +12,11 @@ import {
   type SessionContext,
   type SessionMethods,
 } from "../../../../core/mod.ts";
-import type { JobBatch } from "../../../shared/shards/jobs.ts";
-import { type EngineShard, isQuery, type ShardEngine } from "../../../shared/shards/engine.ts";
-import type { OutcomeRequest } from "../../../shared/shards/watched_jobs.ts";
+import type { JobBatch } from "../../shared/jobs.ts";
+import { type EngineShard, isQuery, type ShardEngine } from "../../shards/engines/engine.ts";
+import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
 import { queueFull } from "../wire.ts";
-import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
+import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { HostedQueue } from "./hosted_queue.ts";
 import { prefetchFor } from "./prefetch.ts";
 import { requests } from "./requests.ts";

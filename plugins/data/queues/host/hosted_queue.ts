@@ -6,13 +6,13 @@ import {
   type SessionCallContext,
   textOf,
 } from "../../../../core/mod.ts";
-import type { JobBatch, QueueSettings } from "../../../shared/shards/jobs.ts";
-import type { CallResult, EngineShard } from "../../../shared/shards/engine.ts";
+import type { JobBatch, QueueSettings } from "../../shared/jobs.ts";
+import type { CallResult, EngineShard } from "../../shards/engines/engine.ts";
 import { addJob } from "../state/adding.ts";
 import { jobLayout } from "../state/jobs.ts";
 import { noSettings, Queue } from "../state/queue.ts";
-import { Table } from "../../../shared/shards/table.ts";
-import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
+import { Table } from "../../shards/engines/table.ts";
+import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { arrivalMs } from "../wire.ts";
 import { FailureLog } from "./failure_log.ts";
 import { OutcomePolls } from "./outcome_polls.ts";

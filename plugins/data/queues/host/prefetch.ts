@@ -1,5 +1,5 @@
 /** Reads the rows that a request will need in the background. See `ShardEngine.prefetch`. */
-import { allPrefetched } from "../../../shared/shards/engine.ts";
+import { allPrefetched } from "../../shards/engines/engine.ts";
 import type { IndexEntry } from "../state/jobs.ts";
 import { readyIndexes } from "../state/keys.ts";
 import type { Queue } from "../state/queue.ts";

@@ -7,8 +7,8 @@ import {
   type QueueStatus,
 } from "../../../../core/mod.ts";
 import { groupOf } from "../../../shared/shards/placement.ts";
-import { BatchSize, type JobBatch } from "../../../shared/shards/jobs.ts";
-import type { EngineShard, HostEngine } from "../../../shared/shards/engine.ts";
+import { BatchSize, type JobBatch } from "../../shared/jobs.ts";
+import type { EngineShard, HostEngine } from "../../shards/engines/engine.ts";
 import { listCulprits } from "../../../shared/calls/suspects.ts";
 import { queueBundling } from "../state/jobs.ts";
 import { repairQueues } from "../state/repair.ts";

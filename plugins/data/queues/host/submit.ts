@@ -1,6 +1,6 @@
 /** Adds the job of an operator, who has no definition of the queue. */
 import { type AddedJob, CallError, type SessionCallContext } from "../../../../core/mod.ts";
-import type { NewJob } from "../../../shared/shards/jobs.ts";
+import type { NewJob } from "../../shared/jobs.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
 import { queueFull } from "../wire.ts";
 import type { HostedQueue } from "./hosted_queue.ts";

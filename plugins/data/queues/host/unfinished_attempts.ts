@@ -1,6 +1,6 @@
 /** Tells a stop whether jobs still need the shards that this node leads. */
 import type { Host } from "../../../../core/mod.ts";
-import type { EngineShard } from "../../../shared/shards/engine.ts";
+import type { EngineShard } from "../../shards/engines/engine.ts";
 
 /** How long the jobs of a shard that has moved away still count, in ms. It outlasts a handover. */
 const handoverMs = 1000;

@@ -5,7 +5,7 @@ import { failureReasonOf } from "../state/outcome.ts";
 import { stateOf } from "../state/place.ts";
 import type { Queue } from "../state/queue.ts";
 import { type JobEnd, longPollMs, messageBytes } from "../wire.ts";
-import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
+import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 
 /** How long a request is held if one of its jobs may still be on its way, in ms. */
 const absentMs = 1000;

@@ -7,7 +7,7 @@
  */
 import { crc32 } from "node:zlib";
 import type { Host } from "../../../../core/mod.ts";
-import type { QueueSettings } from "../../../shared/shards/jobs.ts";
+import type { QueueSettings } from "../../shared/jobs.ts";
 import type { Queue } from "../state/queue.ts";
 import type { SyncRequest } from "../wire.ts";
 

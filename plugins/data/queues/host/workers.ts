@@ -18,7 +18,7 @@ import {
   type SyncRequest,
   type SyncResponse,
 } from "../wire.ts";
-import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
+import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { LostAttempts } from "./lost_attempts.ts";
 import type { Step } from "./step.ts";
 import { WorkerSettings } from "./worker_settings.ts";

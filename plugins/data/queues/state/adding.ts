@@ -1,7 +1,7 @@
 /** Adds jobs to a queue: new ones, duplicates, replacements, and those that an engine watches. */
 import { type AddedJob, shortLived } from "../../../../core/mod.ts";
-import type { NewJob } from "../../../shared/shards/jobs.ts";
-import type { JobStop, Watch } from "../../../shared/shards/watched_jobs.ts";
+import type { NewJob } from "../../shared/jobs.ts";
+import type { JobStop, Watch } from "../../shared/watched_jobs.ts";
 import { type FinishedState, isFinished, type Job, positionOf } from "./jobs.ts";
 import { isConflict, isRetry, rememberOrigin } from "./origins.ts";
 import { stateOf } from "./place.ts";

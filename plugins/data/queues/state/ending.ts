@@ -1,7 +1,7 @@
 /** Decides what follows an attempt of a job. */
 import type { RetryLater } from "../../../../core/mod.ts";
 import { isCulprit, setAsideReason } from "../../../shared/calls/suspects.ts";
-import { retryDelayMs } from "../../../shared/shards/retry_delay.ts";
+import { retryDelayMs } from "../../shards/engines/retry_delay.ts";
 import { startReplacement } from "./adding.ts";
 import { type Attempt, isSuspect, type Job, latestMs, standInPrefix } from "./jobs.ts";
 import {

@@ -1,6 +1,6 @@
 /** A model of a queue for tests: one list of jobs, which is searched for every decision. */
 import type { JobState } from "../../../../core/contracts/queues.ts";
-import { type NewJob, priorities, type QueueSettings } from "../../../shared/shards/jobs.ts";
+import { type NewJob, priorities, type QueueSettings } from "../../shared/jobs.ts";
 
 /** How long a finished job stays whatever the retention. */
 const minKeepMs = 5000;

@@ -23,13 +23,13 @@
 import { Buffer } from "node:buffer";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { JobState } from "../../../../core/mod.ts";
-import type { Bundling } from "../../../shared/shards/engine.ts";
-import type { QueueSettings } from "../../../shared/shards/jobs.ts";
+import type { Bundling } from "../../shards/engines/engine.ts";
+import type { QueueSettings } from "../../shared/jobs.ts";
 import { stateOf } from "./place.ts";
 import type { RateWindow } from "./rate.ts";
-import type { JobStop, Watcher } from "../../../shared/shards/watched_jobs.ts";
-import { RowLayout } from "../../../shared/shards/row_layout.ts";
-import { ordered, type Table } from "../../../shared/shards/table.ts";
+import type { JobStop, Watcher } from "../../shared/watched_jobs.ts";
+import { RowLayout } from "../../shards/engines/row_layout.ts";
+import { ordered, type Table } from "../../shards/engines/table.ts";
 import { type Isolation, lossLimits } from "../../../shared/calls/suspects.ts";
 
 /** The latest time that a `Date` can hold. */

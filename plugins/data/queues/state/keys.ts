@@ -4,7 +4,7 @@
  * Only a key's first jobs are among those that may start. When one of them has finished, the next
  * joins at the end, so keys take turns however many jobs each has.
  */
-import { priorities } from "../../../shared/shards/jobs.ts";
+import { priorities } from "../../shared/jobs.ts";
 import {
   type IndexEntry,
   isSuspect,
@@ -14,7 +14,7 @@ import {
   unreadPrefix,
 } from "./jobs.ts";
 import { afterRefund, afterStart, endOf, limitedUntil, type RateWindow } from "./rate.ts";
-import { ordered } from "../../../shared/shards/table.ts";
+import { ordered } from "../../shards/engines/table.ts";
 
 /** Ends the name of an index of suspects, which a worker without a slot for one skips. */
 const suspectSuffix = "-suspect/";

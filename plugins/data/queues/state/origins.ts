@@ -9,7 +9,7 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { shortDigest } from "../../../shared/calls/gateway_client.ts";
-import type { NewJob } from "../../../shared/shards/jobs.ts";
+import type { NewJob } from "../../shared/jobs.ts";
 import type { Job, Jobs } from "./jobs.ts";
 
 /** How long a call is remembered, in ms. `@mycnet/client` repeats one for 10 minutes at most. */

@@ -4,9 +4,9 @@
  *
  * Each method leaves the rows consistent, so they may be flushed between any two.
  */
-import { type QueueSettings, settingsOf } from "../../../shared/shards/jobs.ts";
-import type { CallResult } from "../../../shared/shards/engine.ts";
-import { ordered, type Table } from "../../../shared/shards/table.ts";
+import { type QueueSettings, settingsOf } from "../../shared/jobs.ts";
+import type { CallResult } from "../../shards/engines/engine.ts";
+import { ordered, type Table } from "../../shards/engines/table.ts";
 import {
   type Attempt,
   type FinishedState,

@@ -1,15 +1,10 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import type { JobState } from "../../../../core/contracts/queues.ts";
-import { BundledRows, bundlesFormat } from "../../../shared/shards/bundles.ts";
-import { FakeShardRows } from "../../../shared/shards/fakes.ts";
-import {
-  type NewJob,
-  priorities,
-  type QueueSettings,
-  settingsOf,
-} from "../../../shared/shards/jobs.ts";
-import { Table } from "../../../shared/shards/table.ts";
+import { BundledRows, bundlesFormat } from "../../shards/engines/bundles.ts";
+import { FakeShardRows } from "../../shards/engines/fakes.ts";
+import { type NewJob, priorities, type QueueSettings, settingsOf } from "../../shared/jobs.ts";
+import { Table } from "../../shards/engines/table.ts";
 import { addJob } from "./adding.ts";
 import { endAttempt } from "./ending.ts";
 import { stateOf } from "./place.ts";

@@ -1,5 +1,5 @@
 /** A fixed-window rate limit. A window opens with its first start. */
-import type { Limits } from "../../../shared/shards/jobs.ts";
+import type { Limits } from "../../shared/jobs.ts";
 
 /** The current window. */
 export type RateWindow = readonly [openedAt: number, starts: number];

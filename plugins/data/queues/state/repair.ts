@@ -5,11 +5,11 @@
  * Meanwhile `repair/<key>` rows add up each key's jobs, so that memory does not grow with the queue.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { isBundle } from "../../../shared/shards/bundles.ts";
-import { settingsOf } from "../../../shared/shards/jobs.ts";
-import type { DamagedShard, RepairSteps } from "../../../shared/shards/engine.ts";
-import { visitKeys } from "../../../shared/shards/repair.ts";
-import { Table } from "../../../shared/shards/table.ts";
+import { isBundle } from "../../shards/engines/bundles.ts";
+import { settingsOf } from "../../shared/jobs.ts";
+import type { DamagedShard, RepairSteps } from "../../shards/engines/engine.ts";
+import { visitKeys } from "../../shards/engines/repair.ts";
+import { Table } from "../../shards/engines/table.ts";
 import { jobLabel } from "../wire.ts";
 import {
   finishedStates,

@@ -1,6 +1,6 @@
 /** The running jobs of a queue, which are all in memory, and their slots in the index. */
 import { queueLimits } from "../../../../core/mod.ts";
-import { ordered } from "../../../shared/shards/table.ts";
+import { ordered } from "../../shards/engines/table.ts";
 import type { Attempt, IndexEntry, Job, Jobs } from "./jobs.ts";
 
 /** Keeps the running jobs in memory and their index rows in step. */

@@ -1,6 +1,6 @@
 /** Chooses a worker's next job, and starts it. */
 import { type Isolation, isolationOf } from "../../../shared/calls/suspects.ts";
-import { priorities } from "../../../shared/shards/jobs.ts";
+import { priorities } from "../../shared/jobs.ts";
 import { refuseJob } from "./ending.ts";
 import { type Attempt, isSuspect, type Job, type Jobs, positionOf } from "./jobs.ts";
 import { isSuspectIndex, readyIndexes } from "./keys.ts";

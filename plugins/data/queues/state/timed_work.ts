@@ -4,7 +4,7 @@
  * Each function handles only the first entry of an index, and returns when that entry is or was due.
  * For an empty index it returns `Infinity`.
  */
-import { type QueueSettings, type Retention, usualKeepCount } from "../../../shared/shards/jobs.ts";
+import { type QueueSettings, type Retention, usualKeepCount } from "../../shared/jobs.ts";
 import type { FinishedState, IndexEntry, Jobs } from "./jobs.ts";
 import type { Keys } from "./keys.ts";
 

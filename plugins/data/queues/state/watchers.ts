@@ -1,11 +1,6 @@
-/** The outboxes of a queue's watchers. See plugins/shared/shards/watched_jobs.ts. */
-import { ordered } from "../../../shared/shards/table.ts";
-import type {
-  JobOutcome,
-  OutcomeOwner,
-  OutcomePage,
-  Watcher,
-} from "../../../shared/shards/watched_jobs.ts";
+/** The outboxes of a queue's watchers. See plugins/data/shared/watched_jobs.ts. */
+import { ordered } from "../../shards/engines/table.ts";
+import type { JobOutcome, OutcomeOwner, OutcomePage, Watcher } from "../../shared/watched_jobs.ts";
 import type { Job, Jobs } from "./jobs.ts";
 import { failureReasonOf, isUncertain } from "./outcome.ts";
 

@@ -1,8 +1,8 @@
 /** Changes selected sessions by compare-and-set, and starts again on those that a call has changed. */
 import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
-import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type { BulkTally } from "../../../shared/shards/bulk_requests.ts";
-import { concurrentShards } from "../data/client.ts";
+import type { ListedSession, TypeShards } from "../../shards/requests/requests.ts";
+import type { BulkTally } from "./requests.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
 import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 

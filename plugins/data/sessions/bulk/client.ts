@@ -14,18 +14,14 @@ import {
   textOf,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import {
-  type BulkOperation,
-  BulkTally,
-  type SessionWrite,
-} from "../../../shared/shards/bulk_requests.ts";
-import { DryImport } from "../../../shared/shards/dry_import.ts";
-import { keyPart } from "../collection.ts";
-import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
-import { finalizedOpener } from "../data/finalized.ts";
-import { entryOf } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import { type BulkOperation, BulkTally, type SessionWrite } from "./requests.ts";
+import { DryImport } from "./dry_import.ts";
+import { keyPart } from "../requests/collection.ts";
+import { defaultTimeoutMs, type OpenClient } from "../../shards/requests/client.ts";
+import { finalizedOpener } from "../requests/finalized.ts";
+import { entryOf } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import { declaredSpec } from "../indexes/client.ts";
 import { entriesFor } from "../indexes/conditions.ts";
 import type { IndexHosts } from "../indexes/requests.ts";

@@ -5,9 +5,9 @@ import { z } from "zod";
 import { sessionLimits, textOf } from "../../../../core/mod.ts";
 import { checked } from "../../../shared/http/body.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../shared/http/json_values.ts";
-import type { VersionedState } from "../../../shared/shards/history_requests.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { checkLimit } from "../host/calls/draft.ts";
+import type { VersionedState } from "../history/requests.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { checkLimit } from "../handlers/draft.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** The JSON encoding that tells undefined from null. */

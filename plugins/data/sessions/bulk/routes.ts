@@ -6,14 +6,14 @@ import {
   type JsonSchema,
   type SessionBulkReport,
 } from "../../../../core/mod.ts";
-import type { ListedSession, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, TypeShards } from "../../shards/requests/requests.ts";
 import { readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { BulkTally } from "../../../shared/shards/bulk_requests.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { concurrentShards } from "../data/client.ts";
-import { finalizedOpener } from "../data/finalized.ts";
+import { BulkTally } from "./requests.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
+import { finalizedOpener } from "../requests/finalized.ts";
 import { entriesFor } from "../indexes/conditions.ts";
 import { findIndex } from "../indexes/operations.ts";
 import type { IndexHosts } from "../indexes/requests.ts";

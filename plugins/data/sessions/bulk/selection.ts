@@ -1,11 +1,11 @@
 /** Finds the sessions that a bulk operation applies to. */
 import { indexLimits, MycnetError } from "../../../../core/mod.ts";
-import type { ListedSession, Page, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, Page, TypeShards } from "../../shards/requests/requests.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { partitionOf } from "../../../shared/shards/placement.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { sortable } from "../../shard_store/row_order.ts";
-import { listSessions } from "../data/listing.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
+import { listSessions } from "../requests/listing.ts";
 import { pageInputOf } from "../indexes/client.ts";
 import { cursorOf } from "../indexes/conditions.ts";
 import { entriesOf } from "../indexes/entries.ts";

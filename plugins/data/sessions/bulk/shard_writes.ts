@@ -1,17 +1,13 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
-import type {
-  SessionWrite,
-  WriteBatch,
-  WriteResult,
-} from "../../../shared/shards/bulk_requests.ts";
-import type { VersionedState } from "../../../shared/shards/history_requests.ts";
-import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
-import { checkState } from "../data/state_acceptance.ts";
-import { busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
+import type { SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
+import type { VersionedState } from "../history/requests.ts";
+import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import { checkState } from "../primary/state_acceptance.ts";
+import { busy, lockKey, refusalOf, writeState } from "../primary/state_writer.ts";
 import { isSameState } from "../history/shard_history.ts";
-import type { Primary } from "../host/hosted_shard.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { withStoredDefaults } from "./repeats.ts";
 import { describeState } from "./state_schema.ts";
 

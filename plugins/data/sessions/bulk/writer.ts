@@ -6,15 +6,15 @@ import {
   sessionLimits,
   storedKeyOf,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
 import type {
   BulkOperation,
   BulkTally,
   SessionWrite,
   WriteOutcome,
   WriteResult,
-} from "../../../shared/shards/bulk_requests.ts";
-import { concurrentShards } from "../data/client.ts";
+} from "./requests.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
 
 /** A request has at most so many writes, and ends with the one that passes this size. */
 const batchWrites = 128;

@@ -1,6 +1,6 @@
 /** Measures the age of changes in elapsed time, so that a wrong wall clock cannot expire them. */
 import { decode, encode } from "@mycnet/protocols/codec";
-import type { RecordedChange } from "../../../shared/shards/history_requests.ts";
+import type { RecordedChange } from "./requests.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 const marksRow = "h-";

@@ -1,6 +1,6 @@
 /** Finds the changes of one session. The folder's README explains their chains. */
 import { lastChangeOf, recordRow } from "@mycnet/protocols/sessions";
-import type { HistoryRow } from "../../../shared/shards/history_requests.ts";
+import type { HistoryRow } from "./requests.ts";
 import { endPosition, headRows, positionOf, previousOf, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 

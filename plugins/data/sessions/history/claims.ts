@@ -1,6 +1,6 @@
 /** Takes a consumer over in each shard, without waiting for those that are down. */
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
+import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
 
 /** A consumer's claims on the shards of its type. */
 export interface ShardClaims {

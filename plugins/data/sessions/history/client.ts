@@ -13,8 +13,8 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
-import { defaultTimeoutMs, type OpenClient } from "../data/client.ts";
-import { finalizedOpener } from "../data/finalized.ts";
+import { defaultTimeoutMs, type OpenClient } from "../../shards/requests/client.ts";
+import { finalizedOpener } from "../requests/finalized.ts";
 import type { SessionsScope } from "../needs.ts";
 import { historyEntryOf } from "./entries.ts";
 import { Follower } from "./follower.ts";

@@ -3,9 +3,9 @@ import { z } from "zod";
 import type { ReplicationLog } from "../../../../core/mod.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { setAsideFormat } from "../../../shared/shards/consumer_requests.ts";
-import type { OpenClient } from "../data/client.ts";
-import { finalizedOpener } from "../data/finalized.ts";
+import { setAsideFormat } from "./consumer_requests.ts";
+import type { OpenClient } from "../../shards/requests/client.ts";
+import { finalizedOpener } from "../requests/finalized.ts";
 import { shardOfValidKey } from "./operations.ts";
 
 /** How long a request waits for a shard, in ms. */

@@ -6,12 +6,12 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { isPlain, MycnetError } from "../../../../core/mod.ts";
-import type { VersionedState } from "../../../shared/shards/history_requests.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { acceptState } from "../data/state_writer.ts";
-import type { Primary } from "../host/hosted_shard.ts";
-import type { SessionType } from "../host/session_type.ts";
-import { fillDefaults } from "../host/state/state_defaults.ts";
+import type { VersionedState } from "./requests.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { acceptState } from "../primary/state_writer.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 import { LostFields } from "../schema/lost_fields.ts";
 
 /** Like `acceptState`, but also refuses a state that loses a field and gains a default instead. */

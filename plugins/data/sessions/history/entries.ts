@@ -1,10 +1,10 @@
 /** Turns recorded changes into the entries that a program reads. */
 import type { HistoryEntry, SessionDefinition } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import type { RecordedChange, VersionedState } from "../../../shared/shards/history_requests.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { entryOf } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { RecordedChange, VersionedState } from "./requests.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { entryOf } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 
 /** A decoded state, with its version if that is still an older one. */

@@ -2,8 +2,8 @@
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
-import { idempotencyMs, type KeyedResult } from "../host/calls/calls.ts";
-import { encodeError } from "../host/calls/stored_outcomes.ts";
+import { idempotencyMs, type KeyedResult } from "../calls/calls.ts";
+import { encodeError } from "../calls/stored_outcomes.ts";
 import { changesOf } from "./chains.ts";
 import {
   changeRow,

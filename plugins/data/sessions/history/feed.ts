@@ -18,8 +18,8 @@ import {
   type SessionDefinition,
   statedReason,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type { ConsumerClaim, ConsumerProgress } from "../../../shared/shards/history_requests.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
+import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";

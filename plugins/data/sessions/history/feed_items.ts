@@ -1,14 +1,10 @@
 /** Decodes a shard's page into items, so that a consumer can complete any first part of it. */
 import { viewRecord } from "@mycnet/protocols/sessions";
 import type { Host, SessionChange, SessionDefinition } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import type {
-  FeedCursor,
-  FeedPage,
-  VersionedState,
-} from "../../../shared/shards/history_requests.ts";
-import { entryOf } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { FeedCursor, FeedPage, VersionedState } from "./requests.ts";
+import { entryOf } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 import { viewChange } from "./rows.ts";
 

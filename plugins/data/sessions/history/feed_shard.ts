@@ -1,6 +1,6 @@
 /** What a running consumer knows of one shard: its progress, and the page that waits. */
 import type { Host } from "../../../../core/mod.ts";
-import type { ConsumerProgress, FeedCursor } from "../../../shared/shards/history_requests.ts";
+import type { ConsumerProgress, FeedCursor } from "./requests.ts";
 import type { FeedItem } from "./feed_items.ts";
 import { SetAsideKeys } from "./set_aside.ts";
 

@@ -16,10 +16,10 @@ import {
   type SessionDefinition,
   textOf,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type { ConsumerClaim } from "../../../shared/shards/history_requests.ts";
-import type { OpenClient } from "../data/client.ts";
-import { untilFinalized } from "../data/finalized.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
+import type { ConsumerClaim } from "./requests.ts";
+import type { OpenClient } from "../../shards/requests/client.ts";
+import { untilFinalized } from "../requests/finalized.ts";
 import type { SessionsScope } from "../needs.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
 import { clusterInstanceId } from "./cluster_instance.ts";

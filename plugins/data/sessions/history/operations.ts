@@ -1,6 +1,6 @@
 /** What programs and the admin endpoint both do with a history. */
 import { type Host, keyProblem, MycnetError } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
 import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
 
 /** A step starts no page after this time, in ms. */

@@ -8,12 +8,12 @@ import {
   type ReplicationLog,
 } from "../../../../core/mod.ts";
 import { storedJson } from "../../../shared/backup/json.ts";
-import type { TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import type { HistoryRow, HistoryTrim } from "../../../shared/shards/history_requests.ts";
-import { changedFields, type FieldChange } from "../../../shared/views/state_differences.ts";
-import type { OpenClient } from "../data/client.ts";
-import { finalizedOpener } from "../data/finalized.ts";
+import type { HistoryRow, HistoryTrim } from "./requests.ts";
+import { changedFields, type FieldChange } from "./state_differences.ts";
+import type { OpenClient } from "../../shards/requests/client.ts";
+import { finalizedOpener } from "../requests/finalized.ts";
 import { runningSchemas } from "../schema/host_schemas.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";
 import { decodeChange, endPosition } from "./rows.ts";

@@ -6,7 +6,7 @@ import {
   maxSetAside,
   setAsideFormat,
   type SetAsideKey,
-} from "../../../shared/shards/consumer_requests.ts";
+} from "./consumer_requests.ts";
 
 const retries = { initial: 2000, cap: 5 * 60_000, least: 0.5 };
 

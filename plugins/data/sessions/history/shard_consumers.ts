@@ -1,12 +1,8 @@
 /** The positions of the consumers of one shard's history. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
-import { maxSetAside, type SetAsideKey } from "../../../shared/shards/consumer_requests.ts";
-import type {
-  ConsumerClaim,
-  ConsumerProgress,
-  ConsumerStatus,
-} from "../../../shared/shards/history_requests.ts";
+import { maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
+import type { ConsumerClaim, ConsumerProgress, ConsumerStatus } from "./requests.ts";
 import { consumerRows, deletionOf, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 

@@ -2,16 +2,12 @@
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { MycnetError, onAbort } from "../../../../core/mod.ts";
-import {
-  type CurrentSession,
-  maxReasonLength,
-  maxSetAside,
-} from "../../../shared/shards/consumer_requests.ts";
-import type { FeedCursor, FeedPage } from "../../../shared/shards/history_requests.ts";
-import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
-import { recordsAfter } from "../data/shard_reads.ts";
-import type { Primary } from "../host/hosted_shard.ts";
-import { rowPrefix } from "../host/row_keys.ts";
+import { type CurrentSession, maxReasonLength, maxSetAside } from "./consumer_requests.ts";
+import type { FeedCursor, FeedPage } from "./requests.ts";
+import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import { recordsAfter } from "../primary/shard_reads.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { changeRow } from "./rows.ts";
 
 const pageRows = 512;

@@ -22,13 +22,13 @@ import {
   historyFormat,
   type HistoryRow,
   type VersionedState,
-} from "../../../shared/shards/history_requests.ts";
+} from "./requests.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { entryBytesOf, type PendingChange } from "../../shard_store/replication/change_batch.ts";
-import type { SessionType } from "../host/session_type.ts";
-import type { Term } from "../host/term.ts";
-import { afterSuccess, firstTimer } from "../host/timers/timers.ts";
-import type { Cause } from "./causes.ts";
+import { entryBytesOf, type PendingChange } from "../../shards/store/replication/change_batch.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import type { Term } from "../../shards/term/term.ts";
+import { afterSuccess, firstTimer } from "../handlers/timer_rules.ts";
+import type { Cause } from "../handlers/causes.ts";
 import {
   changeRow,
   changeRows,

@@ -2,11 +2,11 @@
 import { recordRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { MycnetError } from "../../../../core/mod.ts";
-import type { InputOf, ResultOf } from "../../../shared/backup/shard_requests.ts";
-import { historyFormat, type HistoryRow } from "../../../shared/shards/history_requests.ts";
-import type { ShardHandlers } from "../data/shard_handlers.ts";
-import { untilCurrent } from "../data/shard_reads.ts";
-import type { Primary } from "../host/hosted_shard.ts";
+import type { InputOf, ResultOf } from "../../shards/requests/requests.ts";
+import { historyFormat, type HistoryRow } from "./requests.ts";
+import type { ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import { untilCurrent } from "../primary/shard_reads.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { changesOf } from "./chains.ts";
 import {
   changeRows,

@@ -1,17 +1,13 @@
 /** Sets sessions back to earlier states, on a shard's primary. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
-import type {
-  HistoryRow,
-  RecordedChange,
-  UndoCounts,
-} from "../../../shared/shards/history_requests.ts";
+import type { HistoryRow, RecordedChange, UndoCounts } from "./requests.ts";
 import { addUndoCounts, noUndoCounts } from "../../../shared/views/undo_views.ts";
-import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
-import { untilCurrent } from "../data/shard_reads.ts";
-import { busy, lockKey, refusalOf, writeState } from "../data/state_writer.ts";
-import type { Primary } from "../host/hosted_shard.ts";
-import type { Cause } from "./causes.ts";
+import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import { untilCurrent } from "../primary/shard_reads.ts";
+import { busy, lockKey, refusalOf, writeState } from "../primary/state_writer.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import type { Cause } from "../handlers/causes.ts";
 import { changesOf } from "./chains.ts";
 import { acceptEarlierState } from "./earlier_state.ts";
 import {

@@ -1,9 +1,9 @@
 /** Decodes the states of a history as a program's definition describes them. */
 import { MycnetError, type SessionDefinition } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import type { VersionedState } from "../../../shared/shards/history_requests.ts";
-import { entryOf } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { VersionedState } from "./requests.ts";
+import { entryOf } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import type { IndexHosts } from "../indexes/requests.ts";
 
 /** A state of a session, or its absence. */

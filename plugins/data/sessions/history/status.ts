@@ -1,11 +1,7 @@
 /** Combines what the shards know of their histories and consumers. */
 import type { ReplicationLog } from "../../../../core/mod.ts";
-import type {
-  OpenShards,
-  ShardsOptions,
-  TypeShards,
-} from "../../../shared/backup/shard_requests.ts";
-import type { ConsumerStatus, HistoryStatus } from "../../../shared/shards/history_requests.ts";
+import type { OpenShards, ShardsOptions, TypeShards } from "../../shards/requests/requests.ts";
+import type { ConsumerStatus, HistoryStatus } from "./requests.ts";
 import type { ApplicationSource } from "../../../shared/views/application_status.ts";
 
 /** The worst first. */

@@ -5,11 +5,11 @@ import {
   type MetricFamily,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import type { OpenShards } from "../../../shared/backup/shard_requests.ts";
+import type { OpenShards } from "../../shards/requests/requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { type ConsumerStatus, historyFormat } from "../../../shared/shards/history_requests.ts";
-import type { ShardCopy } from "../../shard_store/shard_copy.ts";
-import type { SessionType } from "../host/session_type.ts";
+import { type ConsumerStatus, historyFormat } from "./requests.ts";
+import type { ShardCopy } from "../../shards/store/shard_copy.ts";
+import type { SessionType } from "../handlers/session_type.ts";
 import { joinProblems } from "./problems.ts";
 import { changeRows } from "./rows.ts";
 import type { ShardConsumers } from "./shard_consumers.ts";

@@ -10,7 +10,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { levelOf } from "./catalog.ts";
 import { entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
 import { type NewerTerm, newerTerms } from "./newer_terms.ts";

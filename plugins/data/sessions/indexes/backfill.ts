@@ -1,6 +1,6 @@
 /** The steps that fill an index from the sessions, and that delete one. Each is safe to repeat. */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
-import { recordRows } from "../../shard_store/row_order.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
 import { levelOf, type ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
 import {

@@ -4,7 +4,7 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { inCleanContext, LazyTimer, textOf } from "../../../../core/mod.ts";
-import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
+import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";

@@ -9,9 +9,9 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { indexLimits, MycnetError } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { recordRows, type RowRange } from "../../shard_store/row_order.ts";
-import type { SessionType } from "../host/session_type.ts";
-import type { Term } from "../host/term.ts";
+import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import type { Term } from "../../shards/term/term.ts";
 import {
   isSameLevel,
   maxProjections,

@@ -6,7 +6,7 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import type { LiveRow } from "../../shard_store/row_order.ts";
+import type { LiveRow } from "../../shards/rows/row_order.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { Holding, IndexHosts } from "./requests.ts";
 import { termRow, writeOf } from "./rows.ts";

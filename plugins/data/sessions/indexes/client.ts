@@ -30,9 +30,9 @@ import {
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
-} from "../../../shared/queries/query_admission.ts";
-import { entryOf } from "../data/listing.ts";
-import { inVersion } from "../data/state_conversion.ts";
+} from "../../shards/queries/query_admission.ts";
+import { entryOf } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { queryPage } from "./pages.ts";

@@ -10,7 +10,7 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
-import { sortable } from "../../shard_store/row_order.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
 import {
   allPositions,
   encodeValue,

@@ -1,7 +1,7 @@
 /** Records what the conversion of some sessions has given. It stores no migrated state. */
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { type Entries, entriesOf, haveSamePlaces } from "./entries.ts";
 import { placesIn } from "./projected_entries.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
-import { sortable } from "../../shard_store/row_order.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
 import { decodeText, encodeText, encodeValue } from "./encoding.ts";
 
 const unit = fc.constantFrom(...'\0\n !"a~é\ud7ff\ue000\uffff😀', "\ud800", "\udfff");

@@ -22,8 +22,8 @@ import {
   statedReason,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import { inVersion } from "../data/state_conversion.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { digestOf, fillPage, type MergedPage, mergePages } from "./pages.ts";
 import {

@@ -13,11 +13,11 @@ import {
   sessionLimits,
   textOf,
 } from "../../../../core/mod.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
-import { checkLimit } from "../host/calls/draft.ts";
+import { checkLimit } from "../handlers/draft.ts";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
-import { fillDefaults } from "../host/state/state_defaults.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { stepsOf } from "./pacing.ts";
 import { rowsOfKind, rowsOfSameIndex, sessionIn, writeOf } from "./rows.ts";

@@ -1,6 +1,6 @@
 /** Paces the background work on a shard's indexes, so that calls keep most of the host's time. */
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
-import type { LiveRow, RowRange } from "../../shard_store/row_order.ts";
+import type { LiveRow, RowRange } from "../../shards/rows/row_order.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 

@@ -1,8 +1,8 @@
 /** Reads a page from all hosts of a type, and merges their answers. */
 import { createHash } from "node:crypto";
 import { mebibyte, MycnetError } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
-import { sortable } from "../../shard_store/row_order.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import { isExclusive } from "./entries.ts";
 import { askAboutTerms, type HostPage, type IndexHosts, type PageInput } from "./requests.ts";

@@ -1,8 +1,8 @@
 /** Puts together the parts that serve the indexes of one term of a shard's primary. */
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
-import type { SessionType } from "../host/session_type.ts";
-import type { Term } from "../host/term.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import type { Term } from "../../shards/term/term.ts";
 import { Admission } from "./admission.ts";
 import { Builder } from "./builder.ts";
 import type { OpenHosts } from "./requests.ts";

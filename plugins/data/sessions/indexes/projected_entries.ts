@@ -7,7 +7,7 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
-import type { Term } from "../host/term.ts";
+import type { Term } from "../../shards/term/term.ts";
 import type { Places } from "./entries.ts";
 import type { Projection } from "./projections.ts";
 import {

@@ -5,7 +5,7 @@
  * No migrated state is stored. A session keeps the entries of its stored state, and gets further ones
  * only in the projections where its values differ (projected_entries.ts). projector.ts finds those.
  */
-import { recordRows } from "../../shard_store/row_order.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Entries } from "./entries.ts";
 import { covers, type StateLevel } from "./spec.ts";
 

@@ -5,10 +5,10 @@
 import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { backoffMs, codeOf, raceTimeout } from "../../../../core/mod.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
-import { convertHere } from "../data/local_conversion.ts";
-import { type LiveRow, recordRows, type RowRange } from "../../shard_store/row_order.ts";
+import { convertHere } from "../primary/local_conversion.ts";
+import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";

@@ -1,6 +1,6 @@
 /** Decides whether a shard's part of an index gives a whole answer to the code that asks. */
 import { decode } from "@mycnet/protocols/codec";
-import type { Primary } from "../host/hosted_shard.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { answering } from "./projections.ts";
 import { sessionIn, versionOfMark } from "./rows.ts";

@@ -2,11 +2,7 @@
  * The requests about indexes. Each goes to one host, for all the named shards that it leads, and
  * can be repeated.
  */
-import type {
-  ListedSession,
-  ShardsOptions,
-  TypeShards,
-} from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, ShardsOptions, TypeShards } from "../../shards/requests/requests.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { PositionRange } from "./encoding.ts";

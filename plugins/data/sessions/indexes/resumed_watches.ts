@@ -1,8 +1,8 @@
 /** Takes over live queries for some shards, after a move or after notices may have been lost. */
-import type { QueryStep } from "../../../shared/queries/query_scheduler.ts";
-import { sortable } from "../../shard_store/row_order.ts";
-import { checkServing } from "../data/shard_handlers.ts";
-import type { Primary } from "../host/hosted_shard.ts";
+import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
+import { checkServing } from "../../shards/primary/request_handlers.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { digestOf } from "./pages.ts";
 import type { ResumedWatch } from "./requests.ts";
 import { readPage } from "./shard_queries.ts";

@@ -9,11 +9,11 @@ import {
   type ReplicationLog,
   textOf,
 } from "../../../../core/mod.ts";
-import type { ShardsOptions, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { ShardsOptions, TypeShards } from "../../shards/requests/requests.ts";
 import { fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { IndexesView, IndexPageView } from "../../../shared/views/index_views.ts";
-import { listedJson } from "../data/views.ts";
+import { listedJson } from "../requests/views.ts";
 import { defaultLimit, pageInputOf } from "./client.ts";
 import { cursorOf, entriesFor } from "./conditions.ts";
 import {

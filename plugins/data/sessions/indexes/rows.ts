@@ -26,7 +26,7 @@ import { hash } from "node:crypto";
 import { encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { partitionOf } from "../../../shared/shards/placement.ts";
-import { groupedRowsMark, groupLength, type RowRange } from "../../shard_store/row_order.ts";
+import { groupedRowsMark, groupLength, type RowRange } from "../../shards/rows/row_order.ts";
 import { allPositions, decodeText, encodeText, type PositionRange } from "./encoding.ts";
 import type { Entries, Places } from "./entries.ts";
 import type { Projection } from "./projections.ts";

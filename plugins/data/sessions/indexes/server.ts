@@ -2,12 +2,12 @@
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import type { RunQuery } from "../../../shared/queries/query_scheduler.ts";
-import { convertHere } from "../data/local_conversion.ts";
-import { checkServing } from "../data/shard_handlers.ts";
-import { recordRows } from "../../shard_store/row_order.ts";
-import type { Eventual } from "../host/session_type.ts";
-import type { Primary } from "../host/hosted_shard.ts";
+import type { RunQuery } from "../../shards/queries/query_scheduler.ts";
+import { convertHere } from "../primary/local_conversion.ts";
+import { checkServing } from "../../shards/primary/request_handlers.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
+import type { Eventual } from "../handlers/session_type.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
 import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";

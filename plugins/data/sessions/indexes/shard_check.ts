@@ -2,8 +2,8 @@
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
-import { type LiveRow, recordRows, type RowRange } from "../../shard_store/row_order.ts";
-import type { Primary } from "../host/hosted_shard.ts";
+import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";

@@ -12,11 +12,11 @@ import {
   viewRecord,
 } from "@mycnet/protocols/sessions";
 import { utf8Length } from "@mycnet/protocols/utf8";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import type { PendingChange } from "../../shard_store/replication/change_batch.ts";
-import type { SessionType } from "../host/session_type.ts";
-import { fillDefaults } from "../host/state/state_defaults.ts";
-import type { Term } from "../host/term.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { PendingChange } from "../../shards/store/replication/change_batch.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+import type { Term } from "../../shards/term/term.ts";
 import { beforeMigration, Catalog, type ShardIndex } from "./catalog.ts";
 import {
   type Entries,

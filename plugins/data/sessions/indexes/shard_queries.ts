@@ -1,14 +1,14 @@
 /** Answers queries from the committed entries of the shards that this host leads. */
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import type { QueryStep } from "../../../shared/queries/query_scheduler.ts";
-import { checkServing } from "../data/shard_handlers.ts";
-import { needsNewerCode } from "../data/state_conversion.ts";
-import { type LiveRow, type RowRange, sortable } from "../../shard_store/row_order.ts";
-import type { Primary } from "../host/hosted_shard.ts";
-import { isParked } from "../host/timers/timers.ts";
+import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
+import { checkServing } from "../../shards/primary/request_handlers.ts";
+import { needsNewerCode } from "../requests/state_conversion.ts";
+import { type LiveRow, type RowRange, sortable } from "../../shards/rows/row_order.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { isParked } from "../handlers/timer_rules.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isVisible } from "./projected_entries.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";

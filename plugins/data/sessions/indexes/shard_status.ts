@@ -1,6 +1,6 @@
 /** Reports the state of a shard's indexes. */
 import { decode } from "@mycnet/protocols/codec";
-import type { Primary } from "../host/hosted_shard.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { termInRow } from "./claim_updates.ts";
 import { obstacleTo } from "./readiness.ts";

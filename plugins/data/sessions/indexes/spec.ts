@@ -1,6 +1,6 @@
 /** An index as data, with which a host can maintain it without the application's code. */
 import { followPath, type IndexDefinition, type SessionDefinition } from "../../../../core/mod.ts";
-import { fillDefaults } from "../host/state/state_defaults.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 
 /** The cluster's format from which every host maintains indexes. */
 export const indexesFormat = 5;

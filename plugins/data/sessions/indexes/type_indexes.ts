@@ -2,7 +2,7 @@
 import { hash } from "node:crypto";
 import { backOff, MycnetError, textOf, withoutCallContext } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
-import type { SessionType } from "../host/session_type.ts";
+import type { SessionType } from "../handlers/session_type.ts";
 import { coordinate } from "./coordinator.ts";
 import type { IndexDependencies } from "./primary_indexes.ts";
 import { needsProjection, projectionsFormat } from "./projections.ts";

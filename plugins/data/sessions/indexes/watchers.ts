@@ -6,7 +6,7 @@
  * polled is forgotten, and its node then resumes its watches (resumed_watches.ts).
  */
 import { type Host, indexLimits, MycnetError, type Timer } from "../../../../core/mod.ts";
-import { sortable } from "../../shard_store/row_order.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
 import { type Interval, IntervalTree } from "./intervals.ts";
 import { type ChangesInput, type Notices, type PageInput, pollMs } from "./requests.ts";
 import { termWithin } from "./rows.ts";

@@ -15,14 +15,10 @@ import {
   orAborted,
   type ReplicationLog,
 } from "../../../../core/mod.ts";
-import type {
-  ListedSession,
-  OpenShards,
-  TypeShards,
-} from "../../../shared/backup/shard_requests.ts";
+import type { ListedSession, OpenShards, TypeShards } from "../../shards/requests/requests.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
-import type { SessionType } from "../host/session_type.ts";
-import { fillDefaults } from "../host/state/state_defaults.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
 import { runningSchemas, schemaOf } from "./host_schemas.ts";
 import { mismatchOf, upToDateState } from "./validation.ts";

@@ -1,7 +1,7 @@
 /** Finds out which schema each host of a type runs. */
 import { codeOf, type ReplicationLog } from "../../../../core/mod.ts";
-import type { HostFacts, TypeShards } from "../../../shared/backup/shard_requests.ts";
-import type { SessionType } from "../host/session_type.ts";
+import type { HostFacts, TypeShards } from "../../shards/requests/requests.ts";
+import type { SessionType } from "../handlers/session_type.ts";
 import { fingerprintOf } from "./fingerprint.ts";
 import type { SchemaId } from "./history.ts";
 

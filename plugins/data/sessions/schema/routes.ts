@@ -1,7 +1,7 @@
 /** The admin route that migrates a type. Its cursor is its only state, so any full node can go on. */
 import { z } from "zod";
 import { type Host, jsonOr, MycnetError, type ReplicationLog } from "../../../../core/mod.ts";
-import type { OpenShards, TypeShards } from "../../../shared/backup/shard_requests.ts";
+import type { OpenShards, TypeShards } from "../../shards/requests/requests.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import {
   addCounts,

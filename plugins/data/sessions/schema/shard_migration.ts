@@ -2,10 +2,10 @@
 import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
-import { checkServing, type ShardHandlers } from "../data/shard_handlers.ts";
-import { recordsAfter, untilCurrent } from "../data/shard_reads.ts";
-import type { Primary } from "../host/hosted_shard.ts";
-import { rowPrefix } from "../host/row_keys.ts";
+import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import { recordsAfter, untilCurrent } from "../primary/shard_reads.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { isSameSchema } from "./history.ts";
 import { schemaOf } from "./host_schemas.ts";
 import { upToDateState } from "./validation.ts";

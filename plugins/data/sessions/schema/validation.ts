@@ -8,10 +8,10 @@ import {
   type SchemaIssue,
   sessionLimits,
 } from "../../../../core/mod.ts";
-import { decodeState } from "../../../shared/shards/stored_state.ts";
-import { checkLimit } from "../host/calls/draft.ts";
-import type { SessionType } from "../host/session_type.ts";
-import { fillDefaults } from "../host/state/state_defaults.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { checkLimit } from "../handlers/draft.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 import { entriesOf } from "../indexes/entries.ts";
 import type { KeyedState } from "../indexes/requests.ts";
 import { labelOf, specsOf } from "../indexes/spec.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { fillDefaults } from "../host/state/state_defaults.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 import { fingerprintOf } from "./fingerprint.ts";
 import { mismatchOf } from "./validation.ts";
 

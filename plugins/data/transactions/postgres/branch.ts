@@ -14,7 +14,7 @@ import {
   type Pool,
   type PostgresResult,
   type Result,
-} from "../../../shared/postgres/connections.ts";
+} from "../../shared/postgres/connections.ts";
 import { type Context, showAgeSql, type WoundWait } from "./deadlocks.ts";
 import { type LogPosition, receiptOf, type Receipts, type Server } from "./receipts.ts";
 import { endsTransaction } from "./statements.ts";

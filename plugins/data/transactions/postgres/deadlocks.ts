@@ -9,7 +9,7 @@
 import { hasPriority, transactionStart } from "@mycnet/protocols/transactions";
 import { type BranchContext, type Host, MycnetError, type Timer } from "../../../../core/mod.ts";
 import type { Attempt } from "../attempt.ts";
-import type { Result } from "../../../shared/postgres/connections.ts";
+import type { Result } from "../../shared/postgres/connections.ts";
 
 /** A branch's context. One that no coordinator has created lacks the further members. */
 export type Context =

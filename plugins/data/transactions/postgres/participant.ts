@@ -12,9 +12,9 @@ import {
 } from "../../../../core/mod.ts";
 import { workLost } from "../failover.ts";
 import { type Database, literal, PostgresBranch, type PostgresTransaction } from "./branch.ts";
-import type { PgPool, PostgresJsClient } from "../../../shared/postgres/connections.ts";
+import type { PgPool, PostgresJsClient } from "../../shared/postgres/connections.ts";
 import { WoundWait } from "./deadlocks.ts";
-import { poolOf } from "../../../shared/postgres/drivers.ts";
+import { poolOf } from "../../shared/postgres/drivers.ts";
 import { Receipts } from "./receipts.ts";
 
 /** Options of {@linkcode postgresParticipant}. */

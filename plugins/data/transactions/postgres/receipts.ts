@@ -7,7 +7,7 @@
 import { xidTag } from "@mycnet/protocols/transactions";
 import { codeOf } from "../../../../core/mod.ts";
 import { revertibleReceipt } from "../failover.ts";
-import { columnsOf, type Pool } from "../../../shared/postgres/connections.ts";
+import { columnsOf, type Pool } from "../../shared/postgres/connections.ts";
 
 /** The SQLSTATE codes of a function that is forbidden, missing, unsupported or turned off. */
 const unavailableFunction: readonly unknown[] = ["42501", "42883", "0A000", "55000"];

@@ -6,7 +6,7 @@ import {
   type SessionCallContext,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
-import type { HeldCalls } from "../../../shared/shards/held_calls.ts";
+import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { runLabel, type RunRecord } from "../records.ts";
 import { noSuchRun } from "../wire.ts";
 import type { ShardRuns } from "./shard_runs.ts";

@@ -9,7 +9,7 @@ import {
   withoutCallContext,
   workflowLimits,
 } from "../../../../core/mod.ts";
-import type { RunBatch, RunMessage } from "../../../shared/shards/run_messages.ts";
+import type { RunBatch, RunMessage } from "../../shared/run_messages.ts";
 import { newBatchLimit } from "../receiver.ts";
 import { hasEnded, type RunRecord } from "../records.ts";
 import { encodeParsed, signalSchema, storedError } from "../values.ts";

@@ -16,7 +16,7 @@ import {
   type HostEngine,
   isQuery,
   type ShardEngine,
-} from "../../../shared/shards/engine.ts";
+} from "../../shards/engines/engine.ts";
 import { fromSessions, sumCounts } from "../connection.ts";
 import { codeVersionOf } from "../newer_host.ts";
 import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
@@ -31,7 +31,7 @@ import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
 import { Deliveries, type StageContext } from "./deliveries.ts";
 import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
-import type { RunMessage } from "../../../shared/shards/run_messages.ts";
+import type { RunMessage } from "../../shared/run_messages.ts";
 import { isFinished } from "../records.ts";
 import {
   checkWholeShardKey,

@@ -1,5 +1,5 @@
 /**
- * Fetches the outcomes of one shard's jobs from one queue (plugins/shared/shards/watched_jobs.ts).
+ * Fetches the outcomes of one shard's jobs from one queue (plugins/data/shared/watched_jobs.ts).
  *
  * Requests follow each other, and each acknowledges the outcomes that the shard has committed. The
  * queue holds a request until a job ends (a long poll).
@@ -10,7 +10,7 @@
  */
 import { backOff, Condition, onAbort, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
-import type { OutcomePage, WatchedJobs } from "../../../shared/shards/watched_jobs.ts";
+import type { OutcomePage, WatchedJobs } from "../../shared/watched_jobs.ts";
 import type { NodeParts, TaskOwner } from "../run/task.ts";
 
 /** How long runs wait for a queue that may have earlier outcomes, in ms. It outlasts a restart. */

@@ -5,7 +5,7 @@
  * an outcome. The queue then gets a new _epoch_, and each step of an earlier one asks again.
  */
 import { withoutCallContext } from "../../../../core/mod.ts";
-import type { JobOutcome, OutcomePage } from "../../../shared/shards/watched_jobs.ts";
+import type { JobOutcome, OutcomePage } from "../../shared/watched_jobs.ts";
 import type { RunRecord, StepRecord } from "../records.ts";
 import { parseJobTag, replyOfJob } from "../run/jobs.ts";
 import type { JobWatch, TaskOwner } from "../run/task.ts";

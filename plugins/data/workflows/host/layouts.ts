@@ -1,6 +1,6 @@
 /** The stored fields of runs and steps. A new field takes the next bit. */
-import type { Bundling } from "../../../shared/shards/engine.ts";
-import { RowLayout } from "../../../shared/shards/row_layout.ts";
+import type { Bundling } from "../../shards/engines/engine.ts";
+import { RowLayout } from "../../shards/engines/row_layout.ts";
 import type { RunRecord, StepRecord } from "../records.ts";
 
 export const runLayout: RowLayout<RunRecord> = new RowLayout<RunRecord>("run/", {

@@ -7,9 +7,9 @@
  * Meanwhile `repair/<number>` rows mark the numbers in use, so that memory does not grow with them.
  */
 import { checkFormat } from "../../../shared/storage/formats.ts";
-import type { DamagedShard, RepairSteps } from "../../../shared/shards/engine.ts";
-import { visitKeys } from "../../../shared/shards/repair.ts";
-import { ordered, Table } from "../../../shared/shards/table.ts";
+import type { DamagedShard, RepairSteps } from "../../shards/engines/engine.ts";
+import { visitKeys } from "../../shards/engines/repair.ts";
+import { ordered, Table } from "../../shards/engines/table.ts";
 import {
   countOutcomes,
   isFinished,

@@ -1,5 +1,5 @@
 /** The rows of the signals whose senders wait for a reply. They outlive their run. */
-import { ordered, type Table } from "../../../shared/shards/table.ts";
+import { ordered, type Table } from "../../shards/engines/table.ts";
 
 /** How long a sender can fetch its reply, from its request on, in ms. */
 const keepMs = 24 * 3_600_000;

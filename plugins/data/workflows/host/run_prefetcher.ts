@@ -1,7 +1,7 @@
 /** Reads the rows of runs in the background. See `ShardRows.prefetch`. */
 import type { RunState } from "../../../../core/mod.ts";
-import { allPrefetched } from "../../../shared/shards/engine.ts";
-import type { Table } from "../../../shared/shards/table.ts";
+import { allPrefetched } from "../../shards/engines/engine.ts";
+import type { Table } from "../../shards/engines/table.ts";
 import type { RunRecord } from "../records.ts";
 
 /** The most signals that are read for a run. */

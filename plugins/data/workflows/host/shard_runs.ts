@@ -7,7 +7,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { allPrefetched, type EngineShard, prefetchMs } from "../../../shared/shards/engine.ts";
+import { allPrefetched, type EngineShard, prefetchMs } from "../../shards/engines/engine.ts";
 import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../records.ts";
 import { ActiveRun, maxSleepMs, type RunHost } from "../run/active_run.ts";

@@ -13,7 +13,7 @@ import { interactionsFormat, longPollMs, type ReplyAnswer, type SignalRequest } 
 import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { newRun, startRun } from "./starts.ts";
-import { logDroppedFields } from "../../../shared/encoding/dropped_fields.ts";
+import { logDroppedFields } from "../../shared/dropped_fields.ts";
 
 /** The number of a run's latest signals whose idempotency keys are remembered. */
 const maxSignalKeys = 256;

@@ -21,8 +21,8 @@
  */
 import type { Host, RunState, SessionCallContext } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import type { CallResult, EngineShard } from "../../../shared/shards/engine.ts";
-import { ordered, Table } from "../../../shared/shards/table.ts";
+import type { CallResult, EngineShard } from "../../shards/engines/engine.ts";
+import { ordered, Table } from "../../shards/engines/table.ts";
 import {
   type InboxEntry,
   isFinished,
@@ -33,7 +33,7 @@ import {
 } from "../records.ts";
 import { commitKeyOf, defaultShards, rowGroupOf } from "../shard_keys.ts";
 import { layouts } from "./layouts.ts";
-import type { RunBatch } from "../../../shared/shards/run_messages.ts";
+import type { RunBatch } from "../../shared/run_messages.ts";
 import { Replies } from "./replies.ts";
 import { RunPrefetcher, timeOfEntry } from "./run_prefetcher.ts";
 import { WriteBacklog } from "./write_backlog.ts";

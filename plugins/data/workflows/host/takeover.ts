@@ -1,5 +1,5 @@
 /** Finds the work that may have killed a shard's previous primary. */
-import type { EngineShard } from "../../../shared/shards/engine.ts";
+import type { EngineShard } from "../../shards/engines/engine.ts";
 import type { RunRecord, StepRecord } from "../records.ts";
 import type { RunStore } from "./store.ts";
 

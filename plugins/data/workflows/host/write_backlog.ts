@@ -1,11 +1,6 @@
 /** Keeps the writes that a shard refuses, because a step's outcome cannot be made again. */
 import type { Host } from "../../../../core/mod.ts";
-import type {
-  CallResult,
-  EngineShard,
-  RowWrite,
-  ShardRows,
-} from "../../../shared/shards/engine.ts";
+import type { CallResult, EngineShard, RowWrite, ShardRows } from "../../shards/engines/engine.ts";
 
 const retryMs = 100;
 

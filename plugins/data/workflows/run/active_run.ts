@@ -7,7 +7,7 @@ import {
   textOf,
   workflowLimits,
 } from "../../../../core/mod.ts";
-import type { EngineShard } from "../../../shared/shards/engine.ts";
+import type { EngineShard } from "../../shards/engines/engine.ts";
 import {
   type Isolation,
   setAsideReason,

@@ -18,7 +18,7 @@ import {
   workflowLimits,
   type WorkflowRun,
 } from "../../../../core/mod.ts";
-import { jobName, priorities, userId } from "../../../shared/shards/jobs.ts";
+import { jobName, priorities, userId } from "../../shared/jobs.ts";
 import { maxTime } from "../records.ts";
 import { encodeValue, hashOf, signalSchema } from "../values.ts";
 import { formerNames } from "./changes.ts";

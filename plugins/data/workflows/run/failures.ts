@@ -6,7 +6,7 @@ import {
   partsOf,
   retryLaterOf,
 } from "../../../../core/mod.ts";
-import { retryDelayMs } from "../../../shared/shards/retry_delay.ts";
+import { retryDelayMs } from "../../shards/engines/retry_delay.ts";
 import {
   isCulprit,
   type Isolation,

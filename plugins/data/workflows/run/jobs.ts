@@ -13,7 +13,7 @@ import {
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
-import { type JobOutcome, watchedJobsFormat } from "../../../shared/shards/watched_jobs.ts";
+import { type JobOutcome, watchedJobsFormat } from "../../shared/watched_jobs.ts";
 import { watchedJobsOf } from "../host/job_feed.ts";
 import type { StepRecord } from "../records.ts";
 import { restoredError, storedError } from "../values.ts";

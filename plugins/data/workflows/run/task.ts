@@ -14,11 +14,11 @@ import type {
   WorkflowRun,
 } from "../../../../core/mod.ts";
 import type { ChurnSet } from "../../../shared/collections/churn_set.ts";
-import type { Period } from "../../../shared/backup/partial_restores.ts";
-import type { EngineShard } from "../../../shared/shards/engine.ts";
+import type { Period } from "../../shared/partial_restores.ts";
+import type { EngineShard } from "../../shards/engines/engine.ts";
 import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
 import type { Tracing } from "../../../shared/calls/tracing.ts";
-import type { WatchedJobs } from "../../../shared/shards/watched_jobs.ts";
+import type { WatchedJobs } from "../../shared/watched_jobs.ts";
 import type { TimeSlicer } from "../../../shared/node/time_slicer.ts";
 import type { Connection } from "../connection.ts";
 import type { RunStore } from "../host/store.ts";

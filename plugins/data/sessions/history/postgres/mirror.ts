@@ -9,8 +9,8 @@ import {
   type SessionDefinition,
   validateStrictly,
 } from "../../../../../core/mod.ts";
-import type { PgPool, PostgresJsClient } from "../../../../shared/postgres/connections.ts";
-import { poolOf } from "../../../../shared/postgres/drivers.ts";
+import type { PgPool, PostgresJsClient } from "../../../shared/postgres/connections.ts";
+import { poolOf } from "../../../shared/postgres/drivers.ts";
 import { MirrorTable } from "./table.ts";
 
 /** Options of {@linkcode mirrorToPostgres}. */

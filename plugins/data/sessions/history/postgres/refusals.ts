@@ -1,6 +1,6 @@
 /** Tells the errors that a row causes from those of the database or the connection. */
 import { codeOf, MycnetError, textOf } from "../../../../../core/mod.ts";
-import type { Connection } from "../../../../shared/postgres/connections.ts";
+import type { Connection } from "../../../shared/postgres/connections.ts";
 import { outageReason } from "../problems.ts";
 
 /**

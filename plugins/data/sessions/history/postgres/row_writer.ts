@@ -1,6 +1,6 @@
 /** Writes the rows of one batch, and finds those that PostgreSQL refuses. */
 import { codeOf, type FollowContext, type SessionChange } from "../../../../../core/mod.ts";
-import type { Connection } from "../../../../shared/postgres/connections.ts";
+import type { Connection } from "../../../shared/postgres/connections.ts";
 import { jsonbText, keyText } from "./jsonb.ts";
 import { attempt, type Refusal } from "./refusals.ts";
 import { isUnlisted } from "./sweep.ts";

@@ -1,6 +1,6 @@
 /** Deletes the rows that a complete listing has not written, and goes past those that must stay. */
 import { type FollowContext, MycnetError, textOf } from "../../../../../core/mod.ts";
-import { columnsOf, type Connection } from "../../../../shared/postgres/connections.ts";
+import { columnsOf, type Connection } from "../../../shared/postgres/connections.ts";
 import { jsonbText, keyOfText, keyText } from "./jsonb.ts";
 import { attempt, type Refusal } from "./refusals.ts";
 

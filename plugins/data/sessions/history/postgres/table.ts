@@ -15,7 +15,7 @@ import {
   orAborted,
   type SessionChange,
 } from "../../../../../core/mod.ts";
-import { columnsOf, type Connection, type Pool } from "../../../../shared/postgres/connections.ts";
+import { columnsOf, type Connection, type Pool } from "../../../shared/postgres/connections.ts";
 import { withBlame } from "./refusals.ts";
 import { RowWriter } from "./row_writer.ts";
 import { Sweep } from "./sweep.ts";

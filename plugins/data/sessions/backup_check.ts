@@ -1,0 +1,80 @@
+/** Tries new definitions and their `migrate` on the sessions of a backup, by the rules of a host. */
+import {
+  type BackupSource,
+  type Host,
+  invalidOption,
+  isSessionType,
+  type SessionCode,
+  type SessionFinding,
+  textOf,
+} from "../../../core/mod.ts";
+import type { Block } from "../../shared/backup/blocks.ts";
+import { backupFileOf, blockReader } from "../../shared/backup/source.ts";
+import { currentRelease } from "../../shared/node/release.ts";
+import { type AnyHandlers, SessionType } from "./handlers/session_type.ts";
+import type { KeyedState } from "./indexes/requests.ts";
+import { LostFields } from "./schema/lost_fields.ts";
+import { RepeatedValues } from "./indexes/repeated_values.ts";
+import { upToDateState } from "./schema/validation.ts";
+
+/** The unique values that one pass over the file keeps in memory. */
+const passValues = 500_000;
+
+/** See `checkSessions`. */
+export async function* checkStates(
+  host: Host,
+  backup: BackupSource,
+  code: readonly SessionCode[],
+  maxValues: number = passValues,
+): AsyncGenerator<SessionFinding> {
+  const types = typesOf(host, code);
+  const read = blockReader(host, backupFileOf(host, "checkSessions", backup));
+  const losses = new Map(types.map((it) => [it, new LostFields(it)]));
+  let from: number | undefined = 0;
+  while (from !== undefined) {
+    const isFirstPass = from === 0;
+    const values: RepeatedValues = new RepeatedValues(from, maxValues);
+    for await (const { type, stored } of sessionsOf(read(), types)) {
+      const result = await upToDateState(type, stored).catch(textOf);
+      if (typeof result !== "string") {
+        values.add(type, stored, result);
+        if (isFirstPass) await losses.get(type)!.add(stored, result);
+      } else if (isFirstPass) {
+        const { key, stateVersion } = stored;
+        yield { type: type.name, key, stateVersion, outcome: "fails", sessions: 1, reason: result };
+      }
+    }
+    yield* values.findings();
+    from = values.next;
+  }
+  for (const fields of losses.values()) yield* fields.findings();
+}
+
+async function* sessionsOf(
+  blocks: AsyncIterable<Block>,
+  types: readonly SessionType[],
+): AsyncGenerator<{ type: SessionType; stored: KeyedState }> {
+  for await (const block of blocks) {
+    if (block.kind !== "sessions") continue;
+    const type = types.find((it) => it.name === block.type);
+    if (type === undefined) continue;
+    for (const [key, stateVersion, state] of block.sessions) {
+      yield { type, stored: { key, stateVersion, state } };
+    }
+  }
+}
+
+function typesOf(host: Host, code: readonly SessionCode[]): SessionType[] {
+  const isPair = (it: unknown): boolean => Array.isArray(it) && isSessionType(Object(it[0]));
+  if (!Array.isArray(code) || code.length === 0 || !code.every(isPair)) {
+    throw invalidOption("checkSessions", "the code must be a list of [definition, handlers] pairs");
+  }
+  return code.map(([definition, handlers]: SessionCode, at) => {
+    if (code.findIndex(([it]) => it.name === definition.name) < at) {
+      throw invalidOption("checkSessions", `"${definition.name}" is listed twice`);
+    }
+    // No session is created or called, so the other handlers may be missing.
+    const used = { create: () => {}, migrate: handlers?.migrate?.bind?.(handlers) } as AnyHandlers;
+    return new SessionType({ ...definition, methods: {} }, used, host, () => currentRelease);
+  });
+}

@@ -1,0 +1,447 @@
+/** Runs calls on a shard's primary: in order, at most once, and answered only when committed. */
+import { createHash } from "node:crypto";
+import { sameBytes } from "@mycnet/protocols/bytes";
+import { decode, encode } from "@mycnet/protocols/codec";
+import { type Change, idempotencyRow, type Receipt, recordRow } from "@mycnet/protocols/sessions";
+import {
+  BackgroundCall,
+  CallError,
+  logLimits,
+  markedKeyError,
+  notOwner,
+  runInBox,
+  type SessionCall,
+  type SessionCallContext,
+  sessionLimits,
+} from "../../../../core/mod.ts";
+import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
+import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durations.ts";
+import { causeOfHandler } from "../handlers/causes.ts";
+import type { Admission } from "../indexes/admission.ts";
+import type { Outbox } from "../../shards/outbox/outbox.ts";
+import {
+  andThen,
+  type Eventual,
+  hasOutsideEffects,
+  type Invocation,
+  type Outcome,
+  type SessionMethod,
+  type SessionType,
+} from "../handlers/session_type.ts";
+import type { Term } from "../../shards/term/term.ts";
+import { checkLimit, Effects } from "../handlers/draft.ts";
+import { HandlerRun } from "../handlers/handler_run.ts";
+import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
+import type { Subscriptions } from "../../shards/term/subscriptions.ts";
+
+/** How long an idempotency key is remembered, in ms. */
+export const idempotencyMs: number = 10 * 60_000;
+/** How long a result is kept beyond its call's deadline, to allow for clock skew, in ms. */
+const graceMs = 10_000;
+/** The longest time for which an unacknowledged result is kept, in ms. */
+const maxRetentionMs = 60 * 60_000;
+/** With this much uncommitted, no call runs ahead of its turn, so that none overloads the shard. */
+const maxAheadBytes = 1024 * 1024;
+const largeStateBytes = 16 * 1024;
+
+/**
+ * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
+ * input changes with the schema, but is the only one that release 3 reads and writes.
+ */
+export type KeyedResult = [
+  fingerprint: Uint8Array,
+  result: Uint8Array,
+  expires: number,
+  sentFingerprint?: Uint8Array | null,
+  claimsDigest?: string,
+];
+
+/** Counts what happens to the sessions of one type. */
+export interface Counters {
+  changes: number;
+  duplicates: number;
+  timersFired: number;
+  timersFailed: number;
+  timersStopped: number;
+  expired: number;
+}
+
+/** Returns counters that start at 0. */
+export function newCounters(): Counters {
+  return {
+    changes: 0,
+    duplicates: 0,
+    timersFired: 0,
+    timersFailed: 0,
+    timersStopped: 0,
+    expired: 0,
+  };
+}
+
+/** The calls of one term. */
+export class Calls {
+  readonly outbox: Outbox;
+  readonly #type: SessionType;
+  readonly #term: Term;
+  /** Of the calls that have waited for their keys. */
+  readonly #durations = new RecentDurations();
+  readonly #subscriptions: Subscriptions;
+  readonly #counters: Counters;
+  readonly #admission: Admission;
+
+  constructor(
+    type: SessionType,
+    term: Term,
+    subscriptions: Subscriptions,
+    counters: Counters,
+    outbox: Outbox,
+    admission: Admission,
+  ) {
+    this.#admission = admission;
+    this.outbox = outbox;
+    this.#type = type;
+    this.#term = term;
+    this.#subscriptions = subscriptions;
+    this.#counters = counters;
+  }
+
+  /** Runs a call when its turn comes, and answers once its outcome is committed. */
+  call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const term = this.#term;
+    const { key } = context.sessionCall;
+    const turn = term.locks.acquire(key);
+    // A handler that may call others must not tell them about changes that could still be lost.
+    const mustWait = (hasOutsideEffects(method) && term.isChanging(key)) ||
+      (!method.isSynchronous && term.handlers.isMoving);
+    const isLater = turn !== undefined || mustWait || term.prefetch(key) !== undefined;
+    if (isLater) return this.#runLater(turn, method, input, context);
+    return this.#runAndRelease(method, input, context);
+  }
+
+  /** True if a call that is sent ahead of its turn may start now. */
+  mayRunAhead(call: SessionCall): boolean {
+    return this.#term.pendingBytes < maxAheadBytes && this.isInOrder(call);
+  }
+
+  /**
+   * True unless a call is sent ahead of a predecessor that has no stored outcome.
+   *
+   * A stored outcome is earlier in the log, so no owner can run the predecessor again behind this
+   * call. Any other outcome must reach the caller first.
+   */
+  isInOrder({ client, after }: SessionCall): boolean {
+    return after === undefined || this.#term.resultOf(client, after) !== undefined;
+  }
+
+  /**
+   * Runs a handler on a draft, within its deadline. Unless the method is read-only, the caller
+   * holds the key's lock. The outcome has passed the checks of the type's indexes.
+   * @param context the context of the call, or undefined for a timer.
+   * @param onAsync gets the promise of an asynchronous handler, which may outlast its deadline.
+   */
+  run(
+    invocation: Invocation,
+    context: SessionCallContext | undefined,
+    onAsync?: (handler: Promise<unknown>) => void,
+  ): Eventual<Outcome> {
+    const { key, method, call, record, effects } = invocation;
+    const type = this.#type;
+    const term = this.#term;
+    if (record !== undefined && type.isNewer(record) && term.primary.requestNewerHost?.()) {
+      throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
+    }
+    if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
+    term.growth.checkHandler(invocation);
+    const chain = context?.sessionCall.chain ?? [];
+    const holdsKey = !method.readOnly || context === undefined ||
+      context.sessionCall.transaction !== undefined;
+    const sessions = holdsKey ? [...chain, `${type.name}/${key}`] : chain;
+    const parent = context?.ambient ?? new BackgroundCall(undefined);
+    const run = new HandlerRun(type.host, call, parent, sessions);
+    let outcome: Eventual<Outcome> | undefined;
+    try {
+      outcome = runInBox(run.box, () => type.run(invocation, run));
+    } finally {
+      if (!(outcome instanceof Promise)) run.finish();
+    }
+    if (outcome instanceof Promise) {
+      const finish = (): void => run.finish();
+      outcome.then(finish, finish);
+      onAsync?.(outcome);
+    }
+    const admitted = this.#admission.isNeeded
+      ? andThen(outcome, (it) => this.#admit(invocation, it))
+      : outcome;
+    if (!(admitted instanceof Promise)) return admitted;
+    const limited = term.handlers.limit(key, method, run, admitted);
+    // A run that was given up stores nothing.
+    if (admitted !== outcome) limited.catch(() => admitted.then(disposeClaims, () => {}));
+    return limited.finally(() => effects.closed = true);
+  }
+
+  #admit(invocation: Invocation, outcome: Outcome): Eventual<Outcome> {
+    const { key, record: before, effects, call, transaction } = invocation;
+    const { state } = outcome;
+    if (state === undefined || effects.deleted) return outcome;
+    const after = { state, stateVersion: this.#type.stateVersion };
+    const claiming = this.#admission.admit({ key, before, after, transaction, call });
+    return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
+  }
+
+  /** Defers the expiry of a session that was read without its lock. Returns true if that was due. */
+  touch(key: string): boolean {
+    const term = this.#term;
+    if (!this.#type.expires || !term.isOpen || term.locks.isHeld(key)) return false;
+    const time = this.#type.host.wallTime();
+    const rows = this.#type.touchOf(key, term.recordOf(key), time);
+    if (rows.length > 0) this.#tryAppend({ time, rows });
+    return rows.length > 0;
+  }
+
+  /** Appends a handler's changes, if it has any, with the result for retries of `context`. */
+  store(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
+    try {
+      this.#append(invocation, outcome, context);
+    } finally {
+      disposeClaims(outcome);
+    }
+  }
+
+  #append(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
+    const time = this.#type.host.wallTime();
+    this.outbox.checkRoom(invocation.effects.sent);
+    const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
+    if (rows.length === 0) return;
+    if (outcome.state === undefined) return this.#tryAppend({ time, rows });
+    this.#term.growth.charge(invocation, rows, this.#term.read);
+    const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
+    const onCommit = this.#notifierOf(invocation.key, invocation.effects);
+    const idempotencyKey = context?.sessionCall.idempotencyKey;
+    if (idempotencyKey !== undefined) {
+      const { key, method, input } = invocation;
+      const due = time + idempotencyMs;
+      const value: KeyedResult = [fingerprintOf(method, input), receipt!.result, due];
+      const sent = context!.sentInput && fingerprintOf(method, context!.sentInput);
+      const claims = claimsDigest(context!.metadata, context!.ambient.depth);
+      if (claims !== undefined) value.push(sent ?? null, claims);
+      else if (sent) value.push(sent);
+      rows.push({ key: idempotencyRow(key, idempotencyKey), value: encode(value), due });
+    }
+    const kind = context === undefined ? "timer" : "call";
+    const cause = this.#term.keepsHistory ? causeOfHandler(kind, invocation) : undefined;
+    this.#term.append({ time, rows, receipt, onCommit }, cause);
+    this.#counters.changes++;
+  }
+
+  async #runLater(
+    turn: Promise<void> | undefined,
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> {
+    const term = this.#term;
+    const { key } = context.sessionCall;
+    const { host } = this.#type;
+    const arrivedMs = host.now();
+    if (turn !== undefined) await this.#awaitTurn(turn, key, context.deadline());
+    try {
+      const reading = term.prefetch(key);
+      if (reading !== undefined) await reading;
+      // A nested call is not held, because the move may be waiting for its parent.
+      const isNested = context.sessionCall.chain.length > 0;
+      const held = isNested ? undefined : term.handlers.hold(method, context.deadline());
+      if (held !== undefined) await held;
+      if (term.isOpen && hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
+      if (!term.isOpen) throw term.notOwner(false);
+      if (context.deadline() <= 0) {
+        const message = `the deadline passed while the call waited for ${this.#type.name}/${key}`;
+        throw new CallError("deadline_exceeded", message);
+      }
+      if (context.isAborted) throw context.signal.reason;
+      if (turn !== undefined) this.#checkTimeLeft(method, context, arrivedMs);
+    } catch (error) {
+      term.locks.release(key);
+      throw error;
+    }
+    if (turn === undefined) return await this.#runAndRelease(method, input, context);
+    const sinceMs = host.now();
+    const result = await this.#runAndRelease(method, input, context);
+    this.#durations.record(kindOfWork(method.name, key), sinceMs, host.now());
+    return result;
+  }
+
+  /** @throws `overloaded` if a call that has waited for its key could not finish any more. */
+  #checkTimeLeft(method: SessionMethod, context: SessionCallContext, arrivedMs: number): void {
+    const { client, sequence, key } = context.sessionCall;
+    const kind = kindOfWork(method.name, key);
+    const isRetry = this.#term.resultOf(client, sequence) !== undefined;
+    const nowMs = this.#type.host.now();
+    const refusal = this.#durations.refusal(kind, context.deadline(), nowMs, nowMs - arrivedMs);
+    if (refusal !== undefined && !isRetry) throw refusal;
+  }
+
+  #awaitTurn(turn: Promise<void>, key: string, deadlineMs: number): Promise<void> {
+    const { locks } = this.#term;
+    return this.#term.beforeDeadline(turn, deadlineMs, (waitMs) => {
+      turn.then(() => locks.release(key));
+      const message = `the key was busy for ${waitMs} ms with an earlier call, a ` +
+        "timer or a transaction, so the handler did not run";
+      const remedy = "Keep slow work out of this key's handlers, or raise the timeout.";
+      return new CallError("deadline_exceeded", message, { remedy });
+    });
+  }
+
+  #runAndRelease(
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> {
+    const term = this.#term;
+    let result: unknown;
+    try {
+      result = this.#runOnce(method, input, context);
+    } catch (error) {
+      this.#release(context);
+      return term.fail(error);
+    }
+    if (result instanceof Promise) {
+      return result.finally(() => this.#release(context))
+        .then((it) => term.answer(it), (error) => term.fail(error));
+    }
+    this.#release(context);
+    return term.answer(result);
+  }
+
+  #release(context: SessionCallContext): void {
+    this.#term.locks.release(context.sessionCall.key);
+    context.endTurn();
+  }
+
+  #runOnce(method: SessionMethod, input: unknown, context: SessionCallContext): unknown {
+    const earlier = this.#earlierResult(method, input, context);
+    if (earlier !== undefined) {
+      this.#counters.duplicates++;
+      return decodeOutcome(this.#type.name, earlier);
+    }
+    if ("refusal" in context.sessionCall) throw context.sessionCall.refusal;
+    const { key } = context.sessionCall;
+    const record = this.#term.recordOf(key);
+    if (record !== undefined && record.state.length >= largeStateBytes) this.#saveForBackup(key);
+    const effects = new Effects(record?.timers ?? []);
+    const invocation = { key, method, input, call: context, record, effects };
+    const keepsOutcome = context.sessionCall.isPipelined && this.#type.format() >= outcomesFormat;
+    let outcome: Eventual<Outcome>;
+    try {
+      outcome = this.run(invocation, context);
+    } catch (error) {
+      if (keepsOutcome) this.#keep(encodeError(this.#type.name, error), context);
+      throw error;
+    }
+    if (!(outcome instanceof Promise)) {
+      return this.#complete(invocation, outcome, context, keepsOutcome);
+    }
+    const keepsLateOutcome = keepsOutcome && method.outsideEffects === false;
+    return outcome.then(
+      (it) => this.#complete(invocation, it, context, keepsLateOutcome),
+      (error) => {
+        // The error of an aborted attempt is not the call's outcome: its retry runs the handler.
+        if (keepsLateOutcome && !context.signal.aborted) {
+          this.#keep(encodeError(this.#type.name, error), context);
+        }
+        throw error;
+      },
+    );
+  }
+
+  /** Stores the outcome of a call, and returns its result. */
+  #complete(
+    invocation: Invocation,
+    outcome: Outcome,
+    context: SessionCallContext,
+    keepsOutcome: boolean | undefined,
+  ): unknown {
+    this.store(invocation, outcome, context);
+    if (keepsOutcome && outcome.state === undefined) {
+      this.#keep(encodeResult(outcome.result), context);
+    }
+    return outcome.result;
+  }
+
+  /** Saving many large states can fill the log. Before the handler has run, a call can be retried. */
+  #saveForBackup(key: string): void {
+    const { hooks, pendingBytes } = this.#term;
+    if (hooks.saveForCut !== undefined && pendingBytes > logLimits.pendingBytes / 2) {
+      throw notOwner("the shard is saving large states for a backup", false);
+    }
+    hooks.saveForCut?.(recordRow(key));
+  }
+
+  /** Stores the outcome of a call that changed nothing, so that the next one may run ahead. */
+  #keep(outcome: Uint8Array | undefined, context: SessionCallContext): void {
+    const time = this.#type.host.wallTime();
+    if (outcome !== undefined) {
+      this.#tryAppend({ time, rows: [], receipt: receiptOf(context, outcome, time) });
+    }
+  }
+
+  /** Returns the result of an earlier attempt, or of a call with the same idempotency key. */
+  #earlierResult(
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+  ): Uint8Array | undefined {
+    const { sessionCall: { key, client, sequence, idempotencyKey }, sentInput } = context;
+    const found = this.#term.resultOf(client, sequence);
+    if (found === "gone") {
+      const message = `this call to ${this.#type.name}/${key} is a late duplicate, and the ` +
+        "result of its first attempt is no longer kept";
+      throw new CallError("answer_gone", message);
+    }
+    if (found !== undefined || idempotencyKey === undefined) return found;
+    const stored = this.#term.read(idempotencyRow(key, idempotencyKey));
+    if (stored === undefined) return undefined;
+    const [fingerprint, result, , sent, claims] = decode(stored) as KeyedResult;
+    if (claims !== undefined && claims !== claimsDigest(context.metadata, context.ambient.depth)) {
+      throw differentClaims(`${this.#type.name}/${key}`);
+    }
+    if (sent && sentInput && sameBytes(sent, fingerprintOf(method, sentInput))) return result;
+    if (sameBytes(fingerprint, fingerprintOf(method, input))) return result;
+    const message = `idempotencyKey: "${idempotencyKey}" was already used for ` +
+      `${this.#type.name}/${key} with another method or input`;
+    throw new CallError("invalid_argument", message, { remedy: "Use a new key for a new call." });
+  }
+
+  /** Appends an entry for a call that changed nothing. A full disk must not fail such a call. */
+  #tryAppend(change: Change): void {
+    try {
+      this.#term.append(change);
+    } catch {
+      // The next call defers the expiry, or waits for its turn.
+    }
+  }
+
+  #notifierOf(key: string, { events, lastEvent, deleted }: Effects): (() => void) | undefined {
+    if (events === undefined && !deleted) return undefined;
+    return () => {
+      if (events !== undefined) this.#subscriptions.publish(key, lastEvent, events);
+      if (deleted) this.#subscriptions.end(key);
+    };
+  }
+}
+
+function disposeClaims({ claims }: Outcome): void {
+  claims?.[Symbol.dispose]();
+}
+
+/** Returns the receipt by which a retry of a call gets its result. */
+export function receiptOf(context: SessionCallContext, result: Uint8Array, time: number): Receipt {
+  const { client, sequence, acknowledged } = context.sessionCall;
+  checkLimit("the result", result.length, sessionLimits.resultBytes, "bytes");
+  const expires = time + Math.ceil(Math.min(context.deadline(), maxRetentionMs)) + graceMs;
+  return { client, sequence, acknowledged, expires, result };
+}
+
+function fingerprintOf({ name }: SessionMethod, input: unknown): Uint8Array {
+  const digest = createHash("sha256").update(encode([name, input], "input")).digest();
+  return new Uint8Array(digest.subarray(0, 16));
+}

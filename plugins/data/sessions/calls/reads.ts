@@ -1,0 +1,62 @@
+/**
+ * Runs read-only methods on a shard's committed state, without the key's lock.
+ *
+ * A change is answered only after it has been applied to that state, with one exception: a
+ * transaction can be answered, or seen on another shard, while it is only prepared here. So a read
+ * waits for a prepared transaction that changes its key.
+ */
+import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
+import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
+import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
+import type { SessionMethod } from "../handlers/session_type.ts";
+import type { Term } from "../../shards/term/term.ts";
+import type { Calls } from "./calls.ts";
+import { Effects } from "../handlers/draft.ts";
+
+/** The read-only calls of one term. */
+export class Reads {
+  readonly #term: Term;
+  readonly #calls: Calls;
+  readonly #participant: ShardParticipant;
+
+  constructor(term: Term, calls: Calls, participant: ShardParticipant) {
+    this.#term = term;
+    this.#calls = calls;
+    this.#participant = participant;
+  }
+
+  /** Runs a call, and answers once the backups have confirmed that this node is the primary. */
+  async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const term = this.#term;
+    const { key } = context.sessionCall;
+    const reading = term.copy.prefetch(recordRow(key));
+    if (reading !== undefined) {
+      await reading;
+      if (!term.isOpen) throw term.notOwner(false);
+    }
+    const outcome = this.#participant.outcomes.of(key);
+    if (outcome !== undefined) {
+      await term.beforeDeadline(outcome, context.deadline(), (waitMs) => {
+        const message = `the read waited ${waitMs} ms for the outcome of a prepared transaction`;
+        const remedy = "Check `mycnet transactions` for transactions in doubt.";
+        return new CallError("deadline_exceeded", message, { remedy });
+      });
+      if (!term.isOpen) throw term.notOwner(false);
+    }
+    let result: unknown;
+    try {
+      const stored = term.copy.get(recordRow(key));
+      const record = stored && viewRecord(stored);
+      const effects = new Effects(record?.timers ?? []);
+      const invocation = { key, method, input, call: context, record, effects };
+      const outcome = this.#calls.run(invocation, context);
+      result = (outcome instanceof Promise ? await outcome : outcome).result;
+    } catch (error) {
+      await term.confirmRead();
+      throw error;
+    }
+    const confirming = this.#calls.touch(key) ? term.answer(null) : term.confirmRead();
+    if (confirming !== undefined) await confirming;
+    return result;
+  }
+}

@@ -1,0 +1,249 @@
+/** The context of a running handler, which collects its changes without applying them. */
+import { encode } from "@mycnet/protocols/codec";
+import type { Priority } from "@mycnet/protocols/frame";
+import type { Principal } from "@mycnet/protocols/identity";
+import type { StoredTimer } from "@mycnet/protocols/sessions";
+import {
+  bindMethods,
+  type CallContext,
+  CallError,
+  clientOf,
+  type DeleteSessionOptions,
+  type HandlerLog,
+  handlerLog,
+  type Host,
+  type JobOptions,
+  type Logger,
+  type QueueDefinition,
+  type RepeatingSessionTimer,
+  requestIdOf,
+  type SessionContext,
+  type SessionDefinition,
+  sessionLimits,
+  type SessionMethods,
+  type SessionTimer,
+  validateOptions,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { addJobInHandler } from "../../shared/jobs.ts";
+import {
+  openOutbox,
+  type OutboxReceiver,
+  type OutboxWriter,
+  receiverOf,
+} from "../../shards/outbox/receiver.ts";
+import { runInHandler, type RunSender } from "../../shared/run_messages.ts";
+import { SentMessages } from "../../shards/outbox/outbox_rows.ts";
+import { scheduleOf, timerPolicyFormat, timerRules } from "./timer_rules.ts";
+
+/** A handler's changes besides those to the state. */
+export class Effects {
+  /** The session's timers. The array is replaced, never modified. */
+  timers: readonly StoredTimer[];
+  /** The encoded events that the handler published. */
+  events: Uint8Array[] | undefined;
+  /** The number of the last of those events, once their writes have been prepared. */
+  lastEvent = 0;
+  sent: SentMessages | undefined;
+  /** True if the handler has assigned the state of a session that is not stored yet. */
+  creates = false;
+  deleted = false;
+  erasesHistory = false;
+  /** True once the handler has returned or has been given up. */
+  closed = false;
+
+  constructor(timers: readonly StoredTimer[]) {
+    this.timers = timers;
+  }
+}
+
+/** The settings of a session type that a draft needs. */
+export interface DraftOwner {
+  readonly definition: SessionDefinition;
+  readonly host: Pick<Host, "wallTime" | "log">;
+  readonly receivers: Iterable<OutboxReceiver>;
+  /** Returns the cluster's format. */
+  format(): number;
+}
+
+/** The context that a handler gets. */
+export class Draft implements SessionContext<unknown, SessionMethods, unknown>, HandlerLog {
+  static {
+    bindMethods(this);
+  }
+
+  readonly key: string;
+  state: unknown;
+  readonly #owner: DraftOwner;
+  readonly #call: CallContext;
+  readonly #effects: Effects;
+
+  constructor(owner: DraftOwner, call: CallContext, key: string, state: unknown, effects: Effects) {
+    this.key = key;
+    this.state = state;
+    this.#owner = owner;
+    this.#call = call;
+    this.#effects = effects;
+  }
+
+  get service(): string {
+    return this.#call.service;
+  }
+
+  get method(): string {
+    return this.#call.method;
+  }
+
+  get caller(): Principal {
+    return this.#call.caller;
+  }
+
+  get signal(): AbortSignal {
+    return this.#call.signal;
+  }
+
+  get metadata(): Readonly<Record<string, string>> {
+    return this.#call.metadata;
+  }
+
+  get client(): CallContext["client"] {
+    return clientOf(this.metadata);
+  }
+
+  get priority(): Priority {
+    return this.#call.priority;
+  }
+
+  get affinity(): string | undefined {
+    return this.#call.affinity;
+  }
+
+  get fencingEpoch(): number | undefined {
+    return this.#call.fencingEpoch;
+  }
+
+  get log(): Logger {
+    const { service, method, key } = this;
+    return handlerLog(this.#owner.host.log, { service, method, key, requestId: requestIdOf(this) });
+  }
+
+  deadline(): number {
+    return this.#call.deadline();
+  }
+
+  publish(event: unknown): void {
+    const effects = this.#open("publish");
+    if (this.#owner.definition.session.events === undefined) {
+      throw new TypeError(`${this.service} cannot publish: declare \`events\` in defineSession`);
+    }
+    const value = encode(event, "event");
+    checkLimit("the event", value.length, sessionLimits.eventBytes, "bytes");
+    const events = effects.events ??= [];
+    checkLimit("the call", events.length + 1, sessionLimits.retainedEvents, "events");
+    const bytes = events.reduce((sum, it) => sum + it.length, value.length);
+    checkLimit("the call", bytes, sessionLimits.retainedEventBytes, "bytes of events");
+    events.push(value);
+  }
+
+  setTimer(
+    name: string,
+    timer: SessionTimer<SessionMethods> | RepeatingSessionTimer<SessionMethods>,
+  ): void {
+    const { method, input } = timer;
+    const effects = this.#open("setTimer");
+    if (typeof name !== "string") throw new TypeError("setTimer: the name must be a string");
+    validateOptions(this.#owner.host, "setTimer", timer, timerRules);
+    if (method === "subscribe" || !Object.hasOwn(this.#owner.definition.methods, method)) {
+      throw new TypeError(`setTimer: ${this.service} has no method "${method}"`);
+    }
+    const { due, policy } = scheduleOf(timer, this.#owner.host.wallTime());
+    if (policy) this.#checkFormat(timerPolicyFormat, "A timer with every or attempts");
+    const bytes = encode(input, "input");
+    checkLimit("the timer", name.length + bytes.length, sessionLimits.timerBytes, "bytes");
+    const others = effects.timers.filter((it) => it[0] !== name);
+    checkLimit("the session", others.length + 1, sessionLimits.timers, "timers");
+    const stored = [name, due, method, bytes, 0] as const;
+    effects.timers = [...others, policy === undefined ? stored : [...stored, policy]];
+  }
+
+  clearTimer(name: string): void {
+    const effects = this.#open("clearTimer");
+    const others = effects.timers.filter((it) => it[0] !== name);
+    if (others.length < effects.timers.length) effects.timers = others;
+  }
+
+  queue(
+    definition: QueueDefinition,
+  ): { add(input: unknown, options?: JobOptions): { id: string } } {
+    return { add: (input, options) => addJobInHandler(this, definition, input, options) };
+  }
+
+  workflow(definition: WorkflowDefinition, id: string): RunSender<void> {
+    return runInHandler(this, definition, id);
+  }
+
+  /** See `outboxOf`. */
+  [openOutbox](operation: string): OutboxWriter {
+    this.#open(operation);
+    const { receivers } = this.#owner;
+    return {
+      receivers,
+      send: (destination, message) => {
+        const effects = this.#open(operation);
+        const receiver = receiverOf(receivers, destination);
+        const { format, feature } = receiver.requires(message);
+        this.#checkFormat(format, feature);
+        effects.sent ??= new SentMessages();
+        effects.sent.add(receiver, destination, message);
+      },
+    };
+  }
+
+  delete(options?: DeleteSessionOptions): void {
+    const effects = this.#open("delete");
+    effects.deleted = true;
+    if (options?.eraseHistory) effects.erasesHistory = true;
+  }
+
+  #checkFormat(format: number, feature: string): void {
+    if (this.#owner.format() >= format) return;
+    const { code, message } = notFinalized(format, feature);
+    throw new CallError(code, message);
+  }
+
+  #open(what: string): Effects {
+    if (this.#owner.definition.methods[this.method]?.readOnly) {
+      throw readOnlyError(this, `called ${what}`);
+    }
+    if (!this.#effects.closed) return this.#effects;
+    throw new TypeError(`${what} was called after ${this.service}/${this.method} had ended`);
+  }
+}
+
+/** Makes an assignment to a new session's state count as a change, whatever its value. */
+export function noteAssignments(draft: Draft, effects: Effects): void {
+  let { state } = draft;
+  Object.defineProperty(draft, "state", {
+    get: () => state,
+    set(assigned: unknown): void {
+      state = assigned;
+      effects.creates = true;
+    },
+  });
+}
+
+/** Returns the error for a change by a read-only method. */
+export function readOnlyError({ service, method }: CallContext, what: string): CallError {
+  return new CallError("internal", `${service}/${method} is read-only, but ${what}`, {
+    remedy: "Nothing was changed. Remove the change from the handler, or readOnly from the method.",
+  });
+}
+
+/** @throws `too_large` if the amount exceeds the limit. */
+export function checkLimit(what: string, amount: number, limit: number, unit: string): void {
+  if (amount <= limit) return;
+  throw new CallError("too_large", `${what} would have ${amount} ${unit}; the limit is ${limit}`, {
+    remedy: "Split the data over several sessions, or keep large values elsewhere.",
+  });
+}

@@ -1,0 +1,409 @@
+/**
+ * Runs the handlers of a session type on drafts, and turns their changes into row writes.
+ * It neither locks a key nor appends to the log.
+ */
+import { sameBytes } from "@mycnet/protocols/bytes";
+import { decode, encode, encodeShared } from "@mycnet/protocols/codec";
+import {
+  appendEvents,
+  deleteSession,
+  type ReadRow,
+  type Retention,
+  type Row,
+  type SessionRecord,
+  type StoredTimer,
+  writeRecord,
+} from "@mycnet/protocols/sessions";
+import {
+  allocate as fromSlab,
+  type AnySchema,
+  asPromise,
+  type CallContext,
+  CallError,
+  copyOf,
+  formatIssues,
+  type Host,
+  parseDuration,
+  parseValue,
+  type SessionDefinition,
+  sessionLimits,
+} from "../../../../core/mod.ts";
+import { baseFormat } from "../../../shared/node/cluster_format.ts";
+import type { OutboxReceiver } from "../../shards/outbox/receiver.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { checkLimit, Draft, type Effects, noteAssignments, readOnlyError } from "./draft.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+import {
+  hasStrippedFields,
+  strippedFields,
+  withStoredFields,
+} from "../../../shared/encoding/unknown_fields.ts";
+import { isParked, parkedCheckMs } from "./timer_rules.ts";
+import { checkHandlers } from "./check_handlers.ts";
+
+/** A value that is only a promise if a handler or schema is asynchronous. */
+export type Eventual<T> = T | Promise<T>;
+
+/** The handlers of a session type, whose types were checked by `Sessions.host`. */
+export type AnyHandlers = Readonly<Record<string, (...values: unknown[]) => unknown>>;
+
+/** A method with its handler. */
+export interface SessionMethod {
+  readonly name: string;
+  readonly input: AnySchema;
+  readonly output: AnySchema;
+  readonly timeout: number | string | undefined;
+  readonly readOnly: boolean;
+  /** As declared. See {@linkcode hasOutsideEffects}. */
+  readonly outsideEffects: boolean | undefined;
+  readonly handler: (input: unknown, draft: Draft) => unknown;
+  /** Undefined until the handler first returns. False once it has returned a promise. */
+  isSynchronous: boolean | undefined;
+  /** How long its slowest recent run took, in ms. */
+  recentMs: number;
+}
+
+/** One run of a handler. */
+export interface Invocation {
+  readonly key: string;
+  readonly method: SessionMethod;
+  readonly input: unknown;
+  readonly call: CallContext;
+  /** The session before the call, or undefined if it does not exist. */
+  readonly record: SessionRecord | undefined;
+  readonly effects: Effects;
+  /** True for a repeating timer, which must not keep its session from expiring. */
+  readonly keepsExpiry?: boolean;
+  /** The id of the transaction that it is part of. */
+  readonly transaction?: string;
+}
+
+/** The validated outcome of a handler. */
+export interface Outcome {
+  readonly result: unknown;
+  /** The encoded state, or undefined if the handler changed nothing at all. */
+  readonly state: Uint8Array | undefined;
+  /** The unique values that the change has claimed. Dispose of them once it is stored or staged. */
+  readonly claims?: Disposable | undefined;
+}
+
+type VersionedState = Pick<SessionRecord, "state" | "stateVersion">;
+
+/** A state that cannot be decoded or migrated. */
+interface Unreadable {
+  readonly error: unknown;
+}
+
+const retention: Retention = {
+  count: sessionLimits.retainedEvents,
+  bytes: sessionLimits.retainedEventBytes,
+};
+/** A read records its time only once in this fraction of `expireAfter`, to save writes. */
+const touchFraction = 0.1;
+
+/** True if a handler may tell others about the state, which must then not be rolled back. */
+export function hasOutsideEffects(method: SessionMethod): boolean {
+  return method.outsideEffects ?? !method.isSynchronous;
+}
+
+/** Calls `next` with a value, at once unless the value is a promise. */
+export function andThen<T, U>(value: Eventual<T>, next: (value: T) => Eventual<U>): Eventual<U> {
+  return value instanceof Promise ? value.then(next) : next(value);
+}
+
+/** A session definition with its handlers. */
+export class SessionType {
+  readonly name: string;
+  readonly definition: SessionDefinition;
+  readonly host: Host;
+  readonly methods: ReadonlyMap<string, SessionMethod>;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
+  readonly receivers: Iterable<OutboxReceiver>;
+  readonly #handlers: AnyHandlers;
+  readonly #version: number;
+  readonly #expireMs: number;
+
+  /** @throws `invalid_argument` if a handler is missing. */
+  constructor(
+    definition: SessionDefinition,
+    handlers: AnyHandlers,
+    host: Host,
+    format: () => number,
+    receivers: Iterable<OutboxReceiver> = [],
+  ) {
+    const { stateVersion = 1, expireAfter } = definition.session;
+    this.name = definition.name;
+    this.definition = definition;
+    this.host = host;
+    this.format = format;
+    this.receivers = receivers;
+    this.#handlers = handlers;
+    this.#version = stateVersion;
+    this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
+    const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
+    checkHandlers(definition, handlers);
+    this.methods = new Map(declared.map(([name, declaration]) => {
+      const { input, output, timeout, readOnly = false, outsideEffects } = declaration;
+      const handler = handlers[name]!.bind(handlers);
+      const method = { name, input, output, timeout, readOnly, outsideEffects, handler };
+      return [name, { ...method, isSynchronous: undefined, recentMs: 0 }];
+    }));
+  }
+
+  /** Orders the deploys of a type: it rises with `version` and with `stateVersion`. */
+  get deployVersion(): number {
+    return this.definition.version + this.#version;
+  }
+
+  /** The version of the states that this host stores. */
+  get stateVersion(): number {
+    return this.#version;
+  }
+
+  /** The source text of `migrate`. */
+  get migrateSource(): string {
+    return String(this.#handlers.migrate);
+  }
+
+  /** True if the type has `expireAfter`. */
+  get expires(): boolean {
+    return this.#expireMs !== Infinity;
+  }
+
+  /** True if a record was stored under a higher `stateVersion` than this host's. */
+  isNewer({ stateVersion }: SessionRecord): boolean {
+    return stateVersion > this.#version;
+  }
+
+  /** True if a record was stored under a lower `stateVersion` than this host's. */
+  isOlder({ stateVersion }: SessionRecord): boolean {
+    return stateVersion < this.#version;
+  }
+
+  /** Returns an older record as this host would store it. It throws if `migrate` does. */
+  async migrate<R extends VersionedState>(key: string, record: R): Promise<R> {
+    const state = await this.#migrated(key, record);
+    if (state instanceof Uint8Array) return { ...record, stateVersion: this.#version, state };
+    throw state.error;
+  }
+
+  /** Validates a state that no handler has made, and returns it as stored. Unknown fields are kept. */
+  accept(key: string, given: VersionedState): Eventual<Uint8Array> {
+    if (given.stateVersion !== this.#version) {
+      return this.migrate(key, given).then((it) => it.state);
+    }
+    return this.#encodeState(decodeState(given.state), "the state", given.state);
+  }
+
+  /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
+  run(invocation: Invocation, call: CallContext): Eventual<Outcome> {
+    const { record } = invocation;
+    if (record?.stateVersion === this.#version) return this.#runOn(record.state, invocation, call);
+    const state = record === undefined
+      ? this.#created(invocation)
+      : this.#migrated(invocation.key, record);
+    return andThen(state, (it) => this.#runOn(it, invocation, call));
+  }
+
+  /** Returns the writes that store an outcome. A read has none, unless it defers the expiry. */
+  writesOf(invocation: Invocation, { state }: Outcome, time: number, read: ReadRow): Row[] {
+    const { key, record, effects } = invocation;
+    if (state === undefined) return this.touchOf(key, record, time);
+    const rows = effects.sent?.rows(this.host, read) ?? [];
+    const usedAt = !this.expires ? 0 : invocation.keepsExpiry ? record!.usedAt : time;
+    const events = effects.events === undefined
+      ? record?.events
+      : appendEvents(key, record?.events, effects.events, retention, read, rows);
+    effects.lastEvent = events?.[2] ?? 0;
+    if (effects.deleted) deleteSession(key, events, read, rows);
+    else {
+      const { timers } = effects;
+      const stateVersion = this.#version;
+      const changedAt = this.format() > baseFormat ? time : 0;
+      rows.push(this.write(key, { stateVersion, state, usedAt, timers, events, changedAt }));
+    }
+    return rows;
+  }
+
+  /** Returns the write that defers a session's expiry after a read, if one is due. */
+  touchOf(key: string, record: SessionRecord | undefined, time: number): Row[] {
+    const isDue = record !== undefined && time - record.usedAt >= this.#expireMs * touchFraction;
+    return isDue ? [this.write(key, { ...record, usedAt: time })] : [];
+  }
+
+  /** Returns the write that stores a record. A memtable copies its value, so a slab will do. */
+  write(
+    key: string,
+    record: SessionRecord,
+    allocate: (bytes: number) => Uint8Array = fromSlab,
+  ): Row {
+    const checkAt = record.timers.some(isParked) ? this.host.wallTime() + parkedCheckMs : Infinity;
+    return writeRecord(key, record, Math.min(this.expiryOf(record), checkAt), allocate);
+  }
+
+  /** Returns the wall-clock time at which a session expires, or `Infinity`. */
+  expiryOf({ usedAt }: SessionRecord): number {
+    return usedAt === 0 ? Infinity : usedAt + this.#expireMs * (1 + touchFraction);
+  }
+
+  /** A new or migrated state is stored only if the handler changes the session. */
+  #created({ key, method }: Invocation): Eventual<Uint8Array> {
+    const created = this.#handlers.create!(key);
+    const later = asPromise(created);
+    if (later !== undefined) method.isSynchronous = false;
+    return andThen(later ?? created, (it) => this.#encodeState(it, "the state from create"));
+  }
+
+  #migrated(
+    key: string,
+    { state, stateVersion }: VersionedState,
+  ): Eventual<Uint8Array | Unreadable> {
+    if (stateVersion > this.#version) {
+      const message = `${this.name}/${key} has state version ${stateVersion}, but its ` +
+        `host has version ${this.#version}`;
+      const remedy = "Deploy the newer code on all hosts.";
+      throw new CallError("unavailable", message, { remedy });
+    }
+    try {
+      const migrated = this.#handlers.migrate!(decodeState(state), stateVersion);
+      const encoded = this.#encodeState(
+        asPromise(migrated) ?? migrated,
+        "the state from migrate",
+        state,
+      );
+      return encoded instanceof Promise ? encoded.catch((error) => ({ error })) : encoded;
+    } catch (error) {
+      return { error };
+    }
+  }
+
+  #runOn(
+    before: Uint8Array | Unreadable,
+    invocation: Invocation,
+    call: CallContext,
+  ): Eventual<Outcome> {
+    const { key, method, input, effects } = invocation;
+    const draft = new Draft(this, call, key, undefined, effects);
+    let hasNewDefaults = false;
+    if (before instanceof Uint8Array) {
+      try {
+        draft.state = decodeState(before);
+        hasNewDefaults = fillDefaults(this.definition.session.state, draft.state);
+        if (hasNewDefaults) before = encode(draft.state, "state");
+      } catch (error) {
+        before = { error };
+      }
+    }
+    if (!(before instanceof Uint8Array)) forbidState(draft, before);
+    else if (invocation.record === undefined && !method.readOnly) noteAssignments(draft, effects);
+    const result = method.handler(input, draft);
+    const later = asPromise(result);
+    if (later === undefined) {
+      method.isSynchronous ??= true;
+      return this.#finish(before, hasNewDefaults, draft, result, invocation);
+    }
+    method.isSynchronous = false;
+    return later.then((result) => this.#finish(before, hasNewDefaults, draft, result, invocation));
+  }
+
+  /** @param hasNewDefaults true if `stored` has defaults that the session's record lacks. */
+  #finish(
+    stored: Uint8Array | Unreadable,
+    hasNewDefaults: boolean,
+    draft: Draft,
+    result: unknown,
+    { method, record, effects }: Invocation,
+  ): Eventual<Outcome> {
+    effects.closed = true;
+    const state = effects.deleted ? undefined : draft.state;
+    const before = stored instanceof Uint8Array ? stored : record!.state;
+    const timers = record?.timers;
+    const hasEffects = (effects.events ?? effects.sent) !== undefined ||
+      (effects.deleted ? record !== undefined : effects.creates) || effects.erasesHistory ||
+      (timers === undefined ? effects.timers.length > 0 : effects.timers !== timers);
+    const isSame = effects.deleted || sameBytes(encodeShared(state, "state"), before);
+    // Storing them keeps a computed default, such as a random id, as the handler has seen it.
+    const storesDefaults = hasNewDefaults && record !== undefined && !method.readOnly;
+    if (isSame && !hasEffects && !storesDefaults) return { result, state: undefined };
+    if (isSame && storesDefaults && !effects.deleted) checkStateSize(before);
+    if (method.readOnly && !isSame) {
+      // Decoding alone changes some states of earlier releases.
+      if (!sameBytes(encode(decodeState(before)), encodeShared(state, "state"))) {
+        throw readOnlyError(draft, "changed the state");
+      }
+      if (!hasEffects) return { result, state: undefined };
+    }
+    // The services layer checks the result too, but only after the change has been committed.
+    let checked = validated(method.output, result, "the result");
+    if (hasEffects) checked = andThen(checked, () => this.#checkEffects(effects, timers));
+    const encoded = andThen(
+      checked,
+      () => isSame ? before : this.#encodeState(state, "the state", before),
+    );
+    return andThen(encoded, (state) => ({ result, state }));
+  }
+
+  #checkEffects(effects: Effects, old: readonly StoredTimer[] = []): Eventual<unknown> {
+    const { events, timers } = effects;
+    const { version } = this.definition;
+    let checked: Eventual<unknown>;
+    for (const event of events ?? []) {
+      const schema = this.definition.session.events!;
+      checked = andThen(checked, () => validated(schema, decode(event), "an event"));
+    }
+    for (const timer of timers.filter((it) => !old.includes(it))) {
+      const [name, due, method, input, failures, policy] = timer;
+      const schema = this.methods.get(method)!.input;
+      const what = `the input of timer "${name}"`;
+      checked = andThen(checked, () => validated(schema, decode(input), what));
+      if (version <= 1) continue;
+      checked = andThen(checked, (parsed) => {
+        const origin = [version, strippedFields(decode(input), parsed).length] as const;
+        const stamped = [name, due, method, input, failures, policy, origin] as const;
+        effects.timers = effects.timers.map((it) => it === timer ? stamped : it);
+      });
+    }
+    return checked;
+  }
+
+  /** @param stored the state that this one was derived from. Its unknown fields are kept. */
+  #encodeState(state: Eventual<unknown>, what: string, stored?: Uint8Array): Eventual<Uint8Array> {
+    if (state instanceof Promise) return state.then((it) => this.#encodeState(it, what, stored));
+    const schema = this.definition.session.state;
+    return andThen(validated(schema, state, what), (parsed) => {
+      if (stored === undefined || !hasStrippedFields(state, parsed)) return encodeState(parsed);
+      const before = decodeState(stored);
+      return andThen(parseValue(schema, before), (result) => {
+        const known = result.issues === undefined ? result.value : undefined;
+        return encodeState(withStoredFields(state, parsed, before, known));
+      });
+    });
+  }
+}
+
+/** Makes every use of a draft's state throw. Its handler can then only delete the session. */
+function forbidState(draft: Draft, { error }: Unreadable): void {
+  const fail = (): never => {
+    throw error;
+  };
+  Object.defineProperty(draft, "state", { get: fail, set: fail });
+}
+
+function encodeState(state: unknown): Uint8Array {
+  const bytes = copyOf(encodeShared(state, "state"));
+  checkStateSize(bytes);
+  return bytes;
+}
+
+function checkStateSize({ length }: Uint8Array): void {
+  checkLimit("the session's state", length, sessionLimits.stateBytes, "bytes");
+}
+
+/** Parses a value that the host's own code produced. The caller sees a failure as `internal`. */
+export function validated(schema: AnySchema, value: unknown, what: string): Eventual<unknown> {
+  return andThen(parseValue(schema, value), (parsed) => {
+    if (parsed.issues === undefined) return parsed.value;
+    throw new TypeError(`${what} does not match its schema: ${formatIssues(parsed.issues)}`);
+  });
+}

@@ -1,0 +1,145 @@
+/** The rules of stored timers: when they are first due, and what follows a run. */
+import type { SessionRecord, StoredTimer, TimerPolicy } from "@mycnet/protocols/sessions";
+import {
+  option,
+  type OptionRules,
+  parseDuration,
+  type RepeatingSessionTimer,
+  type SessionMethods,
+} from "../../../../core/mod.ts";
+import { isCulprit, lossLimits } from "../../../shared/calls/suspects.ts";
+
+/** The format that stores a timer's policy. Release 3 would ignore it. */
+export const timerPolicyFormat = 4;
+/** The delays before a failed timer runs again. */
+export const timerBackoff = { initial: 1000, cap: 5 * 60_000, least: 0.5 } as const;
+/** A session with a parked timer comes due this often, so that every primary learns of it, in ms. */
+export const parkedCheckMs = 10_000;
+/** The delay after a failure that is not counted, and so does not raise the backoff, in ms. */
+const uncountedRetryMs = 30_000;
+/** The latest time that a `Date` can hold, in ms. */
+export const latestMs = 8.64e15;
+
+/** The options of `setTimer`. */
+export const timerRules: OptionRules<RepeatingSessionTimer<SessionMethods>> = {
+  method: option.delegated,
+  input: option.delegated,
+  after: option.delegated,
+  every: option.delegated,
+  attempts: option.delegated,
+};
+
+/**
+ * Returns a new timer's due time, and its policy if it repeats or has a limit on attempts.
+ * @throws {TypeError} or `invalid_argument`, naming the option.
+ */
+export function scheduleOf(
+  { after, every, attempts }: Partial<RepeatingSessionTimer<SessionMethods>>,
+  time: number,
+): { readonly due: number; readonly policy: TimerPolicy | undefined } {
+  const everyMs = every === undefined ? undefined : parseDuration(every, "setTimer: every");
+  if (everyMs !== undefined && everyMs < 1) {
+    throw new TypeError(`setTimer: every is ${every}; it must be at least 1 ms`);
+  }
+  if (attempts !== undefined && !(Number.isSafeInteger(attempts) && attempts >= 1)) {
+    throw new TypeError(`setTimer: attempts is ${attempts}; it must be an integer of at least 1`);
+  }
+  const first = after ?? everyMs;
+  if (first === undefined) throw new TypeError("setTimer: pass after, every or both");
+  const at = first instanceof Date ? first.getTime() : time + delayMs(first);
+  if (!Number.isFinite(at)) throw new TypeError(`setTimer: after is ${after}, which is no time`);
+  const due = Math.ceil(Math.max(-latestMs, Math.min(at, latestMs)));
+  if (everyMs === undefined && attempts === undefined) return { due, policy: undefined };
+  return { due, policy: [everyMs ?? 0, due, attempts ?? 0] };
+}
+
+/** A delay may be negative, since it is often the difference to a date that has passed. */
+function delayMs(delay: number | string): number {
+  if (typeof delay === "number") return delay;
+  const isPast = typeof delay === "string" && delay.startsWith("-");
+  return isPast
+    ? -parseDuration(delay.slice(1), "setTimer: after")
+    : parseDuration(delay, "setTimer: after");
+}
+
+/** Returns the timer that is due first. */
+export function firstTimer(record: SessionRecord | undefined): StoredTimer | undefined {
+  return record?.timers.toSorted((a, b) => a[1] - b[1])[0];
+}
+
+/** True for a timer that was set with `every`. */
+export function isRepeating(timer: StoredTimer | undefined): boolean {
+  return (timer?.[5]?.[0] ?? 0) > 0;
+}
+
+/** How often in a row a timer's host was lost, and what the timer did in the latest loss. */
+export interface Losses {
+  readonly count: number;
+  readonly state: "running" | "waiting" | "parked";
+}
+
+/** Returns a timer's losses. Release 4 copies them to the timer's next run, where they do not hold. */
+export function lossesOf([, due, , , , , , losses]: StoredTimer): Losses | undefined {
+  return losses?.[1] === due ? { count: losses[0], state: losses[2] } : undefined;
+}
+
+/** True for a timer that no longer runs. */
+export function isParked(timer: StoredTimer): boolean {
+  return lossesOf(timer)?.state === "parked";
+}
+
+/** True for a due timer that has killed its host so often that it must not run. */
+export function mustPark(timer: StoredTimer): boolean {
+  const { count = 0, state } = lossesOf(timer) ?? {};
+  return count >= lossLimits.setAside && isCulprit(count, state === "waiting");
+}
+
+/** Returns a timer with other losses, and perhaps another due time. */
+export function withLosses(
+  timer: StoredTimer,
+  losses: Losses | undefined,
+  due: number = timer[1],
+): StoredTimer {
+  const [name, , method, input, failures, policy, origin, stored] = timer;
+  if (losses === undefined && stored === undefined && due === timer[1]) return timer;
+  return losses === undefined
+    ? [name, due, method, input, failures, policy, origin]
+    : [name, due, method, input, failures, policy, origin, [losses.count, due, losses.state]];
+}
+
+/** Returns a repeating timer's first due time after `time`. Missed runs are skipped. */
+function nextDue([everyMs, start]: TimerPolicy, time: number): number {
+  return Math.ceil(
+    Math.min(latestMs, start + everyMs * (Math.floor((time - start) / everyMs) + 1)),
+  );
+}
+
+/** Returns the timer that remains after a successful run at `time`, if it repeats. */
+export function afterSuccess(timer: StoredTimer, time: number): StoredTimer[] {
+  const [name, , method, input, , policy, ...origin] = timer;
+  return isRepeating(timer)
+    ? [[name, nextDue(policy!, time), method, input, 0, policy, ...origin]]
+    : [];
+}
+
+/**
+ * Returns the timer that retries a failed run, or nothing if it has used up its attempts.
+ * @param counts false if the run could not start here, which uses up no attempt.
+ */
+export function afterFailure(
+  timer: StoredTimer,
+  time: number,
+  delayMs: number,
+  counts: boolean,
+): StoredTimer[] {
+  const [name, , method, input, failures, ...rest] = timer;
+  const [policy] = rest;
+  if (policy === undefined) return [[name, time + delayMs, method, input, failures + 1, ...rest]];
+  const attempts = policy[2];
+  const failed = counts || attempts === 0 ? failures + 1 : failures;
+  if (attempts > 0 && failed >= attempts) return [];
+  if (failed === failures) delayMs = Math.max(delayMs, uncountedRetryMs);
+  const next = isRepeating(timer) ? nextDue(policy, time) : Infinity;
+  const due = Math.min(time + delayMs, counts ? next : Math.max(next, time + uncountedRetryMs));
+  return [[name, due, method, input, failed, ...rest]];
+}

@@ -1,0 +1,162 @@
+/** What the primary of a shard does for its history. Each request can be repeated. */
+import type { StoredTimer } from "@mycnet/protocols/sessions";
+import type { ChangeCause, UndoReport } from "../../../../core/mod.ts";
+import type { ConsumerRequests, CurrentSession, SetAsideKey } from "./consumer_requests.ts";
+
+/** The cluster's format from which shards keep histories. */
+export const historyFormat = 6;
+/** The format from which a deletion records the timers of its session. */
+export const deletedTimersFormat = 7;
+
+/** An encoded state with the version of its layout. */
+export interface VersionedState {
+  readonly stateVersion: number;
+  readonly state: Uint8Array;
+}
+
+/** A change as it is stored. */
+export type HistoryRow = readonly [position: number, value: Uint8Array];
+
+/** A decoded {@linkcode HistoryRow}. */
+export interface RecordedChange {
+  readonly position: number;
+  readonly time: number;
+  readonly key: string;
+  readonly cause: ChangeCause;
+  readonly before: VersionedState | undefined;
+  readonly after: VersionedState | undefined;
+  /** True if it has erased the earlier changes of its key. */
+  readonly erases: boolean;
+  /** The timers that a deletion has removed. Undefined for other changes, and before format 7. */
+  readonly timers?: readonly StoredTimer[] | undefined;
+}
+
+/** How far a consumer has come in one shard. */
+export interface FeedCursor {
+  /** The last change that it has handled. */
+  readonly position: number;
+  /** The last session that it has listed. Undefined once the shard is listed. */
+  readonly listedKey?: string | undefined;
+}
+
+/** The node that runs a consumer. */
+export interface ConsumerClaim {
+  readonly name: string;
+  readonly node: string;
+  readonly epoch: number;
+}
+
+/** What a consumer has done. */
+export interface ConsumerProgress {
+  readonly listing: string;
+  readonly cursor: FeedCursor;
+  /** The number of this shard's sessions and changes that it has handled in this listing. */
+  readonly handled: number;
+  /** True once it has been told that the listing is complete. */
+  readonly isListed: boolean;
+  /** Why it fails at the moment. */
+  readonly failure?: string | undefined;
+  readonly setAside?: readonly SetAsideKey[] | undefined;
+  /** The id of the last redelivery that it has handled. */
+  readonly redelivered?: string | undefined;
+  /** The size of its batches. The next node starts with it, and so avoids the same timeout. */
+  readonly batchChanges?: number | undefined;
+}
+
+/** What a consumer wants of its next page. */
+export interface PageRequest {
+  readonly maxBytes: number;
+  /** The keys that are set aside, and whose current states it wants. */
+  readonly retry?: readonly string[] | undefined;
+  /** True if it waits at the next change, and so wants those states as `FeedPage.ahead`. */
+  readonly retriesFirst?: boolean | undefined;
+  /** Shortens the wait for a change, in ms. */
+  readonly waitMs?: number | undefined;
+}
+
+/** Changes, followed by sessions as of the last of them. */
+export interface FeedPage {
+  readonly changes: readonly HistoryRow[];
+  readonly records: readonly (readonly [key: string, record: Uint8Array])[];
+  /** The sessions that are delivered again. */
+  readonly current?: readonly CurrentSession[] | undefined;
+  /** Retried sessions that go before the changes, although they are as of a later position. */
+  readonly ahead?:
+    | { readonly position: number; readonly sessions: readonly CurrentSession[] }
+    | undefined;
+  /** A key that an operator wants set aside. */
+  readonly toSetAside?: string | undefined;
+  readonly cursor: FeedCursor;
+}
+
+/** The state of a consumer. */
+export interface ConsumerStatus {
+  readonly name: string;
+  /** The node that has run it last. */
+  readonly node: string;
+  /** An `outdated` one has missed changes, and will start again with a listing. */
+  readonly state: "listing" | "following" | "outdated";
+  /** The age of the oldest change that it has not handled, or of its listing's last page, in ms. */
+  readonly lagMs: number;
+  readonly failure?: string | undefined;
+}
+
+/** The state of a history. */
+export interface HistoryStatus {
+  /** 0 if no history is kept. */
+  readonly retentionMs: number;
+  /** The estimated size of one copy of the changes. Release 6 reports none. */
+  readonly bytes?: number | undefined;
+  readonly consumers: readonly ConsumerStatus[];
+}
+
+/** What shortening a history removes. */
+export interface HistoryTrim {
+  /** The estimated size of one copy of the removed changes. */
+  readonly bytes: number;
+  /** The consumers that have not handled them, and so start again with a listing. */
+  readonly consumers: readonly string[];
+}
+
+/** The outcome of a part of an undo. */
+export type UndoCounts = Omit<UndoReport, "id" | "mayBeIncomplete"> & {
+  /** The lowest position of the changes that it has found. */
+  readonly firstPosition: number;
+  /** An operation with a change below this position may have had others that have expired. */
+  readonly completeFrom: number;
+};
+
+/** The requests, by name. For those of a consumer, null means that it must start again. */
+export interface HistoryRequests extends ConsumerRequests {
+  keepHistory(input: { retentionMs: number }): void;
+  dropHistory(input: null): void;
+  /** Removes the changes that were made before a time, in ms since the epoch. */
+  trimHistory(input: { before: number; dryRun: boolean }): HistoryTrim;
+  historyStatus(input: null): HistoryStatus;
+  /** Returns the newest changes of a key that are below a position. */
+  history(
+    input: { key: string; below: number; limit: number },
+  ): { changes: HistoryRow[]; next?: number | undefined };
+  /** Returns the next deleted sessions that the history still has, each with its last state. */
+  deletedKeys(
+    input: { prefix: string; after: string },
+  ): { sessions: (VersionedState & { key: string })[]; next?: string | undefined };
+  /** Undoes the changes with the id `target` among the next ones. */
+  undo(
+    input: { id: string; target: string; after: number; dryRun: boolean },
+  ): UndoCounts & { next?: number | undefined };
+  /** Release 6 gives no result. */
+  revert(
+    input: { id: string; key: string; position: number; before: boolean },
+  ): Pick<UndoReport, "unknownTimers"> | undefined;
+
+  /** Takes a consumer over. With `listing`, it starts from the beginning. */
+  claimConsumer(input: ConsumerClaim & { listing?: string | undefined }): ConsumerProgress | null;
+  /** Stores a consumer's progress. Returns false if it must start again. */
+  acknowledge(input: ConsumerClaim & ConsumerProgress): boolean;
+  /** Like `acknowledge`, and returns the next page. It waits a few seconds for one. */
+  readChanges(
+    input: ConsumerClaim & ConsumerProgress & PageRequest,
+  ): FeedPage | null;
+  dropConsumer(input: { name: string }): void;
+}

@@ -1,0 +1,159 @@
+/** Lists, counts and shows the committed sessions of a shard, without caching them. */
+import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { inCleanContext, raceTimeout } from "../../../../core/mod.ts";
+import type { ListedSession, PageQuery, ResultOf } from "../../shards/requests/requests.ts";
+import { byOrder, type LiveRow, recordRows, sortable } from "../../shards/rows/row_order.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import type { ShardCopy } from "../../shards/store/shard_copy.ts";
+import { keyOrder, rowPrefix } from "../../shards/rows/row_keys.ts";
+import { isParked } from "../handlers/timer_rules.ts";
+import { imageOf } from "../../shards/backups/images.ts";
+import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import { cannotMigrate } from "../requests/state_conversion.ts";
+
+/** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
+const outcomesMs = 5000;
+/** About how long the database takes for one part of a total, in ms. */
+const totalPartMs = 1;
+
+/** The sessions that a count reads in one step. */
+const countedRows = 256;
+
+/** The requests that only read. */
+export const shardReads: ShardHandlers<
+  "isEmpty" | "hasEngine" | "total" | "countPartition" | "list" | "get"
+> = {
+  hasEngine: ({ term, engine }) => term.answer(engine !== undefined),
+
+  async isEmpty({ term, engine }) {
+    await term.answer(null);
+    return engine?.isEmpty() ?? term.copy.scan(recordRows).next().done === true;
+  },
+
+  total: (primary, { of }, runQuery) =>
+    runQuery(`totals of ${primary.type.name}`, async (step) => {
+      const { copy } = primary.term;
+      await untilCurrent(primary);
+      const parts = of === "bytes"
+        ? copy.totals("size", ["", "~"])
+        : copy.totals("count", recordRows);
+      let total = 0;
+      for await (const part of parts) {
+        total += part;
+        await step(() => checkServing(primary), totalPartMs);
+      }
+      return total;
+    }),
+
+  // It scans, because `total` first stores a checkpoint of the whole shard.
+  countPartition: (primary, { partition }, runQuery) =>
+    runQuery(`counts of a partition of ${primary.type.name}`, async (step) => {
+      const { copy } = primary.term;
+      await untilCurrent(primary);
+      const before = rowPrefix(`${partition}0`); // The character after the slash.
+      let total = 0;
+      for (let after = rowPrefix(`${partition}/`);;) {
+        await copy.prefetchRange(after, countedRows);
+        const keys = await step(() => {
+          checkServing(primary);
+          return copy.scan([after, before], countedRows).take(countedRows).map((it) => it.key)
+            .toArray();
+        });
+        total += keys.length;
+        if (keys.length < countedRows) return total;
+        after = keys.at(-1)!;
+      }
+    }),
+
+  list: (primary, query, runQuery) =>
+    runQuery(`listings of ${primary.type.name}`, async (step) => {
+      await primary.term.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
+      // Later pages need no confirmation: a later term has all that the first page's term had.
+      if (query.isFirst) await untilCurrent(primary);
+      return await step(() => listPage(primary, query));
+    }),
+
+  async get(primary, { key }) {
+    await untilCurrent(primary);
+    const row = recordOf(primary.term.copy, key);
+    return row === undefined ? null : imageOf(row, primary.term.copy);
+  },
+};
+
+async function listPage(primary: Primary, query: PageQuery): Promise<ResultOf<"list">> {
+  const { type, term } = primary;
+  checkServing(primary);
+  const { rows, hasMore } = recordsAfter(term.copy, query);
+  const time = type.host.wallTime();
+  const migrates = query.states === "migrated" &&
+    (query.stateVersion ?? type.stateVersion) === type.stateVersion;
+  const sessions: ListedSession[] = [];
+  for (const row of rows) {
+    const record = viewRecord(row.value);
+    const shown = query.hasLateTimer
+      ? record.timers.filter((it) => it[1] <= time || it[4] > 0 || isParked(it))
+      : record.timers;
+    if (query.hasLateTimer && shown.length === 0) continue;
+    const key = sessionOfRow(row.key)!;
+    const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
+    const { stateVersion, state } = migrates && type.isOlder(record)
+      ? await inCleanContext(() => type.migrate(key, record)).catch((error) =>
+        Promise.reject(cannotMigrate(type.name, key, error))
+      )
+      : record;
+    const bytes = record.state.length;
+    const changedAt = record.changedAt ?? 0;
+    sessions.push(
+      query.states === "none"
+        ? [key, bytes, changedAt, timers, stateVersion]
+        : [key, bytes, changedAt, timers, stateVersion, state],
+    );
+  }
+  return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };
+}
+
+/** Waits until the committed rows have every change that was answered before. */
+export async function untilCurrent(primary: Primary): Promise<void> {
+  const { type, term, participant } = primary;
+  await raceTimeout<unknown>(type.host, outcomesMs, participant.outcomes.all(), () => {});
+  await term.confirmRead();
+  checkServing(primary);
+}
+
+function recordOf(copy: ShardCopy, key: string): LiveRow | undefined {
+  const value = copy.peek(recordRow(key));
+  return value && { key: recordRow(key), value, due: 0 };
+}
+
+/**
+ * Returns the next records in key order. That differs from the order of their rows, which end with
+ * a quotation mark: the row of `a` follows those of `a b` and `a!`.
+ */
+export function recordsAfter(
+  copy: ShardCopy,
+  { prefix, after, limit, maxBytes }: Pick<PageQuery, "prefix" | "after" | "limit" | "maxBytes">,
+): { rows: LiveRow[]; hasMore: boolean } {
+  const [start, least] = [rowPrefix(prefix), keyOrder(after)];
+  const found: { order: string; row: LiveRow }[] = [];
+  const from = least > sortable(start) ? rowPrefix(after) : start;
+  let [bytes, hasMore] = [0, false];
+  for (const row of copy.scan([from, recordRows[1]], limit)) {
+    if (!row.key.startsWith(start)) break;
+    const order = sortable(row.key.slice(0, -1));
+    if (order <= least) continue;
+    bytes += row.key.length + row.value.length;
+    hasMore = found.push({ order, row }) >= limit || bytes >= maxBytes;
+    if (hasMore) break;
+  }
+  const last = hasMore ? sessionOfRow(found.at(-1)!.row.key)! : "";
+  for (const { index } of last.matchAll(/[ !]/g)) {
+    const key = last.slice(0, index);
+    const row = index >= prefix.length && keyOrder(key) > least ? recordOf(copy, key) : undefined;
+    if (row === undefined) continue;
+    // The page ends with this key, so that it has at most one more row.
+    const order = keyOrder(key);
+    const earlier = found.filter((it) => it.order < order).sort(byOrder);
+    return { rows: [...earlier.map((it) => it.row), row], hasMore };
+  }
+  return { rows: found.sort(byOrder).map((it) => it.row), hasMore };
+}

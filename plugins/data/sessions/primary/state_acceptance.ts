@@ -1,0 +1,54 @@
+/** Checks a state that an operator supplies against a type's code, and stores nothing. */
+import { MycnetError, partsOf } from "../../../../core/mod.ts";
+import type { VersionedState } from "../history/requests.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { type AcceptedState, checkHere } from "./local_check.ts";
+
+/** How long a dry run looks for a host with newer code, in ms. */
+const newerHostMs = 10_000;
+
+/** The options of {@linkcode checkState}. */
+export interface CheckOptions {
+  readonly dryRun?: boolean | undefined;
+  readonly namesUnknownFields?: boolean | undefined;
+}
+
+/**
+ * Checks a state for a session. If that takes newer code, the shard moves to a host that has it.
+ * A dry run asks such a host instead, since the calls after a move would store its states.
+ * @throws `invalid_argument` if the type refuses the state.
+ */
+export async function checkState(
+  primary: Primary,
+  key: string,
+  given: VersionedState,
+  { dryRun = false, namesUnknownFields = false }: CheckOptions = {},
+): Promise<AcceptedState> {
+  const { type, term } = primary;
+  const neededVersion = Math.max(given.stateVersion, term.recordOf(key)?.stateVersion ?? 0);
+  if (neededVersion > type.stateVersion) {
+    if (dryRun) {
+      const accepted = await checkOnNewerHost(primary, key, given, neededVersion);
+      if (accepted !== undefined) return accepted;
+    } else if (term.primary.requestNewerHost?.()) throw term.notOwner(false);
+  }
+  return await checkHere(type, key, given, namesUnknownFields);
+}
+
+/** Returns undefined if no host has that version. */
+async function checkOnNewerHost(
+  { indexes }: Primary,
+  key: string,
+  given: VersionedState,
+  stateVersion: number,
+): Promise<AcceptedState | undefined> {
+  const hosts = await indexes.openHosts({ timeoutMs: newerHostMs });
+  const states = [{ key, stateVersion: given.stateVersion, state: given.state }];
+  const results = await hosts.convert({ stateVersion, states, isSupplied: true }).catch((error) => {
+    if (Object(partsOf(error, "details").details).reason !== "newer_state") throw error;
+  });
+  if (results === undefined) return undefined;
+  const [result] = results;
+  if (typeof result === "string") throw new MycnetError("invalid_argument", result);
+  return { stateVersion, state: result.state, unknownFields: result.unknownFields };
+}

@@ -1,0 +1,93 @@
+/** Stores a state that an operator supplies. No handler runs, so nothing else happens. */
+import {
+  deleteSession,
+  type Receipt,
+  type Row,
+  type StoredTimer,
+} from "@mycnet/protocols/sessions";
+import { CallError, codeOf, textOf } from "../../../../core/mod.ts";
+import type { VersionedState } from "../history/requests.ts";
+import type { Cause } from "../handlers/causes.ts";
+import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { checkServing } from "../../shards/primary/request_handlers.ts";
+import { checkState } from "./state_acceptance.ts";
+
+/** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
+export const lockWaitMs = 5000;
+/** Operators' changes leave the rest of the log to calls. */
+const maxPendingBytes = 2 * 1024 * 1024;
+/** Calls may keep the log full, so the wait for room has a bound. */
+const maxWaits = 128;
+const maxReasonLength = 500;
+const refusalCodes: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
+
+/** Returns why the type has refused one state. @throws any other error, which concerns all. */
+export function refusalOf(error: unknown): string {
+  if (!refusalCodes.includes(codeOf(error))) throw error;
+  return textOf(error).slice(0, maxReasonLength).toWellFormed();
+}
+
+/** Returns the error for a lock that was not free in time. */
+export function busy(what: string): CallError {
+  const message = `${what} is held by a handler, or by a transaction (\`mycnet transactions\`)`;
+  return new CallError("unavailable", message);
+}
+
+/** Waits in line with a session's calls. @throws `unavailable` after {@linkcode lockWaitMs}. */
+export async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
+  const release = (): void => term.locks.release(key);
+  const turn = term.locks.acquire(key);
+  if (turn !== undefined) {
+    await term.beforeDeadline(turn, lockWaitMs, () => (turn.then(release), busy("the session")));
+  }
+  return { [Symbol.dispose]: release };
+}
+
+/** Returns a state as this host stores it. @throws `invalid_argument` if the type refuses it. */
+export async function acceptState(
+  primary: Primary,
+  key: string,
+  given: VersionedState,
+  dryRun = false,
+): Promise<Uint8Array> {
+  return (await checkState(primary, key, given, { dryRun })).state;
+}
+
+/**
+ * Appends an accepted state, or a deletion for none. The caller holds the key's lock.
+ * @throws `unique_violation`, or as `Term.append`.
+ */
+export async function writeState(
+  primary: Primary,
+  key: string,
+  state: Uint8Array | undefined,
+  cause: Cause,
+  { receipt, timers }: { receipt?: Receipt; timers?: readonly StoredTimer[] | undefined } = {},
+): Promise<void> {
+  const { type, term, indexes, subscriptions } = primary;
+  const after = state && { stateVersion: type.stateVersion, state };
+  if (after !== undefined) term.growth.checkRoom();
+  else if (!cause.erased?.includes(key)) term.growth.checkDeletion();
+  const call = { deadline: () => lockWaitMs };
+  using _claims = after &&
+    await indexes.admission.admit({ key, before: term.recordOf(key), after, call });
+  for (let waits = 0; waits < maxWaits && term.pendingBytes > maxPendingBytes; waits++) {
+    await term.answer(null);
+  }
+  checkServing(primary);
+  const record = term.recordOf(key);
+  const time = type.host.wallTime();
+  if (after === undefined) {
+    const rows: Row[] = [];
+    deleteSession(key, record?.events, term.read, rows);
+    return term.append({ time, rows, receipt, onCommit: () => subscriptions.end(key) }, cause);
+  }
+  const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
+  const row = type.write(key, {
+    ...kept,
+    ...after,
+    timers: timers ?? kept.timers,
+    changedAt: time,
+  });
+  term.append({ time, rows: [row], receipt }, cause);
+}

@@ -1,0 +1,96 @@
+/** A program's listings and totals of a session type. */
+import {
+  invalidOption,
+  option,
+  type OptionRules,
+  parseDuration,
+  type SessionCollection,
+  type SessionDefinition,
+  type SessionListOptions,
+  type SessionQueryOptions,
+  validateStrictly,
+} from "../../../../core/mod.ts";
+import type { TypeShards } from "../../shards/requests/requests.ts";
+import {
+  ownQuery,
+  type QueryAdmission,
+  type QueryRequest,
+} from "../../shards/queries/query_admission.ts";
+import { defaultTimeoutMs, type OpenClient } from "../../shards/requests/client.ts";
+import { type AdmitRound, entryOf, listSessions, queryOf, totalOf } from "./listing.ts";
+import { inVersion } from "./state_conversion.ts";
+
+/** The rule of a prefix or another part of a key. */
+export const keyPart = {
+  expected: "a string of valid Unicode",
+  accepts: (it: unknown) => typeof it === "string" && it.isWellFormed(),
+};
+const queryRules: OptionRules<SessionQueryOptions> = {
+  timeout: option.duration,
+  signal: option.signal,
+};
+const listRules: OptionRules<SessionListOptions> = {
+  ...queryRules,
+  prefix: keyPart,
+  after: keyPart,
+  states: option.boolean,
+};
+
+/** See `Node.sessions`. */
+export function collectionOf(
+  open: OpenClient,
+  admission: QueryAdmission,
+  definition: SessionDefinition,
+  partition?: string,
+): SessionCollection {
+  const { name } = definition;
+  const requestFor = (
+    what: string,
+    { timeout, signal }: SessionQueryOptions,
+    isContinued = false,
+  ) =>
+    ownQuery(`${what} of ${name}`, parseDuration(timeout ?? defaultTimeoutMs), signal, isContinued);
+  const shardsFor = (query: QueryRequest, timeoutMs = query.timeoutMs) =>
+    open(name, { signal: query.signal, timeoutMs, query });
+  const run = <T>(query: QueryRequest, ask: (shards: TypeShards) => Promise<T>): Promise<T> =>
+    admission.run(query, async ({ leftMs }) => await ask(await shardsFor(query, leftMs)));
+  const total =
+    (method: string, ask: (shards: TypeShards) => Promise<number>) => async (options = {}) => {
+      validateStrictly(method, options, queryRules);
+      return await run(requestFor("totals", options), ask);
+    };
+  async function* list(options: SessionListOptions = {}) {
+    validateStrictly("list", options, listRules);
+    const prefix = prefixWithin(partition, options.prefix);
+    let request = requestFor("listings", options);
+    const shards = await shardsFor(request);
+    const admit: AdmitRound = async (round) => {
+      await run(request, round);
+      request = requestFor("listings", options, true);
+    };
+    const { stateVersion = 1 } = definition.session;
+    for await (
+      const batch of listSessions(shards, { ...queryOf(options), prefix, stateVersion }, admit)
+    ) {
+      const sessions = await inVersion(shards, stateVersion, batch);
+      for (const session of sessions) yield entryOf(definition, session);
+    }
+  }
+  return {
+    list: list as SessionCollection["list"],
+    count: total(
+      "count",
+      (shards) =>
+        partition === undefined
+          ? totalOf(shards, "sessions")
+          : shards.ask(shards.shardsOf(partition)[0], "countPartition", { partition }),
+    ),
+    bytes: total("bytes", (shards) => totalOf(shards, "bytes")),
+  };
+}
+
+function prefixWithin(partition: string | undefined, prefix = ""): string {
+  const start = partition === undefined ? "" : `${partition}/`;
+  if (prefix === "" || prefix.startsWith(start)) return prefix || start;
+  throw invalidOption("list", `the option "prefix" must start with ${JSON.stringify(start)}`);
+}

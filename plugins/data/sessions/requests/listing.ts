@@ -1,0 +1,108 @@
+/** Lists the sessions of a type in key order, by merging the pages of its shards. */
+import {
+  forEachConcurrently,
+  type SessionDefinition,
+  type SessionEntry,
+  type SessionListOptions,
+} from "../../../../core/mod.ts";
+import type { ListedSession, PageQuery, TypeShards } from "../../shards/requests/requests.ts";
+import { partitionOf } from "../../../shared/shards/placement.ts";
+import { byOrder } from "../../shards/rows/row_order.ts";
+import { keyOrder } from "../../shards/rows/row_keys.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
+import { needsNewerCode } from "./state_conversion.ts";
+
+/** Pages start small, so that a short listing is cheap. */
+const [firstPageSessions, maxPageSessions] = [16, 512];
+/** The size of the pages of all shards together, in bytes. */
+const roundBytes = 4 * 1024 * 1024;
+
+/** What to list. */
+export type ListQuery = Pick<
+  PageQuery,
+  "prefix" | "after" | "states" | "stateVersion" | "hasLateTimer"
+>;
+
+/** The position of a listing in one shard. */
+interface Cursor {
+  readonly shard: number;
+  /** The last key that the shard has looked at. Undefined at its end. */
+  after: string | undefined;
+  pages: number;
+  /** The next page is fetched when only this many sessions are unread. */
+  refillAt: number;
+  readonly unread: { readonly order: string; readonly session: ListedSession }[];
+}
+
+/** Runs one round of requests of a listing, on the shards that it passes to it. */
+export type AdmitRound = (round: (shards: TypeShards) => Promise<void>) => Promise<void>;
+
+/** Yields sessions in batches. A key never changes its shard, so none is missed or repeated. */
+export async function* listSessions(
+  shards: TypeShards,
+  query: ListQuery,
+  admit: AdmitRound = (round) => round(shards),
+): AsyncGenerator<ListedSession[]> {
+  const { after } = query;
+  const partition = shards.isPartitioned ? partitionOf(query.prefix) : undefined;
+  const asked = shards.shardsOf(partition);
+  const firstLimit = partition === undefined ? firstPageSessions : maxPageSessions / 4;
+  const maxBytes = Math.ceil(roundBytes / Math.max(8, asked.length));
+  const cursors = asked.map((shard): Cursor => (
+    { shard, after, pages: 0, refillAt: 0, unread: [] }
+  ));
+  const fetch = async (from: TypeShards, cursor: Cursor): Promise<void> => {
+    const limit = Math.min(maxPageSessions, firstLimit * 4 ** cursor.pages);
+    const input = { ...query, after: cursor.after!, limit, maxBytes, isFirst: !cursor.pages++ };
+    const { sessions, next } = await from.ask(cursor.shard, "list", input);
+    for (const session of sessions) cursor.unread.push({ order: keyOrder(session[0]), session });
+    cursor.after = next;
+    cursor.refillAt = sessions.length >> 1;
+  };
+  for (let open = cursors; open.length > 0;) {
+    const low = open.filter((it) => it.unread.length <= it.refillAt);
+    await admit((from) => forEachConcurrently(low, concurrentShards, (it) => fetch(from, it)));
+    open = open.filter((it) => it.after !== undefined);
+    // Every shard has been read up to here.
+    const bound = open.map((it) => keyOrder(it.after!)).sort().at(0);
+    const ready = cursors.map(({ unread }) => {
+      const count = unread.findLastIndex((it) => bound === undefined || it.order <= bound) + 1;
+      return unread.splice(0, count);
+    });
+    yield ready[0].concat(...ready.slice(1)).sort(byOrder).map((it) => it.session);
+  }
+}
+
+/** Adds up the totals of all shards. */
+export async function totalOf(shards: TypeShards, of: "sessions" | "bytes"): Promise<number> {
+  return (await shards.askAll("total", { of })).reduce((sum, it) => sum + it);
+}
+
+/** Returns the query of `SessionCollection.list`. */
+export function queryOf({ prefix = "", after = "", states }: SessionListOptions): ListQuery {
+  return { prefix, after, states: states === false ? "none" : "migrated", hasLateTimer: false };
+}
+
+/** Returns a listed session as a program sees it. */
+export function entryOf(
+  { name, session: { state: schema, stateVersion: expected = 1 } }: SessionDefinition,
+  [key, bytes, changedAt, timers, stateVersion, state]: ListedSession,
+): SessionEntry<unknown> {
+  if (state !== undefined && stateVersion !== expected) {
+    const message = `${name}/${key} has state version ${stateVersion} on its host, but this ` +
+      `program has version ${expected}`;
+    const remedy = "Finish the deploy, or list with states: false.";
+    throw needsNewerCode(message, remedy);
+  }
+  const decoded = state && decodeState(state);
+  if (decoded !== undefined) fillDefaults(schema, decoded);
+  return {
+    key,
+    state: decoded,
+    bytes,
+    changedAt: changedAt === 0 ? undefined : new Date(changedAt),
+    timers: timers.length,
+  };
+}

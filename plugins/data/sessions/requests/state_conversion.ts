@@ -1,0 +1,69 @@
+/**
+ * Converts stored states in memory, on any host that has the wanted code. So a canary serves the
+ * queries of its version without taking over shards, whose calls would store its states.
+ */
+import { MycnetError, textOf } from "../../../../core/mod.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { IndexHosts, KeyedState } from "../indexes/requests.ts";
+
+/** One request has at most so many states, and ends with the one that passes this size. */
+const batchStates = 256;
+const batchBytes = 512 * 1024;
+
+/**
+ * Converts the older states of a listing or a page to the caller's version.
+ * @param onFailure gets the error for a state that cannot be migrated, which then stays as it is.
+ * @throws `internal` if one cannot be migrated; `unavailable` if no host has that version.
+ */
+export async function inVersion(
+  hosts: IndexHosts,
+  stateVersion: number,
+  sessions: readonly ListedSession[],
+  onFailure?: (key: string, error: Error) => void,
+): Promise<readonly ListedSession[]> {
+  // By stored state, since a history has several for one key.
+  const converted = new Map<Uint8Array | undefined, Uint8Array>();
+  for (const states of batchesOf(sessions, stateVersion)) {
+    const results = await hosts.convert({ stateVersion, states });
+    for (const [at, { key, state }] of states.entries()) {
+      const result = results[at];
+      if (typeof result !== "string") converted.set(state, result.state);
+      else if (onFailure) onFailure(key, cannotMigrate(hosts.type, key, result));
+      else throw cannotMigrate(hosts.type, key, result);
+    }
+  }
+  if (converted.size === 0) return sessions;
+  return sessions.map((session) => {
+    const [key, bytes, changedAt, timers, , stored] = session;
+    const state = converted.get(stored);
+    return state === undefined ? session : [key, bytes, changedAt, timers, stateVersion, state];
+  });
+}
+
+function* batchesOf(sessions: readonly ListedSession[], below: number): Generator<KeyedState[]> {
+  let batch: KeyedState[] = [];
+  let bytes = 0;
+  for (const [key, , , , stateVersion, state] of sessions) {
+    if (state === undefined || stateVersion >= below) continue;
+    batch.push({ key, stateVersion, state });
+    bytes += state.length;
+    if (batch.length < batchStates && bytes < batchBytes) continue;
+    yield batch;
+    batch = [];
+    bytes = 0;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** Returns the error of a read that would return a state which `migrate` fails for. */
+export function cannotMigrate(type: string, key: string, cause: unknown): MycnetError {
+  const message = `the state of ${type}/${key} cannot be migrated: ${textOf(cause)}`;
+  return new MycnetError("internal", message, {
+    remedy: "Fix the migrate handler, delete the session, or list without states.",
+  });
+}
+
+/** Returns the error of a read that only newer code can make. */
+export function needsNewerCode(message: string, remedy: string): MycnetError {
+  return new MycnetError("unavailable", message, { remedy, details: { reason: "newer_state" } });
+}

@@ -1,0 +1,399 @@
+/** Acts on a shard's due rows: fires timers, and deletes expired sessions and idempotency keys. */
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Principal } from "@mycnet/protocols/identity";
+import {
+  deleteSession,
+  type Row,
+  sessionOfRow,
+  type SessionRecord,
+  type StoredTimer,
+} from "@mycnet/protocols/sessions";
+import {
+  backoffMs,
+  type CallContext,
+  CallError,
+  defaultTimeoutMs,
+  errorFields,
+  formatIssues,
+  type Host,
+  inCleanContext,
+  LazyTimer,
+  parseDuration,
+  parseValue,
+  type RateLimitedLogger,
+} from "../../../../core/mod.ts";
+import {
+  type Isolation,
+  isolationOf,
+  type Suspects,
+  type SuspectSlot,
+} from "../../../shared/calls/suspects.ts";
+import type { Semaphore } from "../../../shared/collections/semaphore.ts";
+import { isShortage } from "../../../shared/node/memory_shortage.ts";
+import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "../calls/calls.ts";
+import { Effects } from "../handlers/draft.ts";
+import type { Subscriptions } from "../../shards/term/subscriptions.ts";
+import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
+import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import type { Term } from "../../shards/term/term.ts";
+import { TimerLosses } from "./timer_losses.ts";
+import {
+  afterFailure,
+  afterSuccess,
+  firstTimer,
+  isRepeating,
+  lossesOf,
+  mustPark,
+  timerBackoff,
+  withLosses,
+} from "../handlers/timer_rules.ts";
+import { logDroppedFields } from "../../shared/dropped_fields.ts";
+
+/** The number of a shard's rows that are handled at a time. */
+const maxActive = 128;
+/** The most rows that wait without holding up others. Each scan has to skip them. */
+const maxWaiting = 10_000;
+/** The shortest time between two scans, in ms. */
+const scanGapMs = 10;
+/** The longest sleep while a row is waiting, because the wall clock may jump, in ms. */
+const maxSleepMs = 60_000;
+/** The delay after the shard has refused a change, in ms. */
+const retryMs = 1000;
+/** A larger change of the wall clock against the monotonic one is a jump, in ms. */
+const jumpMs = 5000;
+/** How long a timer keeps its slot while its key is busy, so that a hot key gets a turn, in ms. */
+const slotGraceMs = 100;
+/** A timer has no caller who could cancel it. */
+const neverAborted = new AbortController().signal;
+
+/** The dependencies of a term's scheduler. */
+export interface SchedulerDependencies {
+  readonly type: SessionType;
+  readonly term: Term;
+  readonly calls: Calls;
+  readonly subscriptions: Subscriptions;
+  readonly counters: Counters;
+  readonly log: RateLimitedLogger;
+  /** Limits the type's running timers on this node. */
+  readonly timerSlots: Semaphore;
+  readonly suspects: Suspects;
+  /** Returns this node, which is the caller of timers. */
+  readonly self: () => Principal;
+}
+
+/** What remains to do for a session after its lock is released. */
+interface FollowUp {
+  /** Its timer is a suspect, and needs such a slot. */
+  readonly isolation?: Isolation;
+  /** Settles once a handler that has timed out is no longer blamed for a crash. */
+  readonly overrun?: Promise<void>;
+  /** It has expired, but the disk has no room for its entry in the history. */
+  readonly awaitsRoom?: boolean;
+}
+
+/** The scheduler of one term. It has no host timer while no row has a due time. */
+export class Scheduler {
+  readonly losses: TimerLosses;
+  readonly #dependencies: SchedulerDependencies;
+  readonly #host: Host;
+  readonly #timer: LazyTimer;
+  readonly #active = new Set<string>();
+  /** The number of active rows that are in `#waitAside`. They hold up no other row. */
+  #waiting = 0;
+  #roomPoll: Promise<void> | undefined;
+  /** The wall clock minus the monotonic one, and since when it has been about that. */
+  #clock = { offsetMs: Infinity, sinceMs: 0 };
+
+  constructor(dependencies: SchedulerDependencies) {
+    this.#dependencies = dependencies;
+    this.#host = dependencies.type.host;
+    this.losses = new TimerLosses(dependencies.type, dependencies.term);
+    this.#timer = new LazyTimer(this.#host, () => inCleanContext(() => this.#scan()));
+    const stop = (): void => this.#timer[Symbol.dispose]();
+    dependencies.term.primary.signal.addEventListener("abort", stop, { once: true });
+    this.scanAt(1);
+  }
+
+  /** Makes sure of a scan at a wall-clock time. 0 and infinity mean never. */
+  scanAt(due: number): void {
+    if (due === 0 || due === Infinity || !this.#dependencies.term.isOpen) return;
+    const delay = Math.min(maxSleepMs, Math.max(scanGapMs, due - this.#wallTime()));
+    this.#timer.by(this.#host.now() + delay);
+  }
+
+  /** Reads the wall clock, and notes a jump. */
+  #wallTime(): number {
+    const [time, nowMs] = [this.#host.wallTime(), this.#host.now()];
+    const offsetMs = time - nowMs;
+    if (Math.abs(offsetMs - this.#clock.offsetMs) > jumpMs) {
+      this.#clock = { offsetMs, sinceMs: nowMs };
+    }
+    return time;
+  }
+
+  #scan(): void {
+    const { term } = this.#dependencies;
+    if (!term.isActive) return;
+    const time = this.#host.wallTime();
+    try {
+      const { keys, next } = term.copy.due(time, this.#room, this.#active);
+      for (const row of keys) void this.#handle(row);
+      // At the limit, the next row to finish asks for a scan.
+      if (this.#room > 0) this.scanAt(next);
+    } catch (error) {
+      this.#report(error);
+      this.scanAt(time + retryMs);
+    }
+  }
+
+  /** How many more rows may be handled now. */
+  get #room(): number {
+    return Math.max(0, maxActive - this.#active.size + this.#waiting);
+  }
+
+  async #handle(row: string): Promise<void> {
+    const { term, suspects } = this.#dependencies;
+    this.#active.add(row);
+    try {
+      const reading = term.copy.prefetch(row);
+      if (reading !== undefined) await reading;
+      const key = sessionOfRow(row);
+      if (key === undefined) this.#expireResult(row);
+      let next = key === undefined ? undefined : await this.#handleSession(key);
+      using slot = next?.isolation &&
+        await this.#waitAside(suspects.acquire(next.isolation, term.primary.signal));
+      if (slot !== undefined) next = await this.#handleSession(key!, slot);
+      if (next?.overrun !== undefined) await this.#waitAside(next.overrun);
+      if (next?.awaitsRoom) await this.#awaitRoom();
+      await term.answer(null);
+    } catch (error) {
+      if (term.isOpen) this.#report(error);
+      await this.#host.sleep(retryMs, term.primary.signal).catch(() => {});
+    }
+    this.#active.delete(row);
+    this.scanAt(1);
+  }
+
+  /** Waits until sessions may be deleted again. All waiting rows share one poll. */
+  async #awaitRoom(): Promise<void> {
+    const { term } = this.#dependencies;
+    const poll = async (): Promise<void> => {
+      while (term.isOpen && term.growth.refusesDeletions) {
+        await this.#host.sleep(retryMs, term.primary.signal);
+      }
+    };
+    const room = this.#roomPoll ??= poll().finally(() => this.#roomPoll = undefined);
+    await (this.#waiting < maxWaiting ? this.#waitAside(room) : room);
+  }
+
+  /** Waits without holding up other rows. */
+  async #waitAside<T>(promise: Promise<T>): Promise<T> {
+    this.#waiting++;
+    this.scanAt(1);
+    try {
+      return await promise;
+    } finally {
+      this.#waiting--;
+    }
+  }
+
+  #expireResult(key: string): void {
+    const { term } = this.#dependencies;
+    const time = this.#wallTime();
+    const stored = term.read(key);
+    if (stored === undefined) return;
+    const [fingerprint, result, expires, ...rest] = decode(stored) as KeyedResult;
+    if (expires > time) return;
+    // Its expiry may come from another clock: an earlier primary's, or this one's before a jump.
+    const due = time + Math.ceil(this.#clock.sinceMs + idempotencyMs - this.#host.now());
+    const row = due > time
+      ? { key, value: encode([fingerprint, result, due, ...rest] satisfies KeyedResult), due }
+      : { key, value: undefined, due: 0 };
+    term.append({ time, rows: [row] });
+  }
+
+  /** Takes a key's lock and a timer slot. It never holds one during a long wait for the other. */
+  async #lockWithSlot(key: string): Promise<Disposable> {
+    const { type, term, timerSlots } = this.#dependencies;
+    await term.locks.acquire(key);
+    for (;;) {
+      term.locks.release(key);
+      using slot = new DisposableStack();
+      slot.use(await timerSlots.acquire());
+      const first = term.isOpen ? firstTimer(term.recordOf(key)) : undefined;
+      const method = first && type.methods.get(first[2]);
+      if (method !== undefined) await term.handlers.hold(method, Infinity);
+      const turn = term.locks.acquire(key);
+      if (turn === undefined) return slot.move();
+      const busy = () => new CallError("deadline_exceeded", "the key is busy");
+      const isLocked = term.beforeDeadline(turn, slotGraceMs, busy).then(() => true, () => false);
+      if (await isLocked) return slot.move();
+      slot.dispose();
+      await turn;
+      const free = timerSlots.tryAcquire();
+      if (free !== undefined) return free;
+    }
+  }
+
+  async #handleSession(key: string, slot?: SuspectSlot): Promise<FollowUp | undefined> {
+    const { type, term } = this.#dependencies;
+    using _slot = await this.#lockWithSlot(key);
+    try {
+      // This also keeps a former primary that was paused from running handlers.
+      await term.answer(null);
+      const record = term.isActive ? term.recordOf(key) : undefined;
+      if (record === undefined) return;
+      const time = this.#host.wallTime();
+      const timer = firstTimer(record);
+      this.losses.noteParked(key, record.timers);
+      const isExpired = type.expiryOf(record) <= time;
+      if (timer !== undefined && timer[1] <= time && !(isExpired && isRepeating(timer))) {
+        if (mustPark(timer)) return void this.losses.park(key, timer);
+        const isolation = isolationOf(lossesOf(timer)?.count);
+        if (isolation !== undefined && isolation !== slot?.isolation) return { isolation };
+        if (this.losses.mustRecord(timer)) {
+          return await this.#fireRecorded(key, record, timer, slot);
+        }
+        await this.#fire(key, record, timer);
+      } else if (isExpired && term.growth.refusesDeletions) return { awaitsRoom: true };
+      else if (isExpired) this.#expire(key, record, time);
+      // The due time is out of date, for example because `expireAfter` has been raised.
+      else term.append({ time, rows: [type.write(key, record)] });
+    } finally {
+      term.locks.release(key);
+    }
+  }
+
+  #expire(key: string, record: SessionRecord, time: number): void {
+    const { term, subscriptions, counters } = this.#dependencies;
+    const rows: Row[] = [];
+    deleteSession(key, record.events, term.read, rows);
+    term.append({ time, rows, onCommit: () => subscriptions.end(key) }, { kind: "expiry" });
+    counters.expired++;
+  }
+
+  /** Fires a timer that may have killed an earlier primary. */
+  async #fireRecorded(
+    key: string,
+    record: SessionRecord,
+    timer: StoredTimer,
+    slot: SuspectSlot | undefined,
+  ): Promise<FollowUp | undefined> {
+    const { losses } = this;
+    let unfinished: Promise<unknown> | undefined;
+    let isRunning = true;
+    let hasOutcome = false;
+    const fire = () =>
+      this.#fire(key, record, timer, (handler) => {
+        unfinished = handler;
+        handler.finally(() => unfinished = undefined).catch(() => {});
+      });
+    try {
+      await losses.recordStart(key, timer, "running");
+      if (!this.#dependencies.term.isActive) return;
+      hasOutcome = await (slot?.run(losses.suspectOf(key, timer, () => isRunning), fire) ?? fire());
+    } finally {
+      isRunning = false;
+      if (!hasOutcome) losses.revokeStart(key, timer);
+    }
+    if (!hasOutcome || unfinished === undefined) return;
+    losses.keepStart(key, timer);
+    return { overrun: losses.eraseAfter(key, timer, unfinished) };
+  }
+
+  /** Runs a timer's handler. Returns true if it has stored the outcome. */
+  async #fire(
+    key: string,
+    record: SessionRecord,
+    stored: StoredTimer,
+    onAsync?: (handler: Promise<unknown>) => void,
+  ): Promise<boolean> {
+    const { type, term, calls, counters, log } = this.#dependencies;
+    const timer = withLosses(stored, undefined);
+    const method = type.methods.get(timer[2]);
+    let isTooOld = method === undefined || type.isNewer(record);
+    const others = record.timers.filter((it) => it !== stored);
+    try {
+      if (method === undefined) throw new TypeError(`${type.name} has no method "${timer[2]}"`);
+      const sent = decode(timer[3]);
+      const parsing = Promise.resolve(parseValue(method.input, sent));
+      const parsed = await term.beforeDeadline(parsing, defaultTimeoutMs, () => {
+        return new CallError("deadline_exceeded", "the schema of the input did not answer");
+      });
+      if (!term.isOpen) return false;
+      const [version, stripped] = timer[6] ?? [0, 0];
+      const isFromNewer = version > type.definition.version;
+      if (parsed.issues !== undefined) {
+        isTooOld ||= isFromNewer;
+        throw new TypeError(`the input does not match its schema: ${formatIssues(parsed.issues)}`);
+      }
+      const input = parsed.value;
+      if (isFromNewer && strippedFields(decode(timer[3]), input).length !== stripped) {
+        isTooOld = true;
+        throw new TypeError(`the input has fields that need version ${version} of ${type.name}`);
+      }
+      const subject = `${type.name}/${method.name}`;
+      const where = { type: type.name, key, timer: timer[0] };
+      logDroppedFields(log, { kind: "timer", subject, stored: sent, parsed: input }, where);
+      const effects = new Effects([...others, ...afterSuccess(timer, this.#host.wallTime())]);
+      const call = this.#contextOf(method);
+      const keepsExpiry = isRepeating(timer);
+      const invocation = { key, method, input, call, record, effects, keepsExpiry };
+      calls.store(invocation, await calls.run(invocation, undefined, onAsync), undefined);
+      counters.timersFired++;
+    } catch (error) {
+      // A handler that was given up for a move has not failed.
+      if (!term.isOpen) return false;
+      if (isTooOld && term.primary.requestNewerHost?.()) {
+        throw new TypeError(`timer "${timer[0]}" waits for its shard to move to a newer host`);
+      }
+      const time = this.#host.wallTime();
+      const counts = !isTooOld && !term.isRefusal(error) && !isShortage(error);
+      const retry = this.#afterFailure(key, timer, error, counts);
+      term.append({ time, rows: [type.write(key, { ...record, timers: [...others, ...retry] })] });
+    }
+    return true;
+  }
+
+  /** Reports a failed run, and returns the timer that retries it, if any. */
+  #afterFailure(key: string, timer: StoredTimer, error: unknown, counts: boolean): StoredTimer[] {
+    const { type, counters, log } = this.#dependencies;
+    const [name, , method, , failures] = timer;
+    const time = this.#host.wallTime();
+    const delayMs = Math.ceil(backoffMs(timerBackoff, failures, this.#host.random()));
+    const retry = afterFailure(timer, time, delayMs, counts);
+    const fields = { type: type.name, key, timer: name, failures: failures + 1 };
+    counters.timersFailed++;
+    if (retry.length === 0) {
+      counters.timersStopped++;
+      // Not rate-limited: this line is the only record of which timer is gone.
+      const line = "A session timer has used up its attempts and is stopped";
+      this.#host.log.error(line, { ...fields, method, ...errorFields(error) });
+    } else {
+      const all = { ...fields, delayMs: retry[0][1] - time, ...errorFields(error) };
+      log.say("error", "A session timer failed and will be retried", all, `${type.name}/${method}`);
+    }
+    return retry;
+  }
+
+  #contextOf({ name, timeout }: SessionMethod): CallContext {
+    const deadlineAt = this.#host.now() + parseDuration(timeout ?? defaultTimeoutMs);
+    return {
+      service: this.#dependencies.type.name,
+      method: name,
+      caller: this.#dependencies.self(),
+      signal: neverAborted,
+      metadata: {},
+      priority: "normal",
+      affinity: undefined,
+      fencingEpoch: undefined,
+      deadline: () => Math.max(0, deadlineAt - this.#host.now()),
+    };
+  }
+
+  #report(error: unknown): void {
+    const { type, log } = this.#dependencies;
+    const fields = { type: type.name, ...errorFields(error) };
+    log.say("warn", "Session timers and expiry are delayed", fields, type.name);
+  }
+}

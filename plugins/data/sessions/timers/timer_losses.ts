@@ -1,0 +1,150 @@
+/**
+ * Finds and parks timers that kill their process (plugins/shared/calls/suspects.ts).
+ *
+ * A timer leaves no record before it runs. But one that was running in a crash is still due on the
+ * next primary, or has timed out before it. So only those record their start.
+ */
+import type { StoredTimer } from "@mycnet/protocols/sessions";
+import { raceTimeout } from "../../../../core/mod.ts";
+import { lossesIfLost, lossLimits, type Suspect } from "../../../shared/calls/suspects.ts";
+import type { SessionType } from "../handlers/session_type.ts";
+import type { Term } from "../../shards/term/term.ts";
+import {
+  isParked,
+  latestMs,
+  type Losses,
+  lossesOf,
+  timerBackoff,
+  withLosses,
+} from "../handlers/timer_rules.ts";
+
+/** How long a handler that has timed out is blamed for a crash, in ms. */
+const overrunMs = 60_000;
+/** The number of parked timers that a term remembers for health. */
+const maxRemembered = 1000;
+
+/** The losses of one shard's timers. Unless a method says otherwise, call it with the key's lock. */
+export class TimerLosses {
+  readonly #type: SessionType;
+  readonly #term: Term;
+  /** When the term began, if it may follow a crash. */
+  readonly #crashTime: number;
+  /** The keys that had a parked timer when they were last due. */
+  readonly #parkedKeys = new Set<string>();
+
+  constructor(type: SessionType, term: Term) {
+    this.#type = type;
+    this.#term = term;
+    this.#crashTime = term.mayFollowCrash ? type.host.wallTime() : -Infinity;
+  }
+
+  /** Names the parked timers. It needs no lock. */
+  get parked(): string[] {
+    const labels: string[] = [];
+    for (const key of this.#parkedKeys) {
+      const timers = this.#term.recordOf(key)?.timers.filter(isParked) ?? [];
+      if (timers.length === 0) this.#parkedKeys.delete(key);
+      labels.push(...timers.map((it) => this.#labelOf(key, it)));
+    }
+    return labels;
+  }
+
+  /** Has health report the parked timers of a due session. */
+  noteParked(key: string, timers: readonly StoredTimer[]): void {
+    if (timers.some(isParked) && this.#parkedKeys.size < maxRemembered) this.#parkedKeys.add(key);
+  }
+
+  /** True if a timer must record its start. */
+  mustRecord(timer: StoredTimer): boolean {
+    const [, due, , , failures] = timer;
+    const latestDue = this.#crashTime + (failures > 0 ? timerBackoff.cap : 0);
+    return lossesOf(timer) !== undefined || due <= latestDue;
+  }
+
+  /** Durably stores the loss that a crash would mean. The run's outcome overwrites it. */
+  async recordStart(key: string, timer: StoredTimer, state: Losses["state"]): Promise<void> {
+    this.#store(key, timer, { count: lossesIfLost(lossesOf(timer)?.count), state });
+    await this.#term.answer(null);
+  }
+
+  /** Takes back a recorded start whose run has no outcome, such as one given up for a move. */
+  revokeStart(key: string, timer: StoredTimer): void {
+    this.#tryStore(key, timer, lossesOf(timer));
+  }
+
+  /** Returns a timer as a suspect. @param isRunning is true while its run has the key's lock. */
+  suspectOf(key: string, timer: StoredTimer, isRunning: () => boolean): Suspect {
+    return {
+      label: this.#labelOf(key, timer),
+      recordWaiting: async (isWaiting) => {
+        if (isRunning()) await this.recordStart(key, timer, isWaiting ? "waiting" : "running");
+      },
+    };
+  }
+
+  /** Keeps the start of a failed run on record, because its handler has not ended. */
+  keepStart(key: string, timer: StoredTimer): void {
+    this.#tryStore(key, timer, { count: lossesIfLost(lossesOf(timer)?.count), state: "running" });
+  }
+
+  /** Erases what `keepStart` has stored, once the handler has ended. It takes the lock itself. */
+  async eraseAfter(key: string, timer: StoredTimer, handler: Promise<unknown>): Promise<void> {
+    const { handlers, locks } = this.#term;
+    const closed = Promise.withResolvers<unknown>();
+    const work = { readOnly: true, isSynchronous: false, recentMs: 0 };
+    using _running = handlers.track(work, closed.resolve);
+    const ended = Promise.race([handler.catch(() => {}), closed.promise]);
+    await raceTimeout(this.#type.host, overrunMs, ended, () => {});
+    await locks.acquire(key);
+    this.#tryStore(key, timer, undefined);
+    locks.release(key);
+  }
+
+  /** Stops a timer that keeps killing its host. It is never due, so that release 4 leaves it too. */
+  park(key: string, timer: StoredTimer): void {
+    const { host, name: type } = this.#type;
+    const { count } = lossesOf(timer)!;
+    this.#store(key, timer, { count, state: "parked" }, latestMs);
+    this.noteParked(key, this.#term.recordOf(key)!.timers);
+    host.log.error("A session timer keeps killing its host, and is parked", {
+      type,
+      key,
+      timer: timer[0],
+      losses: count,
+      remedy: "Fix its handler, and run `mycnet sessions retry <type> <key>`.",
+    });
+  }
+
+  /** Has a session's parked timers run again, each alone. Returns their names. */
+  retry(key: string): string[] {
+    const parked = this.#term.recordOf(key)?.timers.filter(isParked) ?? [];
+    const time = Math.floor(this.#type.host.wallTime());
+    for (const it of parked) {
+      this.#store(key, it, { count: lossLimits.alone, state: "running" }, time);
+    }
+    this.#parkedKeys.delete(key);
+    return parked.map(([name]) => name);
+  }
+
+  /** Changes the stored timer of that name, if there still is one. */
+  #store(key: string, [name]: StoredTimer, losses: Losses | undefined, due?: number): void {
+    const record = this.#term.recordOf(key);
+    if (record === undefined) return;
+    const timers = record.timers.map((it) => it[0] === name ? withLosses(it, losses, due) : it);
+    const rows = [this.#type.write(key, { ...record, timers })];
+    this.#term.append({ time: this.#type.host.wallTime(), rows });
+  }
+
+  #tryStore(key: string, timer: StoredTimer, losses: Losses | undefined): void {
+    try {
+      this.#store(key, timer, losses);
+    } catch {
+      // The term has ended, so the run counts as lost.
+    }
+  }
+
+  #labelOf(key: string, [name]: StoredTimer): string {
+    const session = `the session ${JSON.stringify(key)} of "${this.#type.name}"`;
+    return `the timer ${JSON.stringify(name)} of ${session}`;
+  }
+}

@@ -1,0 +1,38 @@
+/** The admin route that tells what the shards of a type have lost. */
+import { textOf } from "../../../../core/mod.ts";
+import { z } from "zod";
+import type { OpenShards, ShardLoss, TypeShards } from "../requests/requests.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
+
+/** How long the route waits for a shard, in ms. Its clients wait for 30 s. */
+const timeoutMs = 15_000;
+
+const query = z.lazy(() =>
+  z.strictObject({ shard: z.coerce.number().int().min(0).optional().describe("Default: all.") })
+);
+
+/** Returns the route. */
+export function lossRoutes(open: OpenShards) {
+  const path = "/api/v1/sessions";
+  return typedGroup(path, [
+    typedRoute("GET", `${path}/:type/losses`, {
+      summary: "Names what each shard of a type has lost in its last accepted loss.",
+      scope: "operate",
+      query,
+      async handler({ params, query: { shard }, visitor, request: { signal } }) {
+        const shards = await open(params.type, { signal, by: visitor.name, timeoutMs });
+        const asked = shards.all.filter((it) => shard === undefined || it === shard);
+        return { losses: await Promise.all(asked.map((it) => lossOf(shards, it))) };
+      },
+    }),
+  ]);
+}
+
+/** A shard that does not answer must not hide the reports of the others. */
+async function lossOf(shards: TypeShards, shard: number): Promise<ShardLoss> {
+  try {
+    return { shard, ...await shards.ask(shard, "lossReport", null) };
+  } catch (error) {
+    return { shard, state: "unknown", reason: textOf(error), lost: [], hasMore: false };
+  }
+}

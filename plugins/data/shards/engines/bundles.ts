@@ -1,0 +1,237 @@
+/**
+ * Stores small rows with neighbouring keys as one row, a _bundle_.
+ *
+ * Replicating and storing a small row costs nearly the same whatever its size, and neighbours such
+ * as the entries of an index mostly change together. An engine names the _stem_ that their keys
+ * share, and otherwise reads and writes them as single rows.
+ *
+ * A bundle's key is its stem and `*`. Its value is a list with the rest of each member's key,
+ * followed by that member's value. A row is either in its bundle or on its own. It joins only when
+ * it is created, and never returns once it has left. So no write has to look for an earlier row,
+ * and rows of earlier releases need no conversion. A backup file has single rows only.
+ */
+import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
+import { copyOf } from "../../../../core/mod.ts";
+import { LruCache } from "../../../shared/collections/lru_cache.ts";
+import type { Bundling, CallResult, RowWrite, ShardRows } from "./engine.ts";
+
+/** The first format that has bundles. */
+export const bundlesFormat = 5;
+
+/** The limits of bundles, in bytes. */
+export const bundleLimits = {
+  /** A larger row is on its own, since each change of a neighbour would copy it. */
+  memberBytes: 512,
+  /** Further rows are on their own. A larger bundle would be replicated as a difference. */
+  bytes: 3584,
+  /** How much the bundles that one write changes may add to its log entry. */
+  rewrittenBytes: 256 * 1024,
+} as const;
+
+/** Sorts before the digits and letters with which the names of members start. */
+const marker = "*";
+/** What the encoding adds to most members, in bytes. */
+const memberHeaderBytes = 3;
+/** Enough for the jobs that a few hundred adders and handlers have in flight. */
+const cachedBundles = 128;
+/** A scan reads at most this many rows at first, since each may be a bundle. */
+const firstScanRows = 32;
+
+type StoredRow = readonly [key: string, value: Uint8Array];
+
+/** True if a stored row is a bundle. */
+export function isBundle(bundling: Bundling, key: string): boolean {
+  return key.endsWith(marker) && bundling.stem.exec(key)?.[0] === key.slice(0, -1);
+}
+
+/** Returns the members of a bundle in order, or any other row as it is. */
+export function unbundle(bundling: Bundling, row: StoredRow): StoredRow[] {
+  const [key, value] = row;
+  return isBundle(bundling, key) ? new Bundle(value).rows(key.slice(0, -1)) : [row];
+}
+
+/** A decoded bundle. Its values are views of the stored one. */
+class Bundle {
+  /** About its encoded size. */
+  bytes: number;
+  /** The rest of each member's key, followed by its value. */
+  readonly #list: (string | Uint8Array)[];
+
+  constructor(stored?: Uint8Array) {
+    this.bytes = stored?.length ?? 0;
+    this.#list = stored === undefined ? [] : decodeViews(stored) as (string | Uint8Array)[];
+  }
+
+  get(name: string): Uint8Array | undefined {
+    const at = this.#list.indexOf(name);
+    return at < 0 ? undefined : this.#list[at + 1] as Uint8Array;
+  }
+
+  /** Returns the members with their whole keys, in order. */
+  rows(stem: string): StoredRow[] {
+    const rows: StoredRow[] = [];
+    for (let at = 0; at < this.#list.length; at += 2) {
+      rows.push([stem + this.#list[at], this.#list[at + 1] as Uint8Array]);
+    }
+    return rows.sort(([a], [b]) => a < b ? -1 : 1);
+  }
+
+  /** Adds or replaces a member, or returns false if the value does not fit. */
+  trySet(name: string, value: Uint8Array): boolean {
+    const list = this.#list;
+    const at = list.indexOf(name);
+    const replacedBytes = at < 0 ? 0 : memberHeaderBytes + name.length + list[at + 1].length;
+    const bytes = this.bytes - replacedBytes + memberHeaderBytes + name.length + value.length;
+    if (value.length > bundleLimits.memberBytes || bytes > bundleLimits.bytes) return false;
+    if (at < 0) list.push(name, value);
+    else list[at + 1] = value;
+    this.bytes = bytes;
+    return true;
+  }
+
+  /** Removes a member, and returns its value if there was one. */
+  take(name: string): Uint8Array | undefined {
+    const at = this.#list.indexOf(name);
+    if (at < 0) return undefined;
+    const value = this.#list.splice(at, 2)[1] as Uint8Array;
+    this.bytes -= memberHeaderBytes + name.length + value.length;
+    return value;
+  }
+
+  /** Returns undefined for an empty bundle, which has no row. */
+  encode(): Uint8Array | undefined {
+    return this.#list.length === 0 ? undefined : copyOf(encodeShared(this.#list));
+  }
+}
+
+/** The rows of a shard as its engine sees them. Nobody else may write rows that have a stem. */
+export class BundledRows implements ShardRows {
+  readonly #stored: ShardRows;
+  readonly #bundling: Bundling;
+  /** Sticky, so that `test` tells the length of a stem, and no match has to be allocated. */
+  readonly #stem: RegExp;
+  readonly #format: () => number;
+  /** By stem. Writes change them in place. */
+  #cache = new LruCache<Bundle>(cachedBundles);
+
+  /** @param format returns the cluster's format. Bundles are read whatever it is. */
+  constructor(stored: ShardRows, bundling: Bundling, format: () => number) {
+    this.#stored = stored;
+    this.#bundling = bundling;
+    this.#stem = new RegExp(bundling.stem, `${bundling.stem.flags}y`);
+    this.#format = format;
+  }
+
+  get(key: string): Uint8Array | undefined {
+    const stem = this.#stemOf(key);
+    if (stem === undefined) return this.#stored.get(key);
+    const name = key.slice(stem.length);
+    // The key may come from a user, as a job's id does.
+    if (name === marker) return undefined;
+    return this.#read(stem).get(name) ?? this.#stored.get(key);
+  }
+
+  *scan(prefix: string, after: string, expected: number): Generator<StoredRow> {
+    const start = this.#stemOf(after) ?? after;
+    const isWanted = ([key]: StoredRow): boolean => key > after && key.startsWith(prefix);
+    /** The members that are still to come, the next one last. Single rows may lie between them. */
+    let members: StoredRow[] = [];
+    for (const row of this.#stored.scan(prefix, start, Math.min(expected, firstScanRows))) {
+      const [key] = row;
+      while (members.length > 0 && members.at(-1)![0] < key) yield members.pop()!;
+      if (isBundle(this.#bundling, key)) {
+        members = unbundle(this.#bundling, row).filter(isWanted).reverse();
+      } else if (start === after || isWanted(row)) yield row;
+    }
+    yield* members.reverse();
+  }
+
+  prefetch(key: string): Promise<unknown> | undefined {
+    const stored = this.#stored;
+    const stem = this.#stemOf(key);
+    if (stem === undefined) return stored.prefetch?.(key);
+    const reading = this.#cache.get(stem) ? undefined : stored.prefetch?.(stem + marker);
+    if (reading !== undefined) return Promise.all([reading, stored.prefetch!(key)]);
+    const isMember = this.#read(stem).get(key.slice(stem.length)) !== undefined;
+    return isMember ? undefined : stored.prefetch?.(key);
+  }
+
+  prefetchRange(after: string, expected: number): Promise<unknown> | undefined {
+    return this.#stored.prefetchRange?.(this.#stemOf(after) ?? after, expected);
+  }
+
+  write(writes: Iterable<RowWrite>, call?: CallResult): void {
+    try {
+      this.#stored.write(this.#storedWrites(writes), call);
+    } catch (error) {
+      // The cached bundles are ahead of their rows.
+      this.#cache = new LruCache(cachedBundles);
+      throw error;
+    }
+  }
+
+  #storedWrites(writes: Iterable<RowWrite>): RowWrite[] {
+    const rows: RowWrite[] = [];
+    const byStem = new Map<string, RowWrite[]>();
+    for (const write of writes) {
+      const stem = this.#stemOf(write[0]);
+      const others = stem === undefined ? rows : byStem.get(stem);
+      if (others === undefined) byStem.set(stem!, [write]);
+      else others.push(write);
+    }
+    let rewrittenBytes = 0;
+    for (const [stem, own] of byStem) {
+      const [key, , , isNew] = own[0];
+      const isAbsent = isNew === true && this.#bundling.first?.test(key) === true;
+      const bundle = isAbsent ? this.#cache.set(stem, new Bundle()) : this.#read(stem);
+      rewrittenBytes += bundle.bytes;
+      if (rewrittenBytes <= bundleLimits.rewrittenBytes) this.#change(stem, bundle, own, rows);
+      else {
+        this.#moveOut(stem, bundle, own);
+        rows.push(...own);
+      }
+    }
+    return rows;
+  }
+
+  /** Applies writes to their bundle, and adds the writes of the stored rows to `rows`. */
+  #change(stem: string, bundle: Bundle, writes: readonly RowWrite[], rows: RowWrite[]): void {
+    const takesNew = this.#format() >= bundlesFormat;
+    let hasChanged = false;
+    for (const write of writes) {
+      const [key, value, , isNew] = write;
+      const name = key.slice(stem.length);
+      const wasMember = bundle.get(name) !== undefined;
+      const mayBeMember = wasMember || (isNew === true && takesNew);
+      const isMember = mayBeMember && value !== undefined && bundle.trySet(name, value);
+      if (wasMember && !isMember) bundle.take(name);
+      const needsOwnRow = value === undefined ? !wasMember : !isMember;
+      if (needsOwnRow) rows.push(write);
+      hasChanged ||= wasMember || isMember;
+    }
+    if (hasChanged) rows.push([stem + marker, bundle.encode()]);
+  }
+
+  /**
+   * Gives the members that are about to change rows of their own. That changes no value, so it
+   * need not share the entry of a write that would be too large with all its bundles.
+   */
+  #moveOut(stem: string, bundle: Bundle, writes: readonly RowWrite[]): void {
+    const rows: RowWrite[] = [];
+    for (const [key] of writes) {
+      const value = bundle.take(key.slice(stem.length));
+      if (value !== undefined) rows.push([key, value]);
+    }
+    if (rows.length > 0) this.#stored.write([...rows, [stem + marker, bundle.encode()]]);
+  }
+
+  #stemOf(key: string): string | undefined {
+    this.#stem.lastIndex = 0;
+    return this.#stem.test(key) ? key.slice(0, this.#stem.lastIndex) : undefined;
+  }
+
+  #read(stem: string): Bundle {
+    return this.#cache.get(stem) ??
+      this.#cache.set(stem, new Bundle(this.#stored.get(stem + marker)));
+  }
+}

@@ -1,0 +1,210 @@
+/**
+ * The contract of a feature on shards. A plugin declares a type (placement.ts), hosts its engine
+ * through {@linkcode engineHosts}, and reaches it with a client (client.ts) or the outbox
+ * (outbox.ts). It is not public.
+ *
+ * Its rows are stored as sessions, so replication, repair, encryption and backups need nothing new.
+ * The group of each row's key must belong to the engine's shard.
+ */
+import {
+  type HostSessionOptions,
+  MycnetError,
+  type ReadinessProbe,
+  type SessionCallContext,
+  type SessionContext,
+  type SessionMethods,
+  type Slot,
+  slot,
+} from "../../../../core/mod.ts";
+import type { PlacedType } from "../../../shared/shards/placement.ts";
+
+/** A call whose result is stored with its changes, so that a retry does not run it again. */
+export interface CallResult {
+  readonly context: SessionCallContext;
+  readonly result: unknown;
+}
+
+/**
+ * A write of a row, or its deletion. A row that has events, which subscribers follow as those of a
+ * session, must always be written with a list of new ones, even an empty one.
+ */
+export type RowWrite = readonly [
+  key: string,
+  value: Uint8Array | undefined,
+  events?: readonly Uint8Array[] | undefined,
+  /** True if the row is known not to exist. Only such a row may join a bundle. */
+  isNew?: boolean,
+];
+
+/** Which of an engine's rows share a stored row. It is part of the stored format. See bundles.ts. */
+export interface Bundling {
+  /**
+   * Matches the start that the keys of a bundle share, whatever follows. The rest of each key must be
+   * digits and letters. Scans are in order if no stem is the start of another.
+   */
+  readonly stem: RegExp;
+  /** Matches the keys that are created before all others of their bundles, which saves a read. */
+  readonly first?: RegExp;
+}
+
+/** The rows of a shard on its primary. Reads see uncommitted writes. */
+export interface ShardRows {
+  /** Aborts when the rows may no longer be read. */
+  readonly signal?: AbortSignal;
+  get(key: string): Uint8Array | undefined;
+  /** Reads the rows after `after` that have a prefix, in order. Take them before the next write. */
+  scan(prefix: string, after: string, expected: number): Iterable<readonly [string, Uint8Array]>;
+  /** Appends writes that commit together. @throws if the shard refuses them all. */
+  write(rows: Iterable<RowWrite>, call?: CallResult): void;
+  /**
+   * Brings a row into memory in the background, so that `get` need not block the event loop. Returns
+   * no promise if there is nothing to read. It never rejects: `get` reports the errors.
+   */
+  prefetch?(key: string): Promise<unknown> | undefined;
+  /** Like `prefetch`, for a `scan` of about so many rows after a key. */
+  prefetchRange?(after: string, expected: number): Promise<unknown> | undefined;
+}
+
+/**
+ * How long work waits for a background read, in ms. Two of a worker's heartbeats, each with this
+ * wait, must fit into the lease of the shortest `silenceTimeout`.
+ */
+export const prefetchMs = 400;
+
+/** Joins prefetches. Like each of them, it returns no promise if there is nothing to read. */
+export function allPrefetched(
+  prefetches: readonly (Promise<unknown> | undefined)[],
+): Promise<unknown> | undefined {
+  return prefetches.some((it) => it !== undefined) ? Promise.all(prefetches) : undefined;
+}
+
+/** A shard, for as long as one engine runs on it. */
+export interface EngineShard extends ShardRows {
+  readonly number: number;
+  /** Aborts when the shard moves or is restored. Its reason has a caller retry. */
+  readonly signal: AbortSignal;
+  /** True after `mycnet restore --paused`. */
+  readonly isPaused: boolean;
+  /** Changes with each restore and each accepted loss. */
+  readonly history: string;
+  /** The cluster's format. It may rise while the engine runs. */
+  format(): number;
+  /** False if the shard is new, or its previous primary has handed it over. */
+  readonly mayFollowCrash: boolean;
+  /**
+   * Brings rows into memory, and then calls `decide`, whose `get` finds them there. Other calls may
+   * run meanwhile, so read and write only in `decide`, which must be synchronous.
+   * @param call the call that this is for. If a retry has stored its result meanwhile, that is
+   * returned instead.
+   */
+  load<T>(
+    keys: Iterable<string>,
+    call: SessionCallContext | undefined,
+    decide: () => T,
+  ): Promise<T>;
+  /**
+   * Reads many rows for a call, in turn with the host's other queries. Other calls may run first.
+   * @param kind see `QueryRequest.kind`.
+   * @throws as `QueryScheduler.run`.
+   */
+  query<T>(kind: string, call: SessionCallContext, read: () => T): Promise<Awaited<T>>;
+  /** Waits briefly for prepared transactions, whose callers may already have been answered. */
+  settled(): Promise<unknown>;
+  /** Resolves when all writes so far are committed. */
+  committed(): Promise<unknown>;
+  /** Lets a pending move go first if it can, and then postpones planned moves until disposed. */
+  startWork(): Promise<Disposable>;
+  /** Ends the subscriptions of a row, after the events that are committed. */
+  endSubscriptions(key: string): void;
+  /** Asks to move the shard to a host with a higher `version`. Returns false if there is none. */
+  requestNewerHost(): boolean;
+}
+
+/** A shard that serves nobody until it is repaired. */
+export interface DamagedShard extends ShardRows {
+  readonly number: number;
+  /** The wall-clock time at which the repair started, in whole milliseconds. */
+  readonly time: number;
+  /** True if the damage has also hidden the keys of rows, so that `lostKeys` lacks some. */
+  readonly hasUnnamedLosses: boolean;
+  /** Returns the keys that have a prefix, without it. Rows may be written in between. */
+  keys(prefix: string): Iterable<string>;
+  /** Like `keys`, for the rows that a damaged disk is known to have had. A bundle is one row. */
+  lostKeys(prefix: string): Iterable<string>;
+  /** Tells the operator of a loss, once for each text. Call it before the write that hides it. */
+  report(text: string): void;
+}
+
+/**
+ * A repair. It yields after each small piece of work, and starts again from the beginning after a
+ * crash, so each piece must be safe to repeat.
+ */
+export type RepairSteps = Generator<void, void>;
+
+/** The logic of one shard. */
+export interface ShardEngine {
+  /** Runs a call from outside a transaction. It is answered once all writes so far are committed. */
+  call(method: string, input: unknown, context: SessionCallContext): unknown;
+  /**
+   * Starts to read the rows that a call will need, unless they are in memory. The call waits for
+   * that, and later calls to its key wait behind it. The call itself reports any error.
+   */
+  prefetch?(method: string, input: unknown, key: string): Promise<unknown> | undefined;
+  /** True if a restore would overwrite nothing of value. */
+  isEmpty(): boolean;
+  /** A transaction has committed this session. */
+  committed(key: string): void;
+  /** For a type with `events`: returns the row that a subscriber of a key follows. */
+  followedRow?(key: string): FollowedRow;
+}
+
+/** The row whose events a subscriber gets. */
+export interface FollowedRow {
+  readonly key: string;
+  /** Called once it has subscribed. True if no event will follow the committed ones. */
+  hasEnded(): Promise<boolean>;
+}
+
+/** The handler of the calls that transactions make. Each key is a session with a `State`. */
+export interface TransactionHandler<State> {
+  create(): State;
+  call(input: never, context: SessionContext<State, SessionMethods, never>): unknown;
+}
+
+/** A feature's code for all shards of a type. */
+export interface EngineDefinition<State = unknown> {
+  /** Called when this node becomes a shard's primary, and after each restore. */
+  start(shard: EngineShard): ShardEngine;
+  /** Rows with events, and those of transactions, must have no stem. */
+  readonly bundling?: Bundling;
+  /** Makes the rows consistent after an accepted loss. The engine starts when that is done. */
+  readonly repair?: (shard: DamagedShard) => RepairSteps;
+  /** Returns the version of this host's code. Default: that of the type. */
+  readonly version?: () => number;
+  /** The methods that add work, which are refused for lack of memory or disk space. Default: none. */
+  readonly newWork?: readonly string[];
+  /** Without it, transactions cannot call the type. */
+  readonly transactions?: TransactionHandler<State>;
+}
+
+/** Hosts a type with an engine until disposed. @throws as `Sessions.host`. */
+export type HostEngine = <State>(
+  type: PlacedType,
+  engine: EngineDefinition<State>,
+  options?: HostSessionOptions,
+) => AsyncDisposable & ReadinessProbe;
+
+/** The slot through which the sessions plugin hosts engines. */
+export const engineHosts: Slot<HostEngine> = slot("mycnet.engine_hosts");
+
+/** True for the requests with which engines list or count their rows. See `EngineShard.query`. */
+export function isQuery(method: string, input: unknown): boolean {
+  return method === "list" || (method === "bulk" && Object(input).action === "count");
+}
+
+/** Returns the error for an attempt to replace one row of an engine. */
+export function rowsAreLinked(type: string): MycnetError {
+  return new MycnetError("invalid_argument", `the rows of ${type} depend on each other`, {
+    remedy: "Use `mycnet queues` or `mycnet workflows`, or restore the whole type.",
+  });
+}

@@ -1,0 +1,76 @@
+/** The requests that a host holds until it has news. */
+import {
+  type Deadline,
+  Deadlines,
+  type Host,
+  type NestedCall,
+  type ParentCall,
+  type SessionCallContext,
+} from "../../../../core/mod.ts";
+import { ChurnSet } from "../../../shared/collections/churn_set.ts";
+
+/** The time that an answer gets to be committed and reach its caller, in ms. */
+const answerMs = 2000;
+/** The longest time for which a draining node holds a request, in ms. */
+const drainingMs = 400;
+
+/** One held request. Its call cancels it like a nested call, since a signal is slow to create. */
+class Hold implements NestedCall, Disposable {
+  readonly cancel: () => void;
+  readonly #all: ChurnSet<Hold>;
+  readonly #deadline: Deadline;
+  readonly #call: ParentCall;
+
+  constructor(all: ChurnSet<Hold>, expire: () => void, deadline: Deadline, call: ParentCall) {
+    this.cancel = expire;
+    this.#all = all;
+    this.#deadline = deadline;
+    this.#call = call;
+    all.add(this);
+  }
+
+  [Symbol.dispose](): void {
+    this.#all.delete(this);
+    this.#deadline.cancel();
+    this.#call.release(this);
+  }
+}
+
+/** The time limits of one node's held requests. */
+export class HeldCalls implements Disposable {
+  readonly #deadlines: Deadlines;
+  readonly #holds = new ChurnSet<Hold>();
+  #maxMs = Infinity;
+
+  constructor(host: Host) {
+    this.#deadlines = new Deadlines(host);
+  }
+
+  /** True once this node drains. */
+  get isDraining(): boolean {
+    return this.#maxMs !== Infinity;
+  }
+
+  /** Calls `expire` after `ms`, before the call's deadline, or when its caller has gone. */
+  hold(context: SessionCallContext, ms: number, expire: () => void): Disposable {
+    const deadlineMs = context.isAborted ? 0 : context.deadline();
+    const leftMs = Math.max(deadlineMs / 2, deadlineMs - answerMs);
+    const deadline = this.#deadlines.add(Math.min(ms, leftMs, this.#maxMs), expire);
+    const hold = new Hold(this.#holds, expire, deadline, context.ambient);
+    // An aborted call would cancel it at once, before the caller has it to dispose of.
+    if (!context.isAborted) context.ambient.adopt(hold);
+    return hold;
+  }
+
+  /** Ends all long waits, because a drain waits for the calls in flight. */
+  drain(): void {
+    this.#maxMs = drainingMs;
+    for (const hold of this.#holds) hold.cancel();
+  }
+
+  /** Ends all waits, and the timer that outlasts them, which would keep the process alive. */
+  [Symbol.dispose](): void {
+    this.drain();
+    this.#deadlines[Symbol.dispose]();
+  }
+}

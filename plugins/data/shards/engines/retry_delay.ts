@@ -1,0 +1,16 @@
+/** The wait between the attempts of a job or a step. */
+import { backoffMs } from "../../../../core/mod.ts";
+
+const maxDelayMs = 3_600_000;
+/** Further doublings change nothing, and would end at infinity. */
+const maxDoublings = 64;
+
+/**
+ * Returns the wait after an attempt, in ms. It doubles from `initialMs` up to an hour.
+ * @param attempts the number of attempts so far.
+ * @param random in [0, 1).
+ */
+export function retryDelayMs(initialMs: number, attempts: number, random: number): number {
+  const config = { initial: initialMs, cap: Math.max(initialMs, maxDelayMs), least: 0.5 };
+  return backoffMs(config, Math.min(attempts - 1, maxDoublings), random);
+}

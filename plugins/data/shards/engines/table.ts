@@ -1,0 +1,268 @@
+/** An engine's rows under one prefix, with buffered writes and ordered indexes. */
+import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
+import { copyOf, shortLived } from "../../../../core/mod.ts";
+import type { RowLayout } from "./row_layout.ts";
+import { allPrefetched, type CallResult, type RowWrite, type ShardRows } from "./engine.ts";
+
+/** The number of an index's first entries that are read at a time. Twice as many may be in memory. */
+const pageRows = 512;
+/** The rows that `prefetchSeries` reads at a time: few at first, since they may be large. */
+const firstGroupRows = 4;
+const maxGroupRows = 16;
+/** The assumed size of a small row, in bytes. */
+const rowBytes = 300;
+
+/** A row, by its key within the table. */
+export type TableRow<T> = readonly [key: string, value: T];
+
+/** The first rows under a prefix, in order. */
+interface IndexHead {
+  rows: TableRow<unknown>[];
+  /** All rows up to this key are in `rows`. Undefined if there are no others. */
+  last: string | undefined;
+}
+
+/** A write that waits for the next flush. */
+interface BufferedRow {
+  /** Undefined deletes the row. */
+  value: unknown;
+  /** True if the shard does not have the row, so that deleting it writes nothing. */
+  readonly isNew: boolean;
+  /** Its new events, if it is a row with events. */
+  events: Uint8Array[] | undefined;
+}
+
+/** Returns a string of fixed length that sorts like the number. */
+export function ordered(number: number): string {
+  return Math.ceil(Math.max(0, number)).toString(36).padStart(11, "0");
+}
+
+/** A part of a shard. If a method throws, its memory is out of date: use a new one. */
+export class Table {
+  /** The estimated size of the buffered writes. */
+  bufferedBytes = 0;
+  readonly #rows: ShardRows;
+  readonly #prefix: string;
+  readonly #layouts: readonly RowLayout<unknown>[];
+  /** Replaced at each flush, since a cleared map would keep its rows alive. See `ChurnMap`. */
+  #writes = new Map<string, BufferedRow>();
+  readonly #heads = new Map<string, IndexHead>();
+
+  constructor(rows: ShardRows, prefix: string, layouts: readonly RowLayout<unknown>[]) {
+    this.#layouts = layouts;
+    this.#rows = rows;
+    this.#prefix = `${prefix}/`;
+  }
+
+  get<T>(key: string): T | undefined {
+    const buffered = this.#writes.get(key);
+    if (buffered !== undefined) return buffered.value as T;
+    const bytes = this.#rows.get(this.#prefix + key);
+    return bytes && this.#decode(key, bytes) as T;
+  }
+
+  /** Writes a row, or deletes it for undefined. The value is encoded by the next flush. */
+  set(key: string, value: unknown, extraBytes = 0): void {
+    this.#buffer(key, value, extraBytes, false);
+  }
+
+  /** Like `set`, for a row that has events. See `RowWrite`. */
+  setWithEvents(key: string, value: unknown, events: readonly Uint8Array[], extraBytes = 0): void {
+    const eventBytes = events.reduce((sum, it) => sum + it.length + rowBytes, 0);
+    const bytes = eventBytes + (this.#writes.has(key) ? 0 : extraBytes);
+    const row = this.#buffer(key, value, bytes, false);
+    row.events ??= [];
+    row.events.push(...events);
+  }
+
+  /** Like `set`, for a row that does not exist. */
+  create(key: string, value: unknown, extraBytes = 0): void {
+    this.#buffer(key, value, extraBytes, true);
+  }
+
+  /** Adds a new entry to an index, which is the part of its key up to the last slash. */
+  insert(key: string, value: unknown, extraBytes = 0): void {
+    this.create(key, value, extraBytes);
+    const head = this.#headOf(key);
+    if (head === undefined) return;
+    const at = head.rows.findLastIndex((it) => it[0] < key) + 1;
+    if (at === head.rows.length) head.rows.push([key, value]);
+    else head.rows.splice(at, 0, [key, value]);
+    if (head.rows.length <= 2 * pageRows) return;
+    head.rows.pop();
+    head.last = head.rows.at(-1)![0];
+  }
+
+  /** Removes an entry from its index. */
+  remove(key: string): void {
+    if (this.#writes.get(key)?.isNew) this.#writes.delete(key);
+    else this.set(key, undefined);
+    const rows = this.#headOf(key)?.rows;
+    const at = rows?.findIndex((it) => it[0] === key) ?? -1;
+    if (at === 0) rows!.shift();
+    else if (at > 0) rows!.splice(at, 1);
+  }
+
+  /** Returns the first entry of an index, mostly from memory. */
+  first<T>(index: string): TableRow<T> | undefined {
+    const head = this.#head(index);
+    if (head.rows.length === 0) this.#extend(index, head);
+    return head.rows[0] as TableRow<T> | undefined;
+  }
+
+  /** See `ShardRows.prefetch`. */
+  prefetch(key: string): Promise<unknown> | undefined {
+    return this.#writes.has(key) ? undefined : this.#rows.prefetch?.(this.#prefix + key);
+  }
+
+  /**
+   * Like `prefetch`, for the first entries of an index, up to a page of them.
+   * @param follow prefetches the rows to which those entries refer.
+   */
+  prefetchFirst<T>(
+    index: string,
+    count: number,
+    follow: (entries: TableRow<T>[]) => Promise<unknown> | undefined,
+  ): Promise<unknown> | undefined {
+    const head = this.#head(index);
+    const wanted = Math.min(count, pageRows);
+    const followHead = (): Promise<unknown> | undefined => {
+      if (head.rows.length < wanted) this.#extend(index, head);
+      return follow(head.rows.slice(0, wanted) as TableRow<T>[]);
+    };
+    if (head.rows.length >= wanted || head.last === undefined) return followHead();
+    const reading = this.#rows.prefetchRange?.(this.#prefix + head.last, pageRows);
+    return this.prefetchAfter(reading, followHead);
+  }
+
+  /**
+   * Like `prefetch`, for rows of any size. It ends at the first one that is missing, or once they
+   * add up to `maxBytes`: more would only push each other out of the cache.
+   */
+  prefetchSeries(
+    count: number,
+    keyOf: (index: number) => string,
+    maxBytes: number,
+  ): Promise<unknown> | undefined {
+    let index = 0;
+    let bytes = 0;
+    let readEnd = 0;
+    const proceed = (): Promise<unknown> | undefined => {
+      for (; index < count && bytes < maxBytes; index++) {
+        const key = keyOf(index);
+        const reading = this.prefetch(key);
+        if (reading !== undefined) return index < readEnd ? reading : readGroup();
+        const size = this.#sizeOf(key);
+        if (size === undefined) break;
+        bytes += size;
+      }
+      return undefined;
+    };
+    const readGroup = (): Promise<unknown> | undefined => {
+      const rows = Math.min(Math.max(index, firstGroupRows), maxGroupRows, count - index);
+      readEnd = index + rows;
+      const group = Array.from({ length: rows }, (_, at) => this.prefetch(keyOf(index + at)));
+      return this.prefetchAfter(allPrefetched(group), proceed);
+    };
+    return proceed();
+  }
+
+  /** Starts a prefetch that depends on the rows of another. Its promise never rejects either. */
+  prefetchAfter(
+    reading: Promise<unknown> | undefined,
+    next: () => Promise<unknown> | undefined,
+  ): Promise<unknown> | undefined {
+    if (reading === undefined) return next();
+    return reading.then(() => this.#rows.signal?.aborted ? undefined : next()).catch(() => {});
+  }
+
+  /** Yields the stored rows under a prefix, without the buffered writes. Take them before a flush. */
+  *stored<T>(prefix: string, expected: number): Generator<TableRow<T>> {
+    const start = this.#prefix + prefix;
+    for (const [path, bytes] of this.#rows.scan(start, start, expected)) {
+      const key = path.slice(this.#prefix.length);
+      yield [key, this.#decode(key, bytes) as T];
+    }
+  }
+
+  /** Reads up to `limit` rows after a key. It is slow, so it is for pages and rare cases. */
+  scan<T>(prefix: string, after: string, limit: number): TableRow<T>[] {
+    const rows: TableRow<unknown>[] = [];
+    for (
+      const [path, bytes] of this.#rows.scan(this.#prefix + prefix, this.#prefix + after, limit)
+    ) {
+      const key = path.slice(this.#prefix.length);
+      if (!this.#writes.has(key) && rows.push([key, this.#decode(key, bytes)]) === limit) break;
+    }
+    const stored = rows.length;
+    for (const [key, { value }] of this.#writes) {
+      if (value !== undefined && key.startsWith(prefix) && key > after) rows.push([key, value]);
+    }
+    if (rows.length > stored) rows.sort((a, b) => a[0] < b[0] ? -1 : 1);
+    return rows.slice(0, limit) as TableRow<T>[];
+  }
+
+  /** Appends the buffered writes to the shard's log, as one atomic change. */
+  flush(call: CallResult | undefined): void {
+    const rows: RowWrite[] = [];
+    this.#writes.forEach(({ value, events, isNew }, key) => {
+      const bytes = value === undefined ? value : this.#encode(key, value);
+      rows.push([this.#prefix + key, bytes, events, isNew]);
+    });
+    this.#rows.write(rows, call);
+    this.#writes = new Map();
+    this.bufferedBytes = 0;
+  }
+
+  /** @param isNew counts only for a row's first write since the last flush. */
+  #buffer(key: string, value: unknown, extraBytes: number, isNew: boolean): BufferedRow {
+    let row = this.#writes.get(key);
+    if (row === undefined) {
+      row = shortLived<BufferedRow>({ value, isNew, events: undefined });
+      this.#writes.set(key, row);
+      this.bufferedBytes += rowBytes;
+    }
+    row.value = value;
+    this.bufferedBytes += extraBytes;
+    return row;
+  }
+
+  /** Returns the stored size of a row, 0 for a buffered one, or undefined if it is missing. */
+  #sizeOf(key: string): number | undefined {
+    const buffered = this.#writes.get(key);
+    if (buffered === undefined) return this.#rows.get(this.#prefix + key)?.length;
+    return buffered.value === undefined ? undefined : 0;
+  }
+
+  #layoutOf(key: string): RowLayout<unknown> | undefined {
+    for (const layout of this.#layouts) if (key.startsWith(layout.prefix)) return layout;
+  }
+
+  /** The shard copies the bytes into its row, so they need no buffer of their own. */
+  #encode(key: string, value: unknown): Uint8Array {
+    return copyOf(encodeShared(this.#layoutOf(key)?.pack(value) ?? value));
+  }
+
+  #decode(key: string, bytes: Uint8Array): unknown {
+    const value = decodeViews(bytes);
+    return Array.isArray(value) ? this.#layoutOf(key)?.unpack(value) ?? value : value;
+  }
+
+  #head(index: string): IndexHead {
+    return this.#heads.get(index) ?? this.#heads.getOrInsert(index, { rows: [], last: index });
+  }
+
+  /** Reads the next page of an index, if it has one. */
+  #extend(index: string, head: IndexHead): void {
+    if (head.last === undefined) return;
+    const page = this.scan(index, head.last, pageRows);
+    head.rows.push(...page);
+    head.last = page[pageRows - 1]?.[0];
+  }
+
+  /** Returns the head whose range has this key. */
+  #headOf(key: string): IndexHead | undefined {
+    const head = this.#heads.get(key.slice(0, key.lastIndexOf("/") + 1));
+    return head?.last === undefined || key <= head.last ? head : undefined;
+  }
+}

@@ -1,0 +1,171 @@
+/**
+ * Delivers the messages that a shard's handlers have sent: in order, and exactly once.
+ *
+ * The first rows of a destination are replaced by one numbered batch. That is committed, sent
+ * until the destination has it, and deleted. Numbering them any earlier would not work, because
+ * transactions commit in another order than their handlers ran.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Row } from "@mycnet/protocols/sessions";
+import { backOff, CallError, textOf, withoutCallContext } from "../../../../core/mod.ts";
+import {
+  type BatchLimit,
+  type BatchNumber,
+  destinationLabel,
+  itemsOf,
+  type OutboxReceiver,
+  parseDestination,
+  receiverOf,
+} from "./receiver.ts";
+import type { SessionType } from "../../sessions/handlers/session_type.ts";
+import type { Term } from "../term/term.ts";
+import {
+  destinationOfRow,
+  messageOf,
+  outboxRow,
+  outboxRowsAfter,
+  outboxRowsOf,
+  type SentMessages,
+  type StoredMessage,
+} from "./outbox_rows.ts";
+
+const senderRow = "o";
+const retries = { initial: 100, cap: 5000, least: 0.5 };
+/** With this many calls' messages undelivered, handlers cannot send more to that destination. */
+const maxBacklog = 10_000;
+
+/** A restore or a loss of data starts a new `history`, in which the sequence may repeat. */
+type Sender = [history: string, id: string, sequence: number];
+
+interface Delivery {
+  /** The undelivered rows of this term. */
+  backlog: number;
+  problem?: string | undefined;
+}
+
+/** The outbox of one term. */
+export class Outbox {
+  readonly #type: SessionType;
+  readonly #term: Term;
+  readonly #deliveries = new Map<string, Delivery>();
+
+  constructor(type: SessionType, term: Term) {
+    this.#type = type;
+    this.#term = term;
+    this.resume();
+  }
+
+  /** Why messages cannot be delivered, if they cannot. */
+  get problem(): string | undefined {
+    return this.#deliveries.values().find((it) => it.problem)?.problem;
+  }
+
+  /** Delivers the rows of an earlier term or a backup. */
+  resume(): void {
+    try {
+      for (let name: string | undefined = undefined; this.#term.isActive;) {
+        const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name), 1);
+        if (row === undefined) return;
+        this.committed(row);
+        name = destinationOfRow(row.key);
+      }
+    } catch {
+      // A damaged copy reports itself, and the next primary delivers.
+      this.#type.host.sleep(retries.cap, this.#term.primary.signal).then(
+        () => this.resume(),
+        () => {},
+      );
+    }
+  }
+
+  /** Notes a committed row of any kind. */
+  committed({ key, value }: Row): void {
+    const name = destinationOfRow(key);
+    if (name === undefined) return;
+    const known = this.#deliveries.get(name);
+    if (known !== undefined) known.backlog = Math.max(0, known.backlog + (value ? 1 : -1));
+    else if (value !== undefined) void withoutCallContext(() => this.#run(name));
+  }
+
+  /** @throws `overloaded` if too many earlier messages are undelivered. */
+  checkRoom(sent: SentMessages | undefined): void {
+    if (sent === undefined) return;
+    for (const name of sent.destinations) {
+      const { backlog = 0, problem } = this.#deliveries.get(name) ?? {};
+      if (backlog < maxBacklog) continue;
+      const { type, key } = parseDestination(name);
+      const message = problem ?? `the ${itemsOf(type)} of ${backlog} calls wait for "${key}"`;
+      throw new CallError("overloaded", message);
+    }
+  }
+
+  async #run(name: string): Promise<void> {
+    const { host } = this.#type;
+    const term = this.#term;
+    const delivery = this.#deliveries.getOrInsert(name, { backlog: 1 });
+    await host.barrier(); // The log is applying an entry.
+    let failures = 0;
+    while (term.isActive) {
+      try {
+        const { restore } = term;
+        const row = this.#firstBatch(name);
+        if (row === undefined) break;
+        await term.answer(null);
+        await this.#deliver(name, row);
+        if (term.restore !== restore) continue;
+        term.append({ time: host.wallTime(), rows: [{ key: row.key, value: undefined, due: 0 }] });
+        failures = 0;
+        delivery.problem = undefined;
+      } catch (error) {
+        const destination = parseDestination(name);
+        delivery.problem = `${itemsOf(destination.type)} of "${this.#type.name}" wait for ` +
+          `${destinationLabel(destination)}: ${textOf(error)}`;
+        await backOff(host, retries, failures++, term.primary.signal);
+      }
+    }
+    this.#deliveries.delete(name);
+  }
+
+  #deliver(name: string, { value }: Row): Promise<unknown> {
+    const batch = messageOf(value!) as { readonly from: BatchNumber };
+    return this.#receiverOf(name).deliver(parseDestination(name), batch, this.#term.primary.signal);
+  }
+
+  #receiverOf(name: string): OutboxReceiver {
+    return receiverOf(this.#type.receivers, parseDestination(name));
+  }
+
+  /** Returns the row of the numbered batch, which it appends if there is none. */
+  #firstBatch(name: string): Row | undefined {
+    let limit: BatchLimit<object> | undefined;
+    const messages: StoredMessage[] = [];
+    const writes: Row[] = [];
+    for (const row of this.#term.scan(outboxRowsOf(name), 64)) {
+      const message = messageOf(row.value);
+      if (message.from !== undefined) return row;
+      limit ??= this.#receiverOf(name).newLimit();
+      if (!limit.tryAdd(message) && messages.length > 0) break;
+      messages.push(message);
+      writes.push({ key: row.key, value: undefined, due: 0 });
+    }
+    if (messages.length === 0) return undefined;
+    const sender = this.#nextSender();
+    const [, ...from] = sender;
+    const merged = this.#receiverOf(name).merge(messages);
+    // The exclamation mark sorts first.
+    const batch = outboxRow(name, `!${from[0]}`, { ...merged, from });
+    writes.push(batch, { key: senderRow, value: encode(sender), due: 0 });
+    this.#term.append({ time: this.#type.host.wallTime(), rows: writes });
+    return batch;
+  }
+
+  #nextSender(): Sender {
+    const term = this.#term;
+    const history = `${term.primary.lineage}/${term.restore.run}`;
+    const stored = term.read(senderRow);
+    const last = stored && decode(stored) as Sender;
+    return last?.[0] === history
+      ? [history, last[1], last[2] + 1]
+      : [history, this.#type.host.id(), 1];
+  }
+}

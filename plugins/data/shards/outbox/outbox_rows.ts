@@ -1,0 +1,86 @@
+/**
+ * The rows of messages that handlers have sent, and that their destinations do not have yet.
+ *
+ * They have the form of idempotency results of the empty key, which no session can have. So they
+ * outlive their session and are part of backups, and a restore keeps them together and in order.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import { idempotencyRow, type ReadRow, type Row } from "@mycnet/protocols/sessions";
+import type { Host } from "../../../../core/mod.ts";
+import {
+  type BatchLimit,
+  type BatchNumber,
+  type Destination,
+  formatDestination,
+  type OutboxReceiver,
+} from "./receiver.ts";
+import type { RowRange } from "../rows/row_order.ts";
+
+const prefix = 'i"""';
+/** A hybrid logical clock, which orders the rows across a failover to a host with a slower clock. */
+const clockRow = "o.clock";
+
+/** The messages of one handler, or a numbered batch. */
+export interface StoredMessage {
+  readonly from?: BatchNumber | undefined;
+}
+
+/** All rows of the destinations whose names follow `after`. */
+export function outboxRowsAfter(after: string | undefined): RowRange {
+  return [after === undefined ? prefix : outboxRowsOf(after)[1], `${prefix}~`];
+}
+
+/** The rows of one destination. */
+export function outboxRowsOf(destination: string): RowRange {
+  return [`${prefix}${destination}/`, `${prefix}${destination}/~`];
+}
+
+/** Returns the name of an outbox row's destination, or undefined for any other row. */
+export function destinationOfRow(row: string): string | undefined {
+  return row.startsWith(prefix) ? row.slice(prefix.length, row.indexOf("/")) : undefined;
+}
+
+/** Returns the write that stores a message. */
+export function outboxRow(destination: string, position: string, message: StoredMessage): Row {
+  // A `KeyedResult` that never expires.
+  const value = encode([new Uint8Array(), encode(message), 0]);
+  return { key: idempotencyRow("", `${destination}/${position}`), value, due: 0 };
+}
+
+/** Decodes the value of an outbox row. */
+export function messageOf(value: Uint8Array): StoredMessage {
+  return decode((decode(value) as Uint8Array[])[1]) as StoredMessage;
+}
+
+/** The messages that one handler sends. */
+export class SentMessages {
+  readonly #byDestination = new Map<string, { receiver: OutboxReceiver; messages: object[] }>();
+  readonly #limits = new Map<OutboxReceiver, BatchLimit<object>>();
+
+  /** The names of their destinations. */
+  get destinations(): Iterable<string> {
+    return this.#byDestination.keys();
+  }
+
+  /** @throws `too_large`. */
+  add(receiver: OutboxReceiver, destination: Destination, message: object): void {
+    const name = formatDestination(destination);
+    this.#limits.getOrInsertComputed(receiver, () => receiver.newLimit()).add(message);
+    this.#byDestination.getOrInsert(name, { receiver, messages: [] }).messages.push(message);
+  }
+
+  /** Returns the writes that store them. */
+  rows(host: Pick<Host, "id" | "wallTime">, read: ReadRow): Row[] {
+    const stored = read(clockRow);
+    const clock = Math.max(
+      Math.floor(host.wallTime()) * 1000,
+      stored ? Number(decode(stored)) + 1 : 0,
+    );
+    const position = clock.toString(36).padStart(11, "0") + host.id().slice(0, 16);
+    const rows = Array.from(
+      this.#byDestination,
+      ([name, { receiver, messages }]) => outboxRow(name, position, receiver.merge(messages)),
+    );
+    return [...rows, { key: clockRow, value: encode(clock), due: 0 }];
+  }
+}

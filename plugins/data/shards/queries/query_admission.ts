@@ -1,0 +1,183 @@
+/**
+ * Admission control for queries, counts and listings: only as many run as can finish in time.
+ *
+ * The others wait in the order of `protocols/balancing/work_queue.ts`, and are refused after half
+ * of their time, like calls. A host admits each request, which protects it from all callers. A
+ * caller admits each whole query, because that needs the answers of all hosts. If each host shed
+ * other requests, hardly any query would be complete.
+ */
+import { WorkQueue } from "@mycnet/protocols/balancing";
+import type { Priority } from "@mycnet/protocols/frame";
+import {
+  abortedError,
+  CallError,
+  codeOf,
+  currentCall,
+  FairShareQuota,
+  type Host,
+  onAbort,
+  type Timer,
+} from "../../../../core/mod.ts";
+import { LruCache } from "../../../shared/collections/lru_cache.ts";
+import { ConcurrencyLimit } from "./concurrency_limit.ts";
+
+/** The most waiting queries of one caller. The total for all callers is twice this. */
+export const maxWaiting = 32_768;
+/** Beyond this many kinds, the least busy one starts again with the full limit. */
+const maxKinds = 1024;
+/** A query without progress for this long frees its slot, in ms. It may be waiting for a failover. */
+const stalledMs = 1000;
+
+/** A query that asks for admission. */
+export interface QueryRequest {
+  /** Queries of one kind share a limit. It names them in errors, as in `counts of ticket`. */
+  readonly kind: string;
+  /** The node that asks. */
+  readonly caller: string;
+  /** The gateway's client for whom it asks. */
+  readonly client?: string | undefined;
+  readonly priority?: Priority | undefined;
+  /** True for a later page, whose refusal would waste the earlier ones. */
+  readonly isContinued?: boolean;
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A query that may run. */
+export interface AdmittedQuery {
+  /** The rest of its timeout at its admission. */
+  readonly leftMs: number;
+  /** Keeps the slot of a long query. */
+  noteProgress(): void;
+}
+
+/** The queries of one kind. */
+interface Gate {
+  readonly limit: ConcurrencyLimit;
+  readonly waiting: WorkQueue<() => void>;
+  running: number;
+}
+
+/**
+ * Returns the request for a query of this node's program.
+ * @param isContinued true for a later page. It goes first, or the earlier pages would be wasted.
+ */
+export function ownQuery(
+  kind: string,
+  timeoutMs: number,
+  signal?: AbortSignal,
+  isContinued = false,
+): QueryRequest {
+  const call = currentCall();
+  const client = call?.metadata.client;
+  return { kind, caller: "", client, priority: call?.priority, isContinued, timeoutMs, signal };
+}
+
+/** Returns the error for a query that overload has kept from starting or finishing. */
+export function tooManyQueries({ kind }: QueryRequest, outcome: string): CallError {
+  return new CallError("overloaded", `too many ${kind} are running, so this one ${outcome}`, {
+    mayHaveRun: false,
+    remedy: "Make fewer of them at a time, raise their timeout, or add hosts.",
+  });
+}
+
+/** Limits the concurrent queries of each kind. */
+export class QueryAdmission {
+  readonly #host: Host;
+  readonly #gates = new LruCache<Gate>(maxKinds);
+  readonly #waiters = new FairShareQuota(2 * maxWaiting);
+
+  constructor(host: Host) {
+    this.#host = host;
+  }
+
+  /** Runs a query in its turn. @throws `overloaded` or `aborted` without running it. */
+  async run<T>(request: QueryRequest, query: (admitted: AdmittedQuery) => Promise<T>): Promise<T> {
+    const gate = this.#gateOf(request.kind);
+    let leftMs = request.timeoutMs;
+    if (gate.running < gate.limit.value) gate.running++;
+    else leftMs -= await this.#waitForSlot(gate, request);
+    using slot = new Slot(this.#host, gate, leftMs);
+    const sinceMs = this.#host.now();
+    const runningAtStart = gate.running;
+    const concurrency = (): number => Math.max(runningAtStart, gate.running);
+    try {
+      const result = await query(slot);
+      gate.limit.recordSuccess(concurrency(), this.#host.now() - sinceMs, request.timeoutMs);
+      return result;
+    } catch (error) {
+      if (codeOf(error) === "overloaded") gate.limit.recordOverload(concurrency());
+      throw error;
+    }
+  }
+
+  #gateOf(kind: string): Gate {
+    const known = this.#gates.get(kind);
+    if (known !== undefined) return known;
+    const gate: Gate = { limit: new ConcurrencyLimit(), waiting: new WorkQueue(), running: 0 };
+    this.#gates.set(kind, gate);
+    return gate;
+  }
+
+  /** Returns how long it has waited, in whole ms. */
+  async #waitForSlot({ waiting }: Gate, request: QueryRequest): Promise<number> {
+    const { caller, client, priority = "normal", timeoutMs, signal } = request;
+    if (signal?.aborted) throw abortedError(signal);
+    if (!this.#waiters.take(caller)) throw tooManyQueries(request, "found no room to wait");
+    const sinceMs = this.#host.now();
+    const turn = Promise.withResolvers<void>();
+    const place = waiting.add(turn.resolve, caller, priority, client);
+    if (request.isContinued) waiting.expedite(place);
+    const limitMs = Math.ceil(timeoutMs / 2);
+    using _timer = this.#host.after(limitMs, () => {
+      waiting.expire(place);
+      turn.reject(tooManyQueries(request, `did not start within ${limitMs} ms`));
+    });
+    using _listener = signal && onAbort(signal, () => {
+      waiting.remove(place);
+      turn.reject(abortedError(signal));
+    });
+    try {
+      await turn.promise;
+    } finally {
+      this.#waiters.give(caller);
+    }
+    return Math.min(timeoutMs, Math.floor(this.#host.now() - sinceMs));
+  }
+}
+
+/** A query's part of `Gate.running`. */
+class Slot implements AdmittedQuery, Disposable {
+  readonly leftMs: number;
+  readonly #gate: Gate;
+  readonly #timer: Timer;
+  #hasProgressed = false;
+  #isHeld = true;
+
+  constructor(host: Host, gate: Gate, leftMs: number) {
+    this.leftMs = leftMs;
+    this.#gate = gate;
+    this.#timer = host.every(stalledMs, () => {
+      if (!this.#hasProgressed) this[Symbol.dispose]();
+      this.#hasProgressed = false;
+    });
+  }
+
+  noteProgress(): void {
+    this.#hasProgressed = true;
+  }
+
+  [Symbol.dispose](): void {
+    const gate = this.#gate;
+    this.#timer[Symbol.dispose]();
+    if (this.#isHeld) gate.running--;
+    this.#isHeld = false;
+    while (gate.running < gate.limit.value && gate.waiting.size > 0) {
+      const next = gate.waiting.next()!;
+      // Callers take turns, one query each.
+      gate.waiting.took(next, 1);
+      gate.running++;
+      next.work();
+    }
+  }
+}

@@ -1,0 +1,91 @@
+/** A shard's rows during one attempt to repair them. */
+import type { Row } from "@mycnet/protocols/sessions";
+import type { RepairSteps } from "../engines/engine.ts";
+import { deletionOf, reportRow, unreadablePrefix } from "../store/repair/loss_rows.ts";
+import type { RowRange } from "../rows/row_order.ts";
+import type { SessionType } from "../../sessions/handlers/session_type.ts";
+import type { Term } from "../term/term.ts";
+
+/** The most rows that are read for one page of keys, and the size at which the page ends early. */
+const pageRows = 256;
+const pageBytes = 1024 * 1024;
+
+/** Reads and writes rows, and counts the bytes that it reads. */
+export class DamagedRows {
+  /** The bytes that were read since the repair last paused. */
+  readBytes = 0;
+  readonly #type: SessionType;
+  readonly #term: Term;
+
+  constructor(type: SessionType, term: Term) {
+    this.#type = type;
+    this.#term = term;
+  }
+
+  /** Returns the latest value of a row. */
+  readonly read = (key: string): Uint8Array | undefined => {
+    const value = this.#term.peek(key);
+    this.readBytes += value?.length ?? 0;
+    return value;
+  };
+
+  /** Appends writes that commit together. */
+  write(...rows: Row[]): void {
+    this.#term.append({ time: this.#type.host.wallTime(), rows });
+  }
+
+  /** Returns the keys of a range, page by page. Rows may be written in between. */
+  *keys([after, before]: RowRange): Generator<string> {
+    for (;;) {
+      const page = this.#firstKeys([after, before]);
+      if (page.length === 0) return;
+      yield* page;
+      after = page.at(-1)!;
+    }
+  }
+
+  /** Returns the keys of a range that were unreadable, and that the journal has not written again. */
+  lostKeys([after, before]: RowRange): IteratorObject<string> {
+    return this.keys([unreadablePrefix + after, unreadablePrefix + before])
+      .map((it) => it.slice(unreadablePrefix.length))
+      .filter((it) => this.read(it) === undefined);
+  }
+
+  /** Deletes the rows of a range. */
+  *deleteAll(range: RowRange): RepairSteps {
+    for (const key of this.keys(range)) {
+      this.write(deletionOf(key));
+      yield;
+    }
+  }
+
+  /** Adds a line to the report and to the node's log, unless the report has it. */
+  report(text: string): void {
+    const row = reportRow(text);
+    if (this.read(row.key) !== undefined) return;
+    this.write(row);
+    const fields = { type: this.#type.name, shard: this.#term.primary.shard, lost: text };
+    this.#type.host.log.warn("A shard has lost data.", fields);
+  }
+
+  #firstKeys(range: RowRange): string[] {
+    const keys: string[] = [];
+    let bytes = 0;
+    for (const { key, value } of this.#term.scan(range, pageRows)) {
+      keys.push(key);
+      bytes += value.length;
+      if (keys.length === pageRows || bytes >= pageBytes) break;
+    }
+    this.readBytes += bytes;
+    return keys;
+  }
+}
+
+/** Returns the JSON strings in a row's key. A damaged key may have none. */
+export function namesIn(row: string): string[] {
+  try {
+    return (row.match(/"(?:[^"\\]|\\.)*"/g) ?? []).map((it) => JSON.parse(it));
+  } catch {
+    return [];
+  }
+}

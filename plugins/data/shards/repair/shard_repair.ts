@@ -1,0 +1,185 @@
+/**
+ * Makes a shard's rows consistent after an accepted loss, before the shard serves again.
+ *
+ * The repair goes through the log in small changes. It keeps no position: each step is safe to
+ * repeat, and the next primary starts from the beginning unless the repair is recorded as done.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import { restoreEventFloor } from "@mycnet/protocols/coordination";
+import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
+import { textOf, withoutCallContext } from "../../../../core/mod.ts";
+import type { LossReport } from "../requests/requests.ts";
+import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
+import type { EngineDefinition, RepairSteps } from "../engines/engine.ts";
+import {
+  readRepairState,
+  repairStateRow,
+  reportRows,
+  textOfReportRow,
+  unreadableRows,
+} from "../store/repair/loss_rows.ts";
+import type { PrimaryIndexes } from "../../sessions/indexes/primary_indexes.ts";
+import type { ShardParticipant } from "../transactions/shard_participant.ts";
+import type { EngineRunner } from "../engines/engine_runner.ts";
+import type { Outbox } from "../outbox/outbox.ts";
+import type { SessionType } from "../../sessions/handlers/session_type.ts";
+import type { Term } from "../term/term.ts";
+import type { Scheduler } from "../../sessions/timers/scheduler.ts";
+import { DamagedRows } from "./damaged_rows.ts";
+import { damagedShard } from "../engines/damaged_shard.ts";
+import {
+  repairEvents,
+  reportLostRows,
+  reportOutdatedRows,
+  trimPreparedEvents,
+} from "./lost_rows.ts";
+
+/** The repair pauses after this many steps, or once it has read or written this many bytes. */
+const sliceSteps = 256;
+const sliceBytes = 1024 * 1024;
+const retryMs = 1000;
+/** The most lines in a report. The node's log has all of them. */
+const maxReportLines = 1000;
+
+/** The parts of a primary that a repair needs, or starts when it is done. */
+interface Parts {
+  readonly type: SessionType;
+  readonly term: Term;
+  readonly participant: ShardParticipant;
+  readonly scheduler: Scheduler;
+  readonly outbox: Outbox;
+  readonly engine: EngineRunner | undefined;
+  readonly indexes: PrimaryIndexes;
+}
+
+/** The repair of one term. It does nothing if the shard needs none. */
+export class ShardRepair {
+  readonly #parts: Parts;
+  readonly #repairEngine: EngineDefinition["repair"];
+  readonly #rows: DamagedRows;
+  #failure: string | undefined;
+  #running: AbortController | undefined;
+
+  constructor(parts: Parts, repairEngine: EngineDefinition["repair"]) {
+    this.#parts = parts;
+    this.#repairEngine = repairEngine;
+    this.#rows = new DamagedRows(parts.type, parts.term);
+    this.restart();
+  }
+
+  /** Why the shard does not serve, while it is being repaired. */
+  get problem(): string | undefined {
+    const { type, term } = this.#parts;
+    if (!term.needsRepair) return undefined;
+    const text = `shard ${term.primary.shard} of "${type.name}" is being repaired after a loss`;
+    return this.#failure === undefined ? text : `${text}, which has failed: ${this.#failure}`;
+  }
+
+  /** Stops the repair, and starts it again unless a restore has closed the shard. */
+  restart(): void {
+    this.#running?.abort();
+    if (this.#parts.term.restore.phase !== "open") return;
+    const { signal } = this.#running = new AbortController();
+    void withoutCallContext(() => this.#run(signal));
+  }
+
+  /** Records the repair as done, because a restore has deleted all that it would look at. */
+  skip(): void {
+    if (this.#parts.term.needsRepair) this.#finish();
+  }
+
+  /** Returns what the shard has lost, as far as that is known by now. */
+  report(): LossReport {
+    const { term } = this.#parts;
+    const state = readRepairState(term.read);
+    if (state === undefined || state.lineage !== term.primary.lineage) {
+      return { state: term.needsRepair ? "repairing" : "none", lost: [], hasMore: false };
+    }
+    const keys = [...this.#rows.keys(reportRows).take(maxReportLines + 1)];
+    const finished = state.wasEmpty ? "empty" : "repaired";
+    return {
+      state: state.isDone ? finished : "repairing",
+      lost: keys.slice(0, maxReportLines).map(textOfReportRow),
+      hasMore: keys.length > maxReportLines,
+    };
+  }
+
+  async #run(signal: AbortSignal): Promise<void> {
+    const { type: { host }, term } = this.#parts;
+    while (term.isOpen && !signal.aborted) {
+      try {
+        if (term.needsRepair) await this.#inSlices(this.#repair(signal), signal);
+        // Also without a loss: the journal may have restored what salvage could not read.
+        const isUntidy = this.#rows.keys(unreadableRows).some(() => true);
+        if (isUntidy) await this.#inSlices(this.#rows.deleteAll(unreadableRows), signal);
+        return;
+      } catch (error) {
+        this.#failure = textOf(error);
+        await host.sleep(retryMs, term.primary.signal).catch(() => {});
+      }
+    }
+  }
+
+  /** Runs steps no faster than the log and the database take their writes. */
+  async #inSlices(steps: RepairSteps, signal: AbortSignal): Promise<void> {
+    const { type, term } = this.#parts;
+    const rows = this.#rows;
+    for (;;) {
+      await term.answer(null);
+      if (term.copy.dirtyBytes >= sliceBytes) await term.copy.checkpoint(0);
+      await yieldToEventLoop(type.host);
+      signal.throwIfAborted();
+      if (!term.isOpen) throw term.notOwner(false);
+      rows.readBytes = 0;
+      for (let count = 0; count < sliceSteps; count++) {
+        if (steps.next().done) return;
+        if (rows.readBytes + term.pendingBytes >= sliceBytes) break;
+      }
+    }
+  }
+
+  *#repair(signal: AbortSignal): RepairSteps {
+    const { type, term, participant, scheduler, outbox, engine, indexes } = this.#parts;
+    const rows = this.#rows;
+    const lineage = term.primary.lineage!;
+    if (readRepairState(term.read)?.lineage !== lineage) {
+      const wasEmpty = !rows.keys(["", "~"]).some(() => true);
+      yield* rows.deleteAll(reportRows);
+      rows.write(repairStateRow({ lineage, wasEmpty, isDone: false }));
+    }
+    yield* reportLostRows(rows, engine !== undefined);
+    yield* reportOutdatedRows(rows, engine !== undefined);
+    if (engine === undefined) {
+      // Prepared transactions come first, because they may commit at any time.
+      for (const id of participant.transactionIds().prepared) {
+        participant.amend(id, (writes) => trimPreparedEvents(writes, rows));
+        yield;
+      }
+      yield* repairEvents(type, rows);
+    } else if (this.#repairEngine !== undefined) {
+      const time = Math.floor(type.host.wallTime());
+      const shard = damagedShard(engine.shardFor(signal), engine.bundling, rows, time);
+      yield* this.#repairEngine(shard);
+    }
+    this.#finish();
+    scheduler.scanAt(1);
+    outbox.resume();
+    indexes.resume();
+    engine?.restart();
+  }
+
+  #finish(): void {
+    const { type, term, participant } = this.#parts;
+    const lineage = term.primary.lineage!;
+    const state = readRepairState(term.read);
+    const wasEmpty = state?.lineage === lineage && state.wasEmpty;
+    participant.restoreHeader();
+    if (type.definition.session.events !== undefined) {
+      // The numbers that lost sessions have used are unknown.
+      const floor = Math.max(eventFloor(term.read), restoreEventFloor(type.host.wallTime()));
+      this.#rows.write({ key: eventFloorRow, value: encode(floor), due: 0 });
+    }
+    this.#rows.write(repairStateRow({ lineage, wasEmpty, isDone: true }));
+    term.needsRepair = false;
+  }
+}

@@ -1,0 +1,399 @@
+/** Sends requests for data to the primaries of a type's shards. */
+import { decodeViews, encode } from "@mycnet/protocols/codec";
+import { shardOfKey } from "@mycnet/protocols/replication/keys";
+import {
+  abortedError,
+  anySignal,
+  backOff,
+  codeOf,
+  type Deadlines,
+  didYouMean,
+  errorCodes,
+  forEachConcurrently,
+  hasTrait,
+  type Host,
+  type Identity,
+  logLimits,
+  type LogRoutes,
+  type Messenger,
+  MycnetError,
+  onAbort,
+  orAborted,
+  partsOf,
+  type Peers,
+  type ReplicationLog,
+  type RequestOptions,
+  statedReason,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
+import type {
+  HostFacts,
+  InputOf,
+  ResultOf,
+  ShardRequests,
+  ShardsOptions,
+  TypeShards,
+} from "./requests.ts";
+import { lossesOf } from "../../../shared/shards/lineage.ts";
+import { shardIn } from "../../../shared/shards/placement.ts";
+import type {
+  ConvertedState,
+  ConvertInput,
+  HostAnswer,
+  IndexHosts,
+  IndexInput,
+  IndexRequests,
+  IndexResult,
+} from "../../sessions/indexes/requests.ts";
+import type { DataRequest, DataResponse, HostRequest } from "../hosting/request_server.ts";
+import { needsNewerCode } from "../../sessions/requests/state_conversion.ts";
+
+/** How long a request is retried by default, in ms. */
+export const defaultTimeoutMs = 30_000;
+/** The timeout of one attempt, in ms. */
+const attemptMs = 15_000;
+/** The requests that carry a backup's blocks. They must not delay calls or lease renewals. */
+const bulkRequests: readonly DataRequest["request"][] = ["read", "load"];
+/** Their timeout, in ms. On a slow link they queue, and a retry would only add to the queue. */
+const bulkMs = 120_000;
+const inspectMs = 5000;
+const retries = { initial: 20, cap: 500, least: 0.5 };
+/** The number of shards that are asked at a time. */
+export const concurrentShards = 32;
+
+const shardNumbers = Array.from({ length: logLimits.shards }, (_, at) => at);
+
+/** For each type: the host that has last converted states. */
+const lastConverters = new WeakMap<LogRoutes, string>();
+
+/** The dependencies of {@linkcode shardOpener}. */
+export interface ClientDependencies {
+  readonly log: ReplicationLog;
+  /** Answers a request for a shard that this node hosts. */
+  readonly answerLocally: (body: Uint8Array, signal: AbortSignal) => Promise<Uint8Array>;
+  readonly host: Host;
+  readonly deadlines: Deadlines;
+  readonly identity: Identity;
+  readonly messenger: Messenger;
+  readonly peers: Peers;
+  /** Aborts when the plugin stops. */
+  readonly signal: AbortSignal;
+}
+
+/** Like `OpenShards`, for indexes too. */
+export type OpenClient = (
+  type: string,
+  options?: ShardsOptions,
+) => Promise<TypeShards & IndexHosts>;
+
+/** Returns the function that finds the shards of a type. */
+export function shardOpener(dependencies: ClientDependencies): OpenClient {
+  const { log } = dependencies;
+  // A mistyped name must not start a watch, which would last until the node stops.
+  const existing = new Set<string>();
+  return async (type, options = {}) => {
+    const isFollowed = existing.has(type) || log.hosts?.(type);
+    const { shards: count, partitioned }: Partial<LogRoutes> = isFollowed ? log.routes(type) : {};
+    const layout = count === undefined ? await findLayout(log, type) : { count, partitioned };
+    existing.add(type);
+    return new ShardClient(dependencies, type, layout, options);
+  };
+}
+
+/** How a type's keys are placed. */
+interface Layout {
+  readonly count: number;
+  readonly partitioned: boolean | undefined;
+}
+
+async function findLayout(log: ReplicationLog, type: string): Promise<Layout> {
+  const logs = await log.status();
+  const found = logs.find((it) => it.name === type);
+  if (found !== undefined) return { count: found.shards.length, partitioned: found.partitioned };
+  const hint = didYouMean(type, logs.map((it) => it.name));
+  throw new MycnetError("not_found", `no node has hosted the session type "${type}"${hint}`, {
+    remedy: "`mycnet sessions` lists the types. After node.host(), await whenReady().",
+  });
+}
+
+/** A request without its address. */
+type Request = Pick<DataRequest, "request" | "operation" | "input">;
+
+class ShardClient implements TypeShards, IndexHosts {
+  readonly type: string;
+  readonly isPartitioned: boolean;
+  readonly #count: number;
+  readonly #dependencies: ClientDependencies;
+  readonly #routes: LogRoutes;
+  readonly #options: ShardsOptions;
+
+  constructor(
+    dependencies: ClientDependencies,
+    type: string,
+    { count, partitioned = false }: Layout,
+    options: ShardsOptions,
+  ) {
+    this.#dependencies = dependencies;
+    this.#routes = dependencies.log.routes(type);
+    this.#options = options;
+    this.type = type;
+    this.isPartitioned = partitioned;
+    this.#count = count;
+  }
+
+  get all(): readonly number[] {
+    return shardNumbers.slice(0, this.#count);
+  }
+
+  get losses(): string {
+    return lossesOf(this.all.map((it) => this.#routes.term?.(it)?.lineage));
+  }
+
+  shardOf(key: string): number {
+    return shardIn(key, this.#count, this.isPartitioned);
+  }
+
+  shardOfTerm(term: string): number {
+    return shardOfKey(term, this.#count);
+  }
+
+  shardsOf(partition: string | undefined): readonly number[] {
+    if (partition === undefined) return this.all;
+    if (this.isPartitioned) return [this.shardOf(partition)];
+    throw new MycnetError("conflict", `"${this.type}" was created without partitions`, {
+      remedy: "Back the type up, drop it, host it with partitioned: true, and restore it.",
+    });
+  }
+
+  ownerOf(shard: number): string | undefined {
+    return this.#routes.owner(shard);
+  }
+
+  async ask<R extends keyof ShardRequests>(
+    shard: number,
+    request: R,
+    input: InputOf<R>,
+  ): Promise<ResultOf<R>> {
+    const [answer] = await this.#askOwners([shard], () => ({ request, input }), isBulk(request));
+    return answer.result as ResultOf<R>;
+  }
+
+  askHosts<R extends keyof IndexRequests>(
+    shards: readonly number[],
+    operation: R,
+    inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
+  ): Promise<HostAnswer<IndexResult<R>>[]> {
+    const requestFor = (shards: readonly number[], node: string): Request => {
+      return { request: "index", operation, input: inputFor(shards, node) };
+    };
+    return this.#askOwners(shards, requestFor, false) as Promise<HostAnswer<IndexResult<R>>[]>;
+  }
+
+  async askNode<R extends keyof IndexRequests>(
+    node: string,
+    operation: R,
+    input: IndexInput<R>,
+  ): Promise<IndexResult<R>> {
+    const [result] = await this.#send(node, [], { request: "index", operation, input }, attemptMs);
+    return result as IndexResult<R>;
+  }
+
+  async convert(input: ConvertInput, preferred?: string): Promise<ConvertedState[]> {
+    const { host, identity: { self }, peers, signal } = this.#dependencies;
+    const { timeoutMs = defaultTimeoutMs, isOnce } = this.#options;
+    const untilMs = host.now() + timeoutMs;
+    const message = `no running host of "${this.type}" has the code of state version ` +
+      `${input.stateVersion}, which has to convert older states`;
+    const remedy = "Deploy the same definition on a host and on this node.";
+    for (let failures = 0;; failures++) {
+      const all = this.#routes.hosts?.map((it) => it.node) ?? [];
+      const likely = [preferred, self.id, lastConverters.get(this.#routes), ...all]
+        .filter((it) => it !== undefined)
+        .filter((it) => all.includes(it) && peers.link(it) !== undefined);
+      let isAnswered = all.length > 0;
+      for (const node of new Set([...likely, ...all])) {
+        const results = await this.askNode(node, "convert", input).catch(() => this.#checkWanted());
+        isAnswered &&= results === null;
+        if (!results) continue;
+        lastConverters.set(this.#routes, node);
+        return results;
+      }
+      if (isAnswered) throw needsNewerCode(message, remedy);
+      if (isOnce || host.now() >= untilMs) {
+        throw new MycnetError("unavailable", message, { remedy });
+      }
+      await backOff(host, retries, failures, signal);
+    }
+  }
+
+  /** Asks the owner of each shard, and asks again for the shards of a host that has failed. */
+  async #askOwners(
+    shards: readonly number[],
+    requestFor: (shards: readonly number[], node: string) => Request,
+    isBulk: boolean,
+  ): Promise<HostAnswer<unknown>[]> {
+    const { host, signal } = this.#dependencies;
+    const { timeoutMs = isBulk ? bulkMs : defaultTimeoutMs } = this.#options;
+    const untilMs = host.now() + timeoutMs;
+    const answers: HostAnswer<unknown>[] = [];
+    const ask = async (node: string | undefined, shards: readonly number[], failures: number) => {
+      try {
+        this.#checkWanted();
+        if (node === undefined) throw noOwner();
+        const leftMs = Math.max(Math.min(timeoutMs, 1000), untilMs - host.now());
+        const limitMs = Math.min(isBulk ? bulkMs : attemptMs, leftMs);
+        const [result] = await this.#send(node, shards, requestFor(shards, node), limitMs);
+        answers.push({ node, shards, result });
+      } catch (error) {
+        this.#checkWanted();
+        if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
+        if (statedReason(error) === "newer_state") throw error;
+        // A host refuses after half of the time, and a retry would then only add to its load.
+        const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
+        if (isShed && this.#options.query !== undefined) throw error;
+        if (host.now() >= untilMs) throw this.#unanswered(shards, timeoutMs, error);
+        await backOff(host, retries, failures, signal);
+        await askAll(shards, failures + 1);
+      }
+    };
+    const askAll = (shards: readonly number[], failures: number): Promise<unknown> => {
+      if (shards.length === 1) return ask(this.ownerOf(shards[0]), shards, failures);
+      const groups = Map.groupBy(shards, (it) => this.ownerOf(it));
+      return Promise.all(Array.from(groups, ([node, own]) => ask(node, own, failures)));
+    };
+    await askAll(shards, 0);
+    return answers;
+  }
+
+  async inspect(node: string): Promise<HostFacts> {
+    return await this.#askHost(node, "inspect") as HostFacts;
+  }
+
+  async releaseBallast(node: string): Promise<void> {
+    await this.#askHost(node, "releaseBallast");
+  }
+
+  async #askHost(node: string, request: HostRequest): Promise<unknown> {
+    const { signal } = this.#dependencies;
+    const body = encode(
+      { type: this.type, shards: [], request, input: null } satisfies DataRequest,
+    );
+    const options = { timeout: inspectMs, signal: anySignal(signal, this.#options.signal) };
+    const response = decodeViews(
+      await withoutCallContext(() => this.#deliver(node, body, options)),
+    ) as DataResponse;
+    if ("results" in response) return response.results[0];
+    throw new MycnetError(response.code, `on "${node}": ${response.message}`, {
+      remedy: response.remedy,
+      details: response.reason && { reason: response.reason },
+    });
+  }
+
+  async askAll<R extends keyof ShardRequests>(
+    request: R,
+    input: InputOf<R>,
+  ): Promise<ResultOf<R>[]> {
+    const results: ResultOf<R>[] = [];
+    await forEachConcurrently(this.all, concurrentShards, async (shard) => {
+      results[shard] = await this.ask(shard, request, input);
+    });
+    return results;
+  }
+
+  async askAllOnce<R extends keyof ShardRequests>(
+    request: R,
+    input: InputOf<R>,
+  ): Promise<ResultOf<R>[]> {
+    const results: ResultOf<R>[] = [];
+    const groups = Map.groupBy(this.all, (it) => this.ownerOf(it)).entries();
+    await Promise.all(groups.map(async ([owner, shards]) => {
+      if (owner === undefined) throw noOwner();
+      const answers = await this.#send(owner, shards, { request, input }, attemptMs);
+      shards.forEach((shard, at) => results[shard] = answers[at] as ResultOf<R>);
+    }));
+    return results;
+  }
+
+  /** Makes one attempt on the owner of some shards. It ends as soon as they have another. */
+  async #send(
+    owner: string,
+    shards: readonly number[],
+    request: Request,
+    timeoutMs: number,
+  ): Promise<readonly unknown[]> {
+    this.#checkWanted();
+    const { by, query, signal } = this.#options;
+    const ended = new AbortController();
+    const end = (why: string): void => ended.abort(new Error(why));
+    using _deadline = this.#dependencies.deadlines.add(timeoutMs, () => end("it did not respond"));
+    using _caller = signal && onAbort(signal, () => end("aborted"));
+    using _watch = this.#routes.onChange(() => {
+      if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
+    });
+    const client = query?.client?.slice(0, 512);
+    const body = encode(
+      { type: this.type, shards, ...request, by, timeoutMs, client } satisfies DataRequest,
+    );
+    const priority = isBulk(request.request) ? "low" : "normal";
+    const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;
+    const sent = withoutCallContext(() => this.#deliver(owner, body, options));
+    const response = decodeViews(await sent) as DataResponse;
+    if ("results" in response) return response.results;
+    const { code, message, remedy, reason } = response;
+    throw new MycnetError(code, `on "${owner}": ${message}`, {
+      remedy,
+      details: reason && { reason },
+    });
+  }
+
+  async #deliver(
+    owner: string,
+    body: Uint8Array,
+    options: RequestOptions & { readonly signal: AbortSignal },
+  ): Promise<Uint8Array> {
+    const { identity: { self }, messenger } = this.#dependencies;
+    const { signal } = options;
+    try {
+      return owner === self.id
+        ? await orAborted(this.#dependencies.answerLocally(body, signal), signal)
+        : await messenger.request(owner, "sessions.data", body, options);
+    } catch (error) {
+      const cause = signal.aborted ? signal.reason : error;
+      if (codeOf(cause) === "too_large") throw cause;
+      throw new MycnetError("unavailable", `on "${owner}": ${textOf(cause)}`, { cause });
+    }
+  }
+
+  #checkWanted(): void {
+    const { signal } = this.#options;
+    if (signal?.aborted) throw codeOf(signal.reason) ? signal.reason : abortedError(signal);
+    if (!this.#dependencies.signal.aborted) return;
+    throw new MycnetError("closed", "this node is stopping or reloading");
+  }
+
+  #unanswered(shards: readonly number[], timeoutMs: number, cause: unknown): MycnetError {
+    const shard = shards.find((it) => this.#routes.isLost(it)) ?? shards[0];
+    const { remedy = errorCodes.unavailable } = partsOf(cause, "remedy");
+    // A host that names a remedy has answered, and knows better what is wrong.
+    if (codeOf(cause) === "unavailable" && remedy !== errorCodes.unavailable) {
+      const message = `${textOf(cause)}; waited for ${timeoutMs} ms`;
+      return new MycnetError("unavailable", message, { remedy: String(remedy) });
+    }
+    const message = `shard ${shard} of "${this.type}" did not answer within ${timeoutMs} ms ` +
+      `(${textOf(cause)}); ${this.#routes.describe(shard)}`;
+    return new MycnetError(this.#routes.isLost(shard) ? "state_lost" : "unavailable", message, {
+      remedy: statedReason(cause) === "not_hosted" || statedReason(cause) === "type_retired"
+        ? "Host the type again. If its data is no longer needed, run `mycnet sessions drop`."
+        : `Check \`mycnet status\` and \`mycnet sessions ${this.type}\`.`,
+    });
+  }
+}
+
+function isBulk(request: DataRequest["request"]): boolean {
+  return bulkRequests.includes(request);
+}
+
+function noOwner(): MycnetError {
+  return new MycnetError("unavailable", "the shard has no owner");
+}

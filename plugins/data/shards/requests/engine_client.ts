@@ -1,0 +1,78 @@
+/** Sends requests to the engines of one type. */
+import type {
+  SessionCallOptions,
+  SessionEvent,
+  Sessions,
+  SubscribeInput,
+} from "../../../../core/mod.ts";
+import { keyInShard, type PlacedType } from "../../../shared/shards/placement.ts";
+
+/** How long a request is tried by default, in ms. */
+export const requestMs = 30_000;
+
+/** The input of a request, which is declared as a method. */
+export type RequestInput<Method> = Method extends (input: infer Input) => unknown ? Input : never;
+/** The answer to a request. */
+export type RequestAnswer<Method> = Method extends (input: never) => infer Answer ? Answer : never;
+
+/** Returns the client of a session, for one of a type's keys. */
+export type OpenSession = Sessions["session"];
+
+/** A request is sent again after each failover, until its timeout. */
+export class EngineClient<Requests> {
+  readonly type: PlacedType;
+  readonly #openSession: OpenSession;
+  /** By request, the type with only that method. A session's client binds all its methods. */
+  readonly #narrowTypes = new Map<string, PlacedType>();
+
+  constructor(type: PlacedType, openSession: OpenSession) {
+    this.type = type;
+    this.#openSession = openSession;
+  }
+
+  /** Asks the shard of a key. */
+  ask<Name extends keyof Requests & string>(
+    key: string,
+    request: Name,
+    input: RequestInput<Requests[Name]>,
+    options?: SessionCallOptions,
+  ): Promise<RequestAnswer<Requests[Name]>> {
+    const send = this.#openSession(this.#narrowType(request), key)[request] as (
+      input: unknown,
+      options: SessionCallOptions,
+    ) => Promise<RequestAnswer<Requests[Name]>>;
+    return send(input, { timeout: requestMs, ...options });
+  }
+
+  /** Follows the events of a key, for a type that has them. See `SessionClient.subscribe`. */
+  subscribe(
+    key: string,
+    after: number,
+    signal?: AbortSignal,
+  ): AsyncIterableIterator<SessionEvent<unknown>> {
+    const subscribe = this.#openSession(this.type, key).subscribe as (
+      input: SubscribeInput,
+      options: SessionCallOptions,
+    ) => unknown;
+    return subscribe({ after }, { signal }) as AsyncIterableIterator<SessionEvent<unknown>>;
+  }
+
+  /** Asks every shard, and returns the answers in the order of the shards. */
+  async askAll<Name extends keyof Requests & string>(
+    request: Name,
+    input: RequestInput<Requests[Name]>,
+    options?: SessionCallOptions,
+  ): Promise<RequestAnswer<Requests[Name]>[]> {
+    const count = this.type.session.shards!;
+    const keys = Array.from({ length: count }, (_, shard) => keyInShard("@shard", shard, count));
+    return await Promise.all(keys.map((key) => this.ask(key, request, input, options)));
+  }
+
+  #narrowType(request: string): PlacedType {
+    const { type } = this;
+    return this.#narrowTypes.getOrInsertComputed(
+      request,
+      () => ({ ...type, methods: { [request]: type.methods[request] } }),
+    );
+  }
+}

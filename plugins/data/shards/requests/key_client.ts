@@ -1,0 +1,36 @@
+/** Session clients. The services layer routes and retries their calls. */
+import {
+  bindSession,
+  checkSessionType,
+  type KeyedClient,
+  type Services,
+  type SessionClient,
+  type SessionDefinition,
+  type Sessions,
+} from "../../../../core/mod.ts";
+import type { ProgramClientOptions } from "../../../../core/node/program.ts";
+
+const keyed: ProgramClientOptions = { keyed: true };
+const clients = new WeakMap<Services, WeakMap<SessionDefinition, KeyedClient>>();
+
+/** Returns the `session` function of the sessions capability. */
+export function sessionClients(services: Services): Sessions["session"] {
+  return (definition, key) => transactionClient(services, definition, key, undefined);
+}
+
+/** Returns a client of one session whose calls have `SessionCall.transaction` set. */
+export function transactionClient<D extends SessionDefinition>(
+  services: Services,
+  definition: D,
+  key: string,
+  transaction: string | undefined,
+): SessionClient<D> {
+  let known = clients.get(services);
+  if (known === undefined) clients.set(services, known = new WeakMap());
+  let client = known.get(definition);
+  if (client === undefined) {
+    checkSessionType("session", definition);
+    known.set(definition, client = services.client(definition, keyed) as KeyedClient);
+  }
+  return bindSession(client, { key, transaction }) as SessionClient<D>;
+}

@@ -1,0 +1,218 @@
+/** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
+import { type Coordination, type Slot, slot } from "../../../../core/mod.ts";
+import type { WriteBatch, WriteResult } from "../../sessions/bulk/requests.ts";
+import type { HistoryRequests } from "../../sessions/history/requests.ts";
+import type { MigrationCounts } from "../../../shared/views/migration_views.ts";
+import type { PackedBlock, ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
+
+/** The lock that a backup or restore holds. Its fencing token is the id of that run. */
+export const backupLock = "mycnet.backups";
+
+/** Checks whether a backup or restore still holds the lock. @throws `no_quorum`. */
+export async function isRunning(engine: Coordination, run: number): Promise<boolean> {
+  const { entries } = await engine.read(`lock/${backupLock}`, { limit: 1 });
+  return entries[0]?.created === run;
+}
+
+/** One attempt of a backup to fix its point in time. */
+export interface Cut {
+  readonly run: number;
+  readonly attempt: number;
+}
+
+/** The part of a listing that one shard is asked for. */
+export interface PageQuery {
+  readonly prefix: string;
+  readonly after: string;
+  /** The number of sessions to look at. */
+  readonly limit: number;
+  readonly maxBytes: number;
+  /** `migrated` converts older states to the host's `stateVersion`, if that is the caller's. */
+  readonly states: "none" | "stored" | "migrated";
+  /** The caller's version. Default: the host's. */
+  readonly stateVersion?: number;
+  /** Returns only due, failing and parked timers, and only the sessions that have one. */
+  readonly hasLateTimer: boolean;
+  /** Waits for prepared transactions first, which may have been answered already. */
+  readonly isFirst: boolean;
+  /** True if a host of the type validates the states, and shows them to no program. */
+  readonly isSchemaCheck?: boolean;
+}
+
+/** A timer, without its input. */
+export type ListedTimer = readonly [
+  name: string,
+  due: number,
+  method: string,
+  failures: number,
+  isParked?: boolean,
+];
+
+/** A session in a listing. */
+export type ListedSession = readonly [
+  key: string,
+  bytes: number,
+  changedAt: number,
+  timers: readonly ListedTimer[],
+  stateVersion: number,
+  state?: Uint8Array,
+];
+
+/** Sessions in key order. */
+export interface Page {
+  readonly sessions: readonly ListedSession[];
+  /** The last key that was looked at. Undefined at the end. */
+  readonly next?: string | undefined;
+}
+
+/** What one host of a type reports of itself. */
+export interface HostFacts {
+  /** The highest `stateVersion` that it can read. */
+  readonly stateVersion: number;
+  /** Identifies its state schema. Release 6 adds it. */
+  readonly digest?: string;
+  /** True if it has found a stored state that does not match that schema. */
+  readonly hasMismatch?: boolean;
+  /** The free space of its disk in bytes, if that is known. */
+  readonly freeBytes: number | undefined;
+  /** The part of that which data must not grow into. Release 5 has none. */
+  readonly reserveBytes?: number | undefined;
+  /** The number of shards that it leads and that no restore has closed. */
+  readonly openShards: number;
+  readonly declaresHistory?: boolean;
+  /** The signatures of the indexes that it declares. */
+  readonly indexes?: readonly string[];
+}
+
+/** What a shard has lost in its last accepted loss. */
+export interface LossReport {
+  /** `empty` if nothing was left to repair. `none` if its history did not start with a repair. */
+  readonly state: "none" | "repairing" | "repaired" | "empty";
+  /** One line for each lost thing that has a name, with the consequence. */
+  readonly lost: readonly string[];
+  /** True if there are too many lines to list. */
+  readonly hasMore: boolean;
+}
+
+/** A shard's report, or the `reason` why it is unknown. */
+export interface ShardLoss extends Omit<LossReport, "state"> {
+  readonly shard: number;
+  readonly state: LossReport["state"] | "unknown";
+  readonly reason?: string;
+}
+
+/** The requests, by name. */
+export interface ShardRequests extends HistoryRequests {
+  isEmpty(input: null): boolean;
+  /** True if the rows are those of a `ShardEngine`. */
+  hasEngine(input: null): boolean;
+  /** Counts sessions, or adds up the size of all rows. */
+  total(input: { of: "sessions" | "bytes" }): number;
+  countPartition(input: { partition: string }): number;
+  list(input: PageQuery): Page;
+  get(input: { key: string }): SessionImage | null;
+  /** Replaces or deletes a session, once for each `id`. Returns true if it existed. */
+  replace(
+    input: {
+      id: string;
+      key: string;
+      image?: SessionImage;
+      results?: readonly ResultImage[];
+      overwrite: boolean;
+      eraseHistory?: boolean;
+    },
+  ): boolean;
+  /** Has a session's parked timers run again, and returns their names. */
+  retryTimers(input: { key: string }): string[];
+  /** Changes sessions without a handler. Release 6 adds it. */
+  writeSessions(input: WriteBatch): WriteResult[];
+  /** Returns what `describeState` does, as JSON. Release 7 adds it. */
+  stateSchema(input: null): { stateVersion: number; schema: string };
+  lossReport(input: null): LossReport;
+  /** Stores the next sessions in this schema, which the primary must have. Release 6 adds it. */
+  migrate(
+    input: { schema: { stateVersion: number; digest: string }; after: string; dryRun: boolean },
+  ): MigrationCounts & { next?: string | undefined };
+
+  /** Starts a cut, and holds back all later changes. Returns the ids of its transactions. */
+  hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[]; epoch?: number };
+  /** Like `hold`, but writes nothing, and also returns its term. Release 5 adds it. */
+  holdInMemory(input: Cut & { holdMs: number }): ResultOf<"hold">;
+  /** True if the shard can commit a change within a few seconds. Release 5 adds it. */
+  takesWrites(input: null): boolean;
+  /** Ends the hold. It fails unless the hold was unbroken and the cut is committed. */
+  release(input: Cut): void;
+  /** Reads the next block of a cut, which includes the `committed` prepared transactions. */
+  read(input: Cut & { after: string; committed: string[] }): PackedBlock & { next?: string };
+  endCut(input: Cut): void;
+
+  /** Stops serving, and waits for running handlers and transactions. */
+  close(input: { run: number }): void;
+  /** Reads the states of some keys with a prefix, also while the shard is closed. */
+  scan(
+    input: { prefix: string; after: string },
+  ): { rows: [string, Uint8Array][]; next?: string | undefined };
+  /** Deletes some of a closed shard, except messages to `keptReceivers`. True once all is gone. */
+  clear(input: { run: number; keptReceivers?: readonly string[] }): boolean;
+  load(input: { run: number; sessions: SessionImage[]; results: ResultImage[] }): void;
+  /** Serves again. An absent field leaves that setting as it is. */
+  open(input: { run: number; isPaused?: boolean; lastEvent?: number }): void;
+  unpause(input: null): void;
+}
+
+/** The input of a request. */
+export type InputOf<R extends keyof ShardRequests> = Parameters<ShardRequests[R]>[0];
+/** The result of a request. */
+export type ResultOf<R extends keyof ShardRequests> = ReturnType<ShardRequests[R]>;
+
+/** Sends requests to the shards of one session type. */
+export interface TypeShards {
+  readonly type: string;
+  /** The numbers of all shards. */
+  readonly all: readonly number[];
+  /** Returns the shard of a session's key, or of the group of an engine's row. */
+  shardOf(key: string): number;
+  readonly isPartitioned: boolean;
+  /** Returns a partition's shard, or all shards. @throws `conflict` if the type has no partitions. */
+  shardsOf(partition: string | undefined): readonly number[];
+  ownerOf(shard: number): string | undefined;
+  /**
+   * Asks a shard's primary, and retries across failovers and moves.
+   * @throws `unavailable` after the timeout; `not_found` for a log that is no session type.
+   */
+  ask<R extends keyof ShardRequests>(
+    shard: number,
+    request: R,
+    input: InputOf<R>,
+  ): Promise<ResultOf<R>>;
+  /** Asks one host, once. @throws `unavailable`. */
+  inspect(node: string): Promise<HostFacts>;
+  /** Has one host delete the file that holds room for shortening a history. @throws `unavailable`. */
+  releaseBallast(node: string): Promise<void>;
+  /** Like `ask`, for every shard. */
+  askAll<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
+  /** Asks all shards at the same moment, without retries. */
+  askAllOnce<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
+}
+
+/** The options of all requests to a type. */
+export interface ShardsOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** How long each request is retried, in ms. Default 30 s. */
+  readonly timeoutMs?: number | undefined;
+  /** True for a caller that retries by itself. */
+  readonly isOnce?: boolean | undefined;
+  /**
+   * Set for a program's query, which fails early if a host is overloaded. `client` is the gateway's
+   * client for whom it asks.
+   */
+  readonly query?: { readonly client?: string | undefined } | undefined;
+  /** The admin token on whose behalf this node asks, for the audit log. */
+  readonly by?: string | undefined;
+}
+
+/** Finds the shards of a type. @throws `not_found` if no node has hosted it. */
+export type OpenShards = (type: string, options?: ShardsOptions) => Promise<TypeShards>;
+
+/** The slot through which the sessions plugin offers its shards. */
+export const sessionShards: Slot<OpenShards> = slot("mycnet.session_shards");

@@ -1,0 +1,16 @@
+/** Where the rows of sessions are among a shard's keys. */
+import { type RowRange, sortable } from "./row_order.ts";
+
+/** The rows of sessions' events, and of their idempotency keys. */
+export const eventRows: RowRange = ['e"', "e#"];
+export const resultRows: RowRange = ['i"', "i#"];
+
+/** Returns the start of a session's row, with which the rows of all longer keys start too. */
+export function rowPrefix(key: string): string {
+  return JSON.stringify(key).slice(0, -1);
+}
+
+/** Returns the string by which listings order a session's key. */
+export function keyOrder(key: string): string {
+  return sortable(rowPrefix(key));
+}

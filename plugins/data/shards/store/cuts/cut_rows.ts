@@ -1,0 +1,192 @@
+/**
+ * Keeps a shard readable as of one log entry, the cut of a backup, while it goes on changing.
+ *
+ * Before a row first changes after the cut, its old value is saved as another row (copy-on-write).
+ * Those rows are replicated like any other, so they need no memory and survive a failover.
+ */
+import { hashText } from "@mycnet/protocols/balancing";
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Row } from "@mycnet/protocols/sessions";
+import { type Host, MycnetError, withoutCallContext } from "../../../../../core/mod.ts";
+import type { Cut } from "../../requests/requests.ts";
+import { baseFormat } from "../../../../shared/node/cluster_format.ts";
+import { type LiveRow, overlay, type RowRange } from "../../rows/row_order.ts";
+import type { MemoryCut } from "./memory_cut.ts";
+import type { PrimaryTerm } from "./primary_term.ts";
+
+const markerRow = "b";
+const savedRows: RowRange = ["b", "c"];
+/** Records, events, idempotency keys and prepared transactions. */
+const rowsOfCut = /^["eit]/;
+/** The saved value of a row that did not exist. No row has this value. */
+const absent = Uint8Array.of(0xc1);
+/** How often a shard checks that its backup is still running, in ms. */
+const checkMs = 10_000;
+const filterBytes = 16 * 1024;
+
+interface Marker extends Cut {
+  readonly lineage: number | undefined;
+  /** The only term in which the cut is valid, while a primary of release 3 could follow. */
+  readonly epoch: number | undefined;
+  /** True while the saved rows are being deleted. */
+  readonly hasEnded?: true;
+}
+
+/** The type that a shard belongs to. */
+export interface ShardType {
+  readonly name: string;
+  readonly host: Host;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
+}
+
+/** The cut of one shard, if it has one. */
+export class CutRows {
+  readonly #type: ShardType;
+  readonly #term: PrimaryTerm;
+  readonly #isRunning: (run: number) => Promise<boolean>;
+  #marker: Marker | undefined;
+  #prefix = "";
+  /** A Bloom filter of the saved rows, if this term has saved them all. It spares a disk read. */
+  #filter: Uint8Array | undefined;
+  #inMemory: MemoryCut | undefined;
+
+  /** Continues the cut of an earlier term. Call it before the term changes anything. */
+  constructor(type: ShardType, term: PrimaryTerm, isRunning: (run: number) => Promise<boolean>) {
+    this.#type = type;
+    this.#term = term;
+    this.#isRunning = isRunning;
+    const stored = term.read(markerRow);
+    if (stored !== undefined) this.#adopt(decode(stored) as Marker);
+  }
+
+  /** The cut of a backup that cannot write, which may exist beside the stored one. */
+  get inMemory(): MemoryCut | undefined {
+    return this.#inMemory;
+  }
+
+  set inMemory(cut: MemoryCut | undefined) {
+    this.#inMemory = cut;
+    this.#followWrites();
+  }
+
+  /** Makes the changes so far a cut, which replaces an earlier one. */
+  start({ run, attempt }: Cut): void {
+    const last = this.#marker;
+    if (last && !last.hasEnded && (last.run - run || last.attempt - attempt) >= 0) {
+      throw new MycnetError("unavailable", "a later backup has started");
+    }
+    const { lineage, epoch } = this.#term.primary;
+    const isFinalized = this.#type.format() > baseFormat;
+    this.#store({ run, attempt, lineage, epoch: isFinalized ? undefined : epoch });
+    this.#filter = new Uint8Array(filterBytes);
+  }
+
+  /** @throws `conflict` unless this cut can be read. */
+  check(cut: Cut): void {
+    const { lineage, epoch, shard } = this.#term.primary;
+    const marker = this.#markerOf(cut);
+    const isIntact = marker !== undefined && marker.lineage === lineage;
+    if (isIntact && (marker.epoch ?? epoch) === epoch) return;
+    const why = isIntact
+      ? "moved during the backup, which a backup survives only once the upgrade is finalized"
+      : "no longer has the backup's point in time";
+    throw new MycnetError("conflict", `shard ${shard} of "${this.#type.name}" ${why}`, {
+      remedy: "Take the backup again.",
+    });
+  }
+
+  /** Ends a cut, and deletes its saved rows in the background. */
+  end(cut: Cut): void {
+    const marker = this.#markerOf(cut);
+    if (marker !== undefined) this.#store({ ...marker, hasEnded: true });
+  }
+
+  /** Sets the value that a row has in the cut. */
+  set(key: string, value: Uint8Array | undefined): void {
+    this.#markSaved(key);
+    this.#write({ key: this.#prefix + key, value: value ?? absent, due: 0 });
+  }
+
+  /** Like `ShardCopy.scan`, as of the cut. Saved rows have no due time. */
+  scan([after, before]: RowRange, expected?: number): Generator<LiveRow> {
+    const { copy } = this.#term;
+    const prefix = this.#prefix;
+    const saved = copy.scan([prefix + after, prefix + before]).map(({ key, value }): Row => (
+      { key: key.slice(prefix.length), value: isAbsent(value) ? undefined : value, due: 0 }
+    ));
+    return overlay(copy.scan([after, before], expected), saved);
+  }
+
+  #markerOf({ run, attempt }: Cut): Marker | undefined {
+    const it = this.#marker;
+    return it?.run === run && it.attempt === attempt && !it.hasEnded ? it : undefined;
+  }
+
+  #store(marker: Marker | undefined): void {
+    this.#write({ key: markerRow, value: marker && encode(marker), due: 0 });
+    this.#adopt(marker);
+  }
+
+  #adopt(marker: Marker | undefined): void {
+    this.#marker = marker;
+    this.#filter = undefined;
+    this.#followWrites();
+    if (marker === undefined) return;
+    this.#prefix = `${markerRow}${marker.run.toString(36)}.${marker.attempt}:`;
+    void withoutCallContext(() => this.#cleanUp(marker));
+  }
+
+  get #isSaving(): boolean {
+    return this.#marker !== undefined && !this.#marker.hasEnded;
+  }
+
+  #followWrites(): void {
+    this.#term.hooks.saveForCut = this.#isSaving || this.#inMemory ? this.#save : undefined;
+  }
+
+  readonly #save = (key: string): void => {
+    const { read } = this.#term;
+    if (!rowsOfCut.test(key)) return;
+    this.#inMemory?.save(key);
+    if (!this.#isSaving) return;
+    if (this.#markSaved(key) || read(this.#prefix + key) === undefined) this.set(key, read(key));
+  };
+
+  /** Adds a row to the filter. Returns true if it has certainly not been saved before. */
+  #markSaved(key: string): boolean {
+    const filter = this.#filter;
+    const hash = hashText(key);
+    const at = (hash >>> 3) % filterBytes;
+    return filter !== undefined && filter[at] !== (filter[at] |= 1 << (hash & 7));
+  }
+
+  #write(row: Row): void {
+    this.#term.append({ time: this.#type.host.wallTime(), rows: [row] });
+  }
+
+  /** Ends the cut of a backup whose node has failed, and deletes the rows of one that has ended. */
+  async #cleanUp(marker: Marker): Promise<void> {
+    const term = this.#term;
+    const { host } = this.#type;
+    const isCurrent = () => this.#marker === marker && term.isOpen;
+    for (let waits = !marker.hasEnded; isCurrent();) {
+      try {
+        if (waits) await host.sleep(checkMs, term.primary.signal);
+        if (!marker.hasEnded) {
+          if (isCurrent() && !await this.#isRunning(marker.run)) this.end(marker);
+          continue;
+        }
+        await term.answer(null);
+        if (isCurrent() && !term.deleteSome(savedRows, host.wallTime())) this.#store(undefined);
+        waits = false;
+      } catch {
+        waits = true; // Health reports why the shard or the Raft group does not answer.
+      }
+    }
+  }
+}
+
+function isAbsent(value: Uint8Array): boolean {
+  return value.length === 1 && value[0] === absent[0];
+}

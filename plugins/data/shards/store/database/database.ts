@@ -1,0 +1,302 @@
+/** The SQLite databases that hold the stored rows: one on disk, and one in memory. */
+import { DatabaseSync } from "node:sqlite";
+import {
+  type BackgroundDatabase,
+  type BlobVisitor,
+  type Databases,
+  MycnetError,
+  notOwner,
+  type OpenedDatabase,
+  type Sealer,
+  SerialQueue,
+  type SqlBatch,
+  type SqlDatabase,
+  type SqlRow,
+  type SqlStatement,
+  type SqlValue,
+  textOf,
+} from "../../../../../core/mod.ts";
+import { checkFormat, formatVersions } from "../../../../shared/storage/formats.ts";
+import type { Shrinkable } from "../../../../shared/storage/shrinkable.ts";
+import { remedyFor, showsDamage } from "../../../../shared/storage/sqlite_errors.ts";
+import { defaultBudgetBytes } from "../memory/row_budget.ts";
+import { checksumSchema } from "./checksums.ts";
+
+/** The name of the database on disk. */
+export const fileName = "sessions.db";
+
+/** Version 1. A shard's `key_id` names the state key of all its rows, or is empty. */
+const schema = `
+  BEGIN;
+  CREATE TABLE shards (
+    type TEXT, shard INTEGER, sequence INTEGER, key_id TEXT, receipts BLOB, sealed INTEGER,
+    PRIMARY KEY (type, shard)
+  );
+  CREATE TABLE rows (
+    type TEXT, shard INTEGER, key TEXT, due REAL, sealed INTEGER, value BLOB,
+    PRIMARY KEY (type, shard, key)
+  ) WITHOUT ROWID;
+  CREATE INDEX due_rows ON rows (type, shard, due) WHERE due > 0;
+  PRAGMA user_version = 1;
+  COMMIT;
+`;
+
+/** What version 2 adds: the LSM trees of `lsm/`, which take the place of `rows`. */
+const treeSchema = `
+  BEGIN IMMEDIATE;
+  CREATE TABLE trees (
+    type TEXT, shard INTEGER, digest INTEGER, PRIMARY KEY (type, shard)
+  ) WITHOUT ROWID;
+  CREATE TABLE sstables (
+    type TEXT, shard INTEGER, id INTEGER, summary BLOB, sum INTEGER, PRIMARY KEY (type, shard, id)
+  ) WITHOUT ROWID;
+  CREATE TABLE blocks (id INTEGER PRIMARY KEY, type TEXT, shard INTEGER, data BLOB);
+  PRAGMA user_version = ${formatVersions[fileName]};
+  COMMIT;
+`;
+
+/** The pages that one step of `releasePages` frees, which blocks the event loop. */
+const releasedPages = 1024;
+
+/** The errors of {@linkcode ShardDatabase.damaged}. */
+const damageErrors = new WeakSet<object>();
+
+/** True for an error that a damaged database causes. */
+export function isDamage(error: unknown): boolean {
+  return damageErrors.has(error as object) || showsDamage(error);
+}
+
+/** Returns what `read` gives, or undefined if it finds damage. */
+export function unlessDamaged<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (isDamage(error)) return undefined;
+    throw error;
+  }
+}
+
+/** An open database with the tables of the store. */
+export class ShardDatabase implements AsyncDisposable {
+  readonly file: BackgroundDatabase & Partial<Shrinkable>;
+  readonly sealer: Sealer | undefined;
+  /** The shards whose rows are intact but do not fit their log, as `type/shard`. */
+  readonly diverged: Set<string> = new Set();
+  /** The size from which those of the caches are derived, in bytes. */
+  readonly cacheBytes: number;
+  /** True once it is disposed. */
+  isClosed = false;
+  readonly #statements = new Map<string, SqlStatement>();
+  readonly #damage = new AbortController();
+  /** Aborts with the first damage that is found. */
+  readonly damage: AbortSignal = this.#damage.signal;
+
+  /** Shrinking may rebuild the file, which would undo a change of the schema made meanwhile. */
+  readonly #wholeFile = new SerialQueue(8, "operations are waiting for the session database");
+  #hasTrees: boolean;
+  #lastWrite: Promise<unknown> = Promise.resolve();
+  /** Set while writes wait for a change of the schema. */
+  #schemaChange: Promise<void> | undefined;
+
+  /** Creates the tables of version 1 if needed. @throws `format_too_new`. */
+  constructor(file: BackgroundDatabase, sealer?: Sealer, cacheBytes: number = defaultBudgetBytes) {
+    this.file = file;
+    this.cacheBytes = cacheBytes;
+    this.sealer = sealer;
+    const version = file.database.prepare("PRAGMA user_version").get()!.user_version;
+    checkFormat(fileName, file.path, version);
+    this.#hasTrees = version === formatVersions[fileName];
+    if (version === 0) file.database.exec(schema);
+    const hasChecksums = definitionsOf(file.database).some((it) => it.includes("checksums"));
+    if (!hasChecksums) file.database.exec(checksumSchema);
+  }
+
+  /** True if the file has version 2, which release 4 refuses. */
+  get hasTrees(): boolean {
+    return this.#hasTrees;
+  }
+
+  /** The size of the pages that hold data, in bytes. */
+  get liveBytes(): number {
+    return this.#pragma("page_count") * this.#pragma("page_size") - this.unusedBytes;
+  }
+
+  /** The size of the free pages, which are used before the file grows, in bytes. */
+  get unusedBytes(): number {
+    return this.#pragma("freelist_count") * this.#pragma("page_size");
+  }
+
+  #pragma(name: string): number {
+    return Number(this.all(`PRAGMA ${name}`)[0][name]);
+  }
+
+  /** Gives some free pages of an in-memory database to the allocator. Returns true if more are left. */
+  releasePages(): boolean {
+    this.all(`PRAGMA incremental_vacuum(${releasedPages})`);
+    return this.all("PRAGMA freelist_count")[0].freelist_count !== 0;
+  }
+
+  /** Raises the file to version 2, between two writes. */
+  async addTrees(): Promise<void> {
+    if (this.#hasTrees) return;
+    await this.#wholeFile.take(async () => {
+      this.#schemaChange = this.#lastWrite.then(() => this.addTreesNow())
+        .finally(() => this.#schemaChange = undefined);
+      await this.#schemaChange;
+    });
+  }
+
+  /** As `Shrinkable.shrink`. */
+  shrink(isIdle: boolean): Promise<void> {
+    return this.#wholeFile.take(async () => await this.file.shrink?.(isIdle));
+  }
+
+  /** Like `addTrees`, for a database that nothing writes yet. */
+  addTreesNow(): void {
+    if (this.#hasTrees) return;
+    const { database } = this.file;
+    try {
+      database.exec(treeSchema);
+    } catch (error) {
+      rollBack(database);
+      throw this.#noted(error);
+    }
+    this.#hasTrees = true;
+  }
+
+  /** Notes damage, and returns an error that has a caller retry on another host. */
+  damaged(why: string): Error {
+    const error = notOwner(`${this.file.path} is damaged: ${why}`, false);
+    damageErrors.add(error);
+    this.#damage.abort(error);
+    return error;
+  }
+
+  /** As `BackgroundDatabase.write`. */
+  write(batches: readonly SqlBatch[]): Promise<void> {
+    const again = () => this.write(batches);
+    if (this.#schemaChange !== undefined) {
+      return this.#schemaChange.then(again, again);
+    }
+    const written = this.file.write(batches).catch((error) => Promise.reject(this.#noted(error)));
+    this.#lastWrite = written.catch(() => {});
+    return written;
+  }
+
+  /** Returns the result of a query, which runs on the event loop. */
+  all(sql: string, ...values: SqlValue[]): SqlRow[] {
+    try {
+      return this.statement(sql).all(...values);
+    } catch (error) {
+      throw this.#noted(error);
+    }
+  }
+
+  /** Like `all`, but in the background if the database can do that. */
+  async read(sql: string, values: readonly SqlValue[]): Promise<SqlRow[]> {
+    if (this.file.read === undefined) return this.all(sql, ...values);
+    return await this.file.read(sql, values).catch((error) => Promise.reject(this.#noted(error)));
+  }
+
+  /** As `BackgroundDatabase.lookUp`. */
+  async lookUp(sql: string, keys: readonly number[], visitor: BlobVisitor): Promise<void> {
+    if (this.file.lookUp !== undefined) {
+      const visited = this.file.lookUp(sql, keys, visitor);
+      return await visited.catch((error) => Promise.reject(this.#noted(error)));
+    }
+    await Promise.all(keys.map(async (key) => {
+      const [row] = await this.read(sql, [key]);
+      visitor(key, row?.data instanceof Uint8Array ? row.data : undefined);
+    }));
+  }
+
+  /** Returns a cached prepared statement. */
+  statement(sql: string): SqlStatement {
+    return this.#statements.getOrInsertComputed(sql, () => this.file.database.prepare(sql));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.isClosed = true;
+    await this.file[Symbol.asyncDispose]();
+  }
+
+  #noted(error: unknown): unknown {
+    return isDamage(error) ? this.damaged(textOf(error)) : error;
+  }
+}
+
+function rollBack(database: SqlDatabase): void {
+  try {
+    database.exec("ROLLBACK");
+  } catch {
+    // The transaction has not begun, or SQLite has rolled it back already.
+  }
+}
+
+/** Returns the SQL that defines a database's tables, indexes and triggers. */
+function definitionsOf(database: SqlDatabase): string[] {
+  return database.prepare("SELECT sql FROM sqlite_master WHERE sql IS NOT NULL").all()
+    .map((it) => `${it.sql}`);
+}
+
+/** Opens a database on disk. @throws `unavailable`, `format_too_new`. */
+export function openOnDisk(
+  databases: Databases,
+  name: string = fileName,
+  cacheBytes?: number,
+): ShardDatabase {
+  const file = databases.openInBackground?.(name) ?? writtenInline(databases.open(name));
+  try {
+    const database = new ShardDatabase(file, databases.sealer, cacheBytes);
+    // SQLite keeps the definitions as text, and accepts many damaged ones.
+    const stored = definitionsOf(file.database).map((it) => `${it};`);
+    const all = schema + checksumSchema + (database.hasTrees ? treeSchema : "");
+    const expected = all.match(/CREATE (TRIGGER.*?END|.*?);/gs)!;
+    if (expected.every((it) => stored.includes(it))) return database;
+    throw database.damaged("its tables are not those of sessions");
+  } catch (error) {
+    void file[Symbol.asyncDispose]();
+    throw error;
+  }
+}
+
+/** Opens an empty database that touches no disk. */
+export function openInMemory(cacheBytes?: number): ShardDatabase {
+  const database = new DatabaseSync(":memory:");
+  database.exec("PRAGMA temp_store=MEMORY; PRAGMA auto_vacuum=INCREMENTAL");
+  const close = (): void => database.close();
+  const file = writtenInline({ database, path: ":memory:", [Symbol.dispose]: close });
+  const opened = new ShardDatabase(file, undefined, cacheBytes);
+  opened.addTreesNow();
+  return opened;
+}
+
+/** Adapts a database that has no worker thread. Its writes block the event loop. */
+function writtenInline(opened: OpenedDatabase): BackgroundDatabase {
+  const { database, path } = opened;
+  const run = ({ sql, width, values }: SqlBatch): void => {
+    if (values.length === 0) return;
+    const statement = database.prepare(sql);
+    for (let at = 0; at < values.length; at += width) {
+      statement.run(...values.slice(at, at + width));
+    }
+  };
+  return {
+    database,
+    path,
+    // deno-lint-ignore require-await -- failures must reject
+    async write(batches) {
+      try {
+        database.exec("BEGIN");
+        batches.forEach(run);
+        database.exec("COMMIT");
+      } catch (cause) {
+        if (database.isTransaction) database.exec("ROLLBACK");
+        const why = textOf(cause);
+        const options = { cause, remedy: remedyFor(cause) };
+        throw new MycnetError("unavailable", `${path} cannot be written: ${why}`, options);
+      }
+    },
+    [Symbol.asyncDispose]: () => Promise.resolve(opened[Symbol.dispose]()),
+  };
+}

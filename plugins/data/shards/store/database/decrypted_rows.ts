@@ -1,0 +1,183 @@
+/** A shard's stored rows and checkpoint in plain text: it encrypts writes and decrypts reads. */
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Row } from "@mycnet/protocols/sessions";
+import { copyOf, MycnetError } from "../../../../../core/mod.ts";
+import type { DueRow } from "../lsm/due_rows.ts";
+import type { LiveRow, RowRange } from "../../rows/row_order.ts";
+import type { StoredRow, StoredWrite } from "./checksums.ts";
+import type { ShardDatabase } from "./database.ts";
+import { StoredRows } from "./stored_rows.ts";
+
+/** The data that a checkpoint stores besides the rows. */
+export interface Checkpoint {
+  /** The last log entry that the rows reflect. 0 while a snapshot is being loaded. */
+  readonly sequence: number;
+  /** The saved table of call results. */
+  readonly receipts: readonly Uint8Array[];
+}
+
+/** The stored rows and checkpoint of one shard. */
+export class DecryptedRows {
+  readonly #database: ShardDatabase;
+  readonly #rows: StoredRows;
+
+  constructor(database: ShardDatabase, type: string, shard: number) {
+    this.#database = database;
+    this.#rows = StoredRows.of(database, type, shard);
+  }
+
+  /**
+   * Returns the last checkpoint, if any. Encrypts the shard again if the state key has changed.
+   * @throws `state_key_missing`, `corrupted`, `unavailable`.
+   */
+  async open(): Promise<Checkpoint | undefined> {
+    await this.#rows.open();
+    const found = this.#rows.checkpoint.read();
+    if (found === undefined) return undefined;
+    const receipts = decode(this.#unseal(found)) as Uint8Array[];
+    const checkpoint = { sequence: found.due, receipts };
+    if (found.key_id !== (this.#database.sealer?.keyId ?? "")) {
+      for (let page = await this.page(""); page !== undefined; page = await this.page(page.last)) {
+        await this.#rows.write(page.rows.map((it) => this.#writeOf(it)));
+      }
+      await this.#rows.purge();
+      await this.write([], checkpoint, false);
+    }
+    return checkpoint;
+  }
+
+  /** As {@linkcode StoredRows.expectReadsByKey}. */
+  expectReadsByKey(): void {
+    this.#rows.expectReadsByKey();
+  }
+
+  /** Returns the value of a row. */
+  get(key: string): Uint8Array | undefined {
+    const found = this.#rows.row(key);
+    return found && this.#unseal(found);
+  }
+
+  /**
+   * Reads a row in the background. Returns no promise if `get` needs no read, or if it is the only
+   * way. Otherwise `take` later gets a short-lived view of the row, or undefined if only `get` can
+   * tell.
+   */
+  fetch(key: string, take: (row: Row | undefined) => void): Promise<void> | undefined {
+    return this.#rows.tree?.version.fetch(key, (found) => {
+      if (found === undefined) take({ key, value: undefined, due: 0 });
+      else take(found === "unknown" ? undefined : this.#tryUnseal(found));
+    });
+  }
+
+  /** As `LsmTree.prefetch`. */
+  async prefetch(after: string, rows: number): Promise<void> {
+    await this.#rows.tree?.version.prefetch(after, rows);
+  }
+
+  /** As `LsmTree.prefetchGroup`. */
+  prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
+    return this.#rows.tree?.version.prefetchGroup(range, isBackward);
+  }
+
+  /** Has the shard rebuilt as a damaged one, and returns the error to throw. */
+  diverged(why: string): Error {
+    const { type, shard, label } = this.#rows.name;
+    this.#database.diverged.add(`${type}/${shard}`);
+    return this.#database.damaged(`${why} (${label})`);
+  }
+
+  /** As {@linkcode StoredRows.page}. */
+  async page(after: string): Promise<{ rows: LiveRow[]; last: string } | undefined> {
+    const page = await this.#rows.page(after);
+    return page && { rows: page.rows.map(this.#liveRowOf), last: page.last };
+  }
+
+  /** As {@linkcode StoredRows.scan}. */
+  scan(range: RowRange, expected: number): Iterable<LiveRow> {
+    return this.#rows.scan(range, expected).map(this.#liveRowOf);
+  }
+
+  /** As {@linkcode StoredRows.scanBackward}. */
+  scanBackward(range: RowRange): Iterable<LiveRow> {
+    return this.#rows.scanBackward(range).map(this.#liveRowOf);
+  }
+
+  /** As {@linkcode StoredRows.totals}. */
+  totals(of: "count" | "size", range: RowRange): AsyncIterable<number> {
+    return this.#rows.totals(of, range);
+  }
+
+  /** As `LsmTree.estimateBytes`. It is 0 until the shard is converted to a tree. */
+  estimateBytes(range: RowRange): number {
+    return this.#rows.tree?.version.estimateBytes(range) ?? 0;
+  }
+
+  /** As {@linkcode StoredRows.earliest}. */
+  earliest(limit: number): readonly DueRow[] {
+    return this.#rows.earliest(limit);
+  }
+
+  /** True if `write` can store blocks as they are. */
+  takesBlocks(replace: boolean): boolean {
+    return this.#database.sealer === undefined && this.#rows.takesBlocks(replace);
+  }
+
+  /**
+   * Stores rows and a checkpoint atomically. With `replace`, it first deletes all other rows.
+   * The rows and blocks are as in {@linkcode StoredRows.write}.
+   */
+  write(
+    rows: Iterable<Row>,
+    { sequence, receipts }: Checkpoint,
+    replace: boolean,
+    blocks?: readonly Uint8Array[],
+  ): Promise<void> {
+    const checkpoint = this.#seal("", sequence, encode(receipts));
+    return this.#rows.write(
+      Iterator.from(rows).map((it) => this.#writeOf(it)),
+      this.#rows.checkpoint.put(checkpoint, this.#database.sealer?.keyId ?? ""),
+      replace,
+      blocks,
+    );
+  }
+
+  readonly #liveRowOf = (row: StoredRow): LiveRow => ({
+    key: row.key,
+    value: this.#unseal(row),
+    due: row.due,
+  });
+
+  #writeOf({ key, value, due }: Row): StoredWrite {
+    return value === undefined ? { key, due: 0, sealed: 0, value } : this.#seal(key, due, value);
+  }
+
+  #seal(key: string, due: number, plain: Uint8Array): StoredRow {
+    const { sealer } = this.#database;
+    const value = sealer?.seal(this.#labelOf(key), plain) ?? plain;
+    return { key, due, sealed: sealer ? 1 : 0, value };
+  }
+
+  #unseal({ key, value, sealed }: StoredRow): Uint8Array {
+    const { sealer, file } = this.#database;
+    if (!sealed) return value;
+    if (sealer !== undefined) return sealer.open(this.#labelOf(key), value, file.path);
+    throw new MycnetError(
+      "state_key_missing",
+      `${file.path} is encrypted, but no state key is set`,
+    );
+  }
+
+  #tryUnseal(row: StoredRow): Row | undefined {
+    if (!row.sealed) return row;
+    try {
+      // The value may be in shared memory, which a cipher does not take.
+      return this.#liveRowOf({ ...row, value: copyOf(row.value) });
+    } catch {
+      return undefined; // `get` reports the error.
+    }
+  }
+
+  #labelOf(key: string): string {
+    return `session ${this.#rows.name.type}/${this.#rows.name.shard} ${key || "receipts"}`;
+  }
+}

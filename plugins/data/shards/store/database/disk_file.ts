@@ -1,0 +1,149 @@
+/** The life of `sessions.db`: opening, converting and scrubbing it, and replacing it when it is damaged. */
+import {
+  backOff,
+  type Databases,
+  errorFields,
+  MycnetError,
+  textOf,
+  withoutCallContext,
+} from "../../../../../core/mod.ts";
+import { damagedPrefix } from "../../../../shared/storage/damaged_files.ts";
+import { Conversion, type ConversionDependencies } from "../older_layouts/conversion.ts";
+import { salvage } from "../repair/salvage.ts";
+import { scrub } from "../repair/scrub.ts";
+import { fileName, isDamage, openOnDisk, type ShardDatabase } from "./database.ts";
+
+const damagedName = damagedPrefix + fileName;
+const rebuiltName = `${fileName}.new`;
+const scrubEveryMs = 24 * 60 * 60_000;
+const retries = { initial: 1000, cap: 60_000, least: 0.5 } as const;
+
+/** The dependencies of {@linkcode DiskFile}. */
+export interface DiskFileDependencies extends ConversionDependencies {
+  readonly databases: Databases;
+  /** The size from which those of the caches are derived, in bytes. */
+  readonly cacheBytes: number;
+  /** Resolves once no shard uses the present database any more. */
+  release(): Promise<unknown>;
+}
+
+/** The database of a node's durable shards. */
+export class DiskFile implements AsyncDisposable {
+  /** Why there is no database for now. */
+  problem: string | undefined;
+  /** The conversion of the present database. */
+  conversion: Conversion | undefined;
+  readonly #dependencies: DiskFileDependencies;
+  readonly #stopped = new AbortController();
+  readonly #running: Promise<void>;
+  #database: ShardDatabase | undefined;
+
+  /** @throws `unavailable`, `format_too_new`. */
+  constructor(dependencies: DiskFileDependencies) {
+    this.#dependencies = dependencies;
+    this.#open();
+    this.#running = withoutCallContext(() => this.#run());
+  }
+
+  /** The size of the file and its write-ahead log, in bytes. */
+  get bytes(): number {
+    return this.#database?.file.bytes ?? 0;
+  }
+
+  /** Returns the database. @throws `unavailable` while it is being repaired. */
+  current(): ShardDatabase {
+    const problem = this.problem ?? this.#database!.damage.reason?.message;
+    if (problem === undefined) return this.#database!;
+    throw new MycnetError("unavailable", problem, { remedy: "The node repairs it by itself." });
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stopped.abort();
+    await this.#running;
+    await this.#database?.[Symbol.asyncDispose]();
+  }
+
+  #open(): void {
+    const { databases, cacheBytes } = this.#dependencies;
+    // A repair was interrupted between its two renames.
+    if (!databases.exists(fileName) && databases.exists(rebuiltName)) {
+      databases.rename?.(rebuiltName, fileName);
+    }
+    try {
+      this.#database = openOnDisk(databases, fileName, cacheBytes);
+      this.problem = undefined;
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      this.problem = textOf(error);
+    }
+  }
+
+  async #run(): Promise<void> {
+    const { host, release } = this.#dependencies;
+    const { signal } = this.#stopped;
+    for (let failures = 0, damage = ""; !signal.aborted;) {
+      if (this.problem === undefined) {
+        await this.#scrubUntilDamaged(this.#database!);
+        if (signal.aborted) return;
+        this.problem = textOf(this.#database!.damage.reason);
+        await release();
+      }
+      if (failures === 0) damage = this.problem;
+      try {
+        await this.#repair(damage);
+      } catch (error) {
+        if (signal.aborted) return;
+        this.problem = `${damage}; its repair needs as much free space again, and has failed: ` +
+          textOf(error);
+        const fields = { damage, ...errorFields(error) };
+        host.log.error("Could not repair the session database; retrying.", fields);
+      }
+      failures = this.problem === undefined ? 0 : failures + 1;
+      if (failures > 0) await backOff(host, retries, failures, signal);
+    }
+  }
+
+  async #scrubUntilDamaged(database: ShardDatabase): Promise<void> {
+    const { host } = this.#dependencies;
+    const signal = AbortSignal.any([this.#stopped.signal, database.damage]);
+    this.conversion = new Conversion(database, this.#dependencies);
+    await using _conversion = this.conversion;
+    while (!signal.aborted) {
+      await scrub(database, host, signal).catch((error) => {
+        if (!signal.aborted) host.log.warn("Could not check the sessions.", errorFields(error));
+      });
+      await host.sleep(scrubEveryMs, signal).catch(() => {});
+    }
+  }
+
+  /** Replaces the file by one with its intact rows. A crash at any point leaves one of the two. */
+  async #repair(damage: string): Promise<void> {
+    const { host, databases, cacheBytes } = this.#dependencies;
+    if (databases.rename === undefined || databases.remove === undefined) {
+      throw new MycnetError("unavailable", `the databases plugin cannot replace ${fileName}`, {
+        remedy: "Stop the node, move the file away and start the node again.",
+      });
+    }
+    if (this.#database === undefined) {
+      this.#open(); // An earlier attempt may have replaced the file already.
+      if (this.problem === undefined) return;
+    }
+    let shards: string[] | "all" = "all";
+    if (this.#database !== undefined) {
+      for (const name of [rebuiltName, damagedName]) databases.remove(name);
+      try {
+        await using rebuilt = openOnDisk(databases, rebuiltName, cacheBytes);
+        shards = await salvage(this.#database, rebuilt, this.#stopped.signal);
+      } catch (error) {
+        databases.remove(rebuiltName); // The disk may be full.
+        throw error;
+      }
+      await this.#database[Symbol.asyncDispose]();
+      this.#database = undefined;
+    }
+    if (databases.exists(fileName)) databases.rename(fileName, damagedName);
+    this.#open();
+    const fields = { damage, kept: damagedName, shards };
+    host.log.error("Replaced the damaged session database. Damaged shards are rebuilt.", fields);
+  }
+}

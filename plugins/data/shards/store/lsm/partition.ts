@@ -1,0 +1,170 @@
+/**
+ * A range of a shard's keys with its stack of SSTables, and the rules for merging them.
+ *
+ * A merge never leaves its partition. So it takes a few megabytes at any size of the shard, and
+ * a range that does not change is not written again. Within a partition, the policy is size-tiered.
+ *
+ * A scan reads a block of every SSTable, but a read by key skips most by their filters. So a
+ * partition that is read by key may have more SSTables, and is rewritten less often.
+ */
+import { score } from "@mycnet/protocols/balancing";
+import { recordRows, sortable } from "../../rows/row_order.ts";
+import type { Sstable } from "./sstable.ts";
+
+/** A partition with more live rows than this is split when it is merged, in bytes. */
+export const partitionBytes: number = 2 * 1024 * 1024;
+/** The fewest SSTables of similar size that are merged. More would slow reads, and fewer writes. */
+const tierWidth = 10;
+/** A tier with more of its partition may wait for the merge of all, which would soon rewrite it. */
+const maxTierShare = 1 / 4;
+/** Fewer outdated bytes are not worth a merge. */
+const minGarbageBytes = 64 * 1024;
+/** Bounds the tombstones that a scan has to skip in one partition. */
+const maxDeletions = 2048;
+/** With this many SSTables, all are merged whatever their sizes. */
+const maxSstables = { scanned: 20, readByKey: 45 } as const;
+/** Rows with less than this part of their former size have shrunk. */
+const shrunkShare = 3 / 4;
+/** Updates that keep the size of their rows never leave less of a partition live. */
+const minLiveShare = 1 / 3;
+
+/** An immutable stack of SSTables. It reaches from `low` to the next partition. */
+export class Partition {
+  readonly low: string;
+  /** `low` as it is compared. */
+  readonly order: string;
+  /** The newest first. */
+  readonly sstables: readonly Sstable[];
+  readonly bytes: number = 0;
+  /** Its last key as it is compared, or "". */
+  readonly lastOrder: string = "";
+  /** The size of its live rows, once they have been measured. */
+  liveBytes: number | undefined;
+  /** Fewer live bytes are worth a merge. */
+  readonly #minLiveBytes: number;
+  /** The rows and tombstones that may each replace an older row. */
+  readonly #overlappingRows: number;
+  readonly #hasMuchGarbage: boolean;
+  /** The newest SSTables, if enough of them have a similar size. */
+  readonly #tier: { readonly count: number; readonly bytes: number };
+
+  constructor(low: string, sstables: readonly Sstable[]) {
+    this.low = low;
+    this.order = sortable(low);
+    this.sstables = sstables;
+    // An SSTable that starts after all older ones replaces none of their rows.
+    const base = { bytes: 0, rows: 0 };
+    const overlapping = { bytes: 0, rows: 0 };
+    let deletions = 0;
+    for (const { summary } of sstables.toReversed()) {
+      const total = sortable(summary.first) > this.lastOrder ? base : overlapping;
+      total.bytes += summary.bytes;
+      total.rows += summary.rows;
+      deletions += summary.deletions;
+      if (sortable(summary.last) > this.lastOrder) {
+        this.lastOrder = sortable(summary.last);
+      }
+    }
+    this.bytes = base.bytes + overlapping.bytes;
+    const isRewritten = overlapping.bytes >= allowanceOf(sstables) * base.bytes;
+    const hasOldVersions = this.bytes >= 2 * minGarbageBytes &&
+      (isRewritten || hasShrunk(sstables, base.rows));
+    const hasManyDeletions = deletions > 0 && deletions >= Math.min(maxDeletions, base.rows / 4);
+    this.#hasMuchGarbage = hasOldVersions || hasManyDeletions;
+    this.#tier = newestTier(sstables);
+    const expectedBytes = Math.max(shrunkShare * base.bytes, minLiveShare * this.bytes);
+    this.#minLiveBytes = Math.min(expectedBytes, this.bytes - minGarbageBytes);
+    this.#overlappingRows = overlapping.rows;
+  }
+
+  /**
+   * True if so little of it may be live that a merge pays. That is certain once `liveBytes` is known.
+   * Until then, each newer row is assumed to have replaced one of the largest.
+   */
+  get mayBeSparse(): boolean {
+    if (this.liveBytes !== undefined) return this.liveBytes < this.#minLiveBytes;
+    const largest = Math.max(
+      0,
+      ...this.sstables.map((it) => it.largestRowBytes ?? it.summary.bytes),
+    );
+    return Math.max(0, this.bytes - this.#overlappingRows * largest) < this.#minLiveBytes;
+  }
+
+  /**
+   * Returns how many of the newest SSTables should be merged now.
+   * @param isReadByKey true if the shard's records are seldom scanned.
+   */
+  dueMerge(isReadByKey: boolean): number {
+    const all = this.sstables.length;
+    const use = isReadByKey && this.order < recordRows[1] ? "readByKey" : "scanned";
+    if (this.#hasMuchGarbage || all >= maxSstables[use]) return all;
+    const { count, bytes } = this.#tier;
+    const waits = use === "readByKey" && count < all && bytes > maxTierShare * this.bytes;
+    return waits ? 0 : count;
+  }
+
+  /** True if merges have fallen so far behind that writes must wait for them. */
+  get isOverfull(): boolean {
+    return this.sstables.length >= maxSstables.readByKey + tierWidth;
+  }
+}
+
+/** A merge of the newest `count` SSTables of a partition. */
+export interface Merge {
+  readonly partition: Partition;
+  readonly count: number;
+}
+
+/** Returns the SSTables that a merge replaces. */
+export function inputOf({ partition, count }: Merge): Sstable[] {
+  return partition.sstables.slice(0, count);
+}
+
+/**
+ * Returns the merges that are most due, with about one partition's size of input. A flush of a
+ * large shard adds a few rows to each of a thousand partitions, so single merges would fall behind.
+ */
+export function urgentMerges(partitions: readonly Partition[], isReadByKey: boolean): Merge[] {
+  const due = partitions.filter((it) => it.dueMerge(isReadByKey) > 0);
+  const merges: Merge[] = [];
+  let bytes = 0;
+  for (const partition of due.sort((a, b) => b.sstables.length - a.sstables.length)) {
+    const merge = { partition, count: partition.dueMerge(isReadByKey) };
+    for (const { summary } of inputOf(merge)) bytes += summary.bytes;
+    if (merges.length > 0 && bytes > partitionBytes) break;
+    merges.push(merge);
+  }
+  return merges;
+}
+
+/**
+ * Returns the newer bytes that a partition may have for each of its base, from 1 to 2. With one
+ * value for all, random updates would make all partitions of a host due at the same moment.
+ */
+function allowanceOf(sstables: readonly Sstable[]): number {
+  return 1 + score(sstables.at(-1)?.id ?? 0, 0) / 2 ** 32;
+}
+
+/** True if the newest SSTables have as many rows as the base, and much smaller ones than the rest. */
+function hasShrunk(sstables: readonly Sstable[], baseRows: number): boolean {
+  const newer = { bytes: 0, rows: 0 };
+  const older = { bytes: 0, rows: 0 };
+  for (const { summary } of sstables) {
+    const total = newer.rows < baseRows ? newer : older;
+    total.bytes += summary.bytes;
+    total.rows += summary.rows;
+  }
+  return older.rows > 0 && newer.bytes / newer.rows < shrunkShare * older.bytes / older.rows;
+}
+
+/** Measures the newest SSTables up to the first much larger one, if they are enough for a merge. */
+function newestTier(sstables: readonly Sstable[]): { count: number; bytes: number } {
+  let count = 0;
+  let bytes = 0;
+  for (const { summary } of sstables) {
+    if (count > 0 && summary.bytes > 3 * bytes / count) break;
+    count++;
+    bytes += summary.bytes;
+  }
+  return count >= tierWidth ? { count, bytes } : { count: 0, bytes: 0 };
+}

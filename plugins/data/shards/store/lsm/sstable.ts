@@ -1,0 +1,273 @@
+/**
+ * An SSTable: sorted rows that never change, in blocks with consecutive ids. The rows come first,
+ * then the keys of those with a due time in that order, and last the index.
+ *
+ * The summary has the index's checksum, and the index has those of the blocks. So a block that is
+ * damaged, missing or outdated is noticed.
+ */
+import { crc32 } from "node:zlib";
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
+import { type RowRange, sortable } from "../../rows/row_order.ts";
+import { BackwardCursor, findInBlock, RowCursor, type SearchKey } from "./block.ts";
+import type { CacheEntry } from "./block_cache.ts";
+import { blockFor, checksumAt, filterStartOf, mayContain } from "./block_index.ts";
+import type { BlockStore } from "./block_store.ts";
+
+/** What is known of an SSTable without reading its blocks. */
+export interface SstableSummary {
+  /** The start of its partition. */
+  readonly low: string;
+  /** Its first and last key. */
+  readonly first: string;
+  readonly last: string;
+  /** The number of its blocks besides the index, and of those among them with rows. */
+  readonly blocks: number;
+  readonly rowBlocks: number;
+  /** The number of its rows, and of the tombstones among them. */
+  readonly rows: number;
+  readonly deletions: number;
+  readonly bytes: number;
+  /** The earliest due time of a row, or 0. */
+  readonly earliestDue: number;
+  readonly indexChecksum: number;
+}
+
+/** A place among an SSTable's due rows. */
+export interface DuePosition {
+  readonly due: number;
+  readonly block: number;
+  readonly offset: number;
+}
+
+/**
+ * Gets the result of a background read, which is valid only during the call. That is "unknown" if a
+ * block is damaged, or has been merged away meanwhile.
+ */
+export type TakeFound<Found> = (found: Found | "unknown" | undefined) => Promise<void> | void;
+
+/** A stored SSTable. Reads throw the error of `ShardDatabase.damaged`. */
+export class Sstable {
+  /** The id of its index. A newer SSTable has a higher one. */
+  readonly id: number;
+  readonly summary: SstableSummary;
+  /** Its first and last key, as they are compared. */
+  readonly firstOrder: string;
+  readonly lastOrder: string;
+  /** The due rows before this are known to be replaced by newer SSTables. */
+  firstDue: DuePosition | undefined;
+  /** It is not stored, so it is unknown after a restart, until `measureRows`. */
+  largestRowBytes: number | undefined;
+  readonly #store: BlockStore;
+  readonly #owner: string;
+  #pinned: ReadonlyMap<number, Uint8Array> | undefined;
+  /** These are kept here, since finding them would triple the cache misses of a look at the filter. */
+  #indexEntry: CacheEntry | undefined;
+  #filterStart: number | undefined;
+
+  /** @param owner names its shard in errors. */
+  constructor(store: BlockStore, owner: string, id: number, summary: SstableSummary) {
+    this.#store = store;
+    this.#owner = owner;
+    this.id = id;
+    this.summary = summary;
+    this.firstOrder = sortable(summary.first);
+    this.lastOrder = sortable(summary.last);
+    const { earliestDue: due, rowBlocks: block } = summary;
+    this.firstDue = due > 0 ? { due, block, offset: 0 } : undefined;
+  }
+
+  /** The id of its first block. */
+  get firstId(): number {
+    return this.id - this.summary.blocks;
+  }
+
+  /** The ids of its blocks, with that of its index. */
+  get blockIds(): number[] {
+    return Array.from({ length: this.summary.blocks + 1 }, (_, at) => this.firstId + at);
+  }
+
+  /** True if its index is in memory. */
+  get hasIndex(): boolean {
+    return this.#cachedIndex !== undefined;
+  }
+
+  /** False if it has no key with this hash, as far as can be told without a read. */
+  mayHave(hash: number): boolean {
+    const index = this.#cachedIndex;
+    return index === undefined || this.#passesFilter(index, hash);
+  }
+
+  /** Returns a cursor at a key's row or tombstone, if it has one. */
+  find(key: SearchKey): RowCursor | undefined {
+    const number = this.#blockOf(this.index(), key);
+    return number === undefined ? undefined : findInBlock(this.#block(number), key);
+  }
+
+  /** Like `find`, but reads in the background and caches no rows. `take` is never called at once. */
+  fetch(key: SearchKey, take: TakeFound<RowCursor>): Promise<void> {
+    const index = this.#cachedIndex;
+    if (index !== undefined) return this.#fetchRow(index, key, take);
+    return this.#fetchIndex().then((it) => it ? this.#fetchRow(it, key, take) : take("unknown"));
+  }
+
+  /** Starts to read its index in the background, unless that is cached. */
+  prefetchIndex(): void {
+    if (this.#cachedIndex === undefined) void this.#fetchIndex();
+  }
+
+  /** Caches a share of its blocks from a key on, in the background. Returns true if more follow. */
+  async prefetch(after: Uint8Array, share: number): Promise<boolean> {
+    const store = this.#store;
+    const index = this.#cachedIndex ?? await this.#fetchIndex();
+    if (index === undefined) return false;
+    const { rowBlocks } = this.summary;
+    const first = blockFor(index, rowBlocks, after);
+    const length = Math.min(rowBlocks - first, Math.ceil(rowBlocks * share) + 1);
+    const ids = Array.from({ length }, (_, at) => this.firstId + first + at)
+      .filter((it) => store.blocks.get(it) === undefined);
+    for (const [id, block] of ids.length > 0 ? await store.fetchAll(ids) : []) {
+      if (hasChecksum(block, checksumAt(index, id - this.firstId))) store.blocks.set(id, block);
+    }
+    return first + length < rowBlocks;
+  }
+
+  /** Returns a cursor at the first row after a key, if there is one. */
+  seek(after: Uint8Array): RowCursor | undefined {
+    const { rowBlocks } = this.summary;
+    const cursor = new RowCursor(this.#block, blockFor(this.index(), rowBlocks, after), rowBlocks);
+    while (cursor.next()) if (cursor.compareKey(after) > 0) return cursor;
+    return undefined;
+  }
+
+  /** Returns a cursor that walks backward, at the last row before a key, if there is one. */
+  seekBefore(before: Uint8Array): RowCursor | undefined {
+    const cursor = new BackwardCursor(this.#block, this.#blockNear(this.index(), before));
+    while (cursor.next()) if (cursor.compareKey(before) < 0) return cursor;
+    return undefined;
+  }
+
+  /** Caches the block at which a seek starts, in the background. Returns no promise if it is cached. */
+  prefetchAt(key: Uint8Array): Promise<unknown> | undefined {
+    const store = this.#store;
+    const fetch = (index: Uint8Array): Promise<void> | undefined => {
+      const number = this.#blockNear(index, key);
+      const id = this.firstId + number;
+      if (store.blocks.get(id) !== undefined) return undefined;
+      return store.fetch(id, (block) => {
+        if (hasChecksum(block, checksumAt(index, number))) store.blocks.set(id, block.slice());
+      });
+    };
+    const index = this.#cachedIndex;
+    return index === undefined ? this.#fetchIndex().then((it) => it && fetch(it)) : fetch(index);
+  }
+
+  /** Returns a cursor at one of the due rows. */
+  seekDue({ block, offset }: DuePosition): RowCursor {
+    const cursor = new RowCursor(this.#block, block, this.summary.blocks);
+    cursor.next();
+    while (cursor.start < offset) cursor.next();
+    return cursor;
+  }
+
+  /** Checks its blocks among those that were read, and serves reads from them until disposed. */
+  pin(blocks: ReadonlyMap<number, Uint8Array>): Disposable {
+    const index = this.#checked(blocks.get(this.id), this.summary.indexChecksum);
+    for (let at = 0; at < this.summary.blocks; at++) {
+      this.#checked(blocks.get(this.firstId + at), checksumAt(index, at));
+    }
+    const earlier = this.#pinned;
+    this.#pinned = blocks;
+    return { [Symbol.dispose]: () => void (this.#pinned = earlier) };
+  }
+
+  /** Estimates the size of its rows in a range, by the share of its blocks. */
+  estimateBytes([after, before]: RowRange): number {
+    const { rowBlocks, bytes } = this.summary;
+    const blockAt = (key: string): number => blockFor(this.index(), rowBlocks, encodeUtf8(key));
+    const first = this.firstOrder > sortable(after) ? 0 : blockAt(after);
+    const end = this.lastOrder < sortable(before) ? rowBlocks : blockAt(before);
+    return Math.round(bytes * (end - first) / rowBlocks);
+  }
+
+  /** Finds its largest row, unless that is known. It should be pinned. */
+  measureRows(): void {
+    if (this.largestRowBytes !== undefined) return;
+    const cursor = new RowCursor(this.#block, 0, this.summary.rowBlocks);
+    let largest = 0;
+    while (cursor.next()) largest = Math.max(largest, cursor.end - cursor.start);
+    this.largestRowBytes = largest;
+  }
+
+  /** Returns its index. */
+  index(): Uint8Array {
+    const known = this.#pinned?.get(this.id) ?? this.#cachedIndex;
+    if (known !== undefined) return known;
+    const index = this.#checked(this.#store.read(this.id), this.summary.indexChecksum);
+    this.#store.indexes.set(this.id, index);
+    return index;
+  }
+
+  get #cachedIndex(): Uint8Array | undefined {
+    if (this.#indexEntry?.block === undefined) {
+      this.#indexEntry = this.#store.indexes.entryOf(this.id);
+    }
+    return this.#indexEntry?.block;
+  }
+
+  #fetchRow(index: Uint8Array, key: SearchKey, take: TakeFound<RowCursor>): Promise<void> {
+    const number = this.#blockOf(index, key);
+    if (number === undefined) return Promise.resolve(undefined).then(take);
+    const id = this.firstId + number;
+    const find = (block: Uint8Array | undefined) =>
+      take(hasChecksum(block, checksumAt(index, number)) ? findInBlock(block, key) : "unknown");
+    const cached = this.#store.blocks.get(id);
+    return cached === undefined ? this.#store.fetch(id, find) : Promise.resolve(cached).then(find);
+  }
+
+  async #fetchIndex(): Promise<Uint8Array | undefined> {
+    const index = await this.#store.fetch(this.id, (block) => block?.slice());
+    if (!hasChecksum(index, this.summary.indexChecksum)) return undefined;
+    this.#store.indexes.set(this.id, index);
+    return index;
+  }
+
+  /** Returns the block that would have a key, or the last one. */
+  #blockNear(index: Uint8Array, key: Uint8Array): number {
+    const { rowBlocks } = this.summary;
+    return Math.min(blockFor(index, rowBlocks, key), rowBlocks - 1);
+  }
+
+  #passesFilter(index: Uint8Array, hash: number): boolean {
+    this.#filterStart ??= filterStartOf(index);
+    return mayContain(index, this.#filterStart, hash);
+  }
+
+  #blockOf(index: Uint8Array, key: SearchKey): number | undefined {
+    if (!this.#passesFilter(index, key.hash)) return undefined;
+    const number = blockFor(index, this.summary.rowBlocks, key.bytes);
+    return number < this.summary.rowBlocks ? number : undefined;
+  }
+
+  readonly #block = (number: number): Uint8Array => {
+    const { blocks } = this.#store;
+    const id = this.firstId + number;
+    const pinned = this.#pinned?.get(id);
+    if (pinned !== undefined) return pinned;
+    const checksum = checksumAt(this.index(), number);
+    const cached = blocks.get(id);
+    if (hasChecksum(cached, checksum)) return cached;
+    const block = this.#checked(this.#store.read(id), checksum);
+    blocks.set(id, block);
+    return block;
+  };
+
+  #checked(block: Uint8Array | undefined, checksum: number): Uint8Array {
+    if (hasChecksum(block, checksum)) return block;
+    const why = block === undefined ? "a block is missing" : "a checksum is wrong";
+    throw this.#store.database.damaged(`${why} (${this.#owner})`);
+  }
+}
+
+function hasChecksum(block: Uint8Array | undefined, checksum: number): block is Uint8Array {
+  return block !== undefined && crc32(block) === checksum;
+}

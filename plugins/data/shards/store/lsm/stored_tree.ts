@@ -1,0 +1,293 @@
+/** A shard's tree in the database. Its user runs one asynchronous method at a time, besides `tryPage`. */
+import type { SqlBatch, SqlValue } from "../../../../../core/mod.ts";
+import { encodeUtf8 } from "@mycnet/protocols/utf8";
+import type { StoredRow, StoredWrite } from "../database/checksums.ts";
+import type { ShardName } from "../database/shard_sql.ts";
+import { type RowRange, type RowTotal, sortable } from "../../rows/row_order.ts";
+import type { RowCursor } from "./block.ts";
+import { type BlockStore, deleteBlocks, insertBlocks } from "./block_store.ts";
+import { digestOf, Manifest } from "./manifest.ts";
+import { MergeCursor, type SortedRun } from "./merge_cursor.ts";
+import { flushed, merged } from "./new_sstables.ts";
+import { inputOf, type Merge, type Partition, urgentMerges } from "./partition.ts";
+import { Sstable } from "./sstable.ts";
+import type { NewSstable } from "./sstable_builder.ts";
+import { LsmTree } from "./tree.ts";
+
+type Blocks = ReadonlyMap<number, Uint8Array>;
+
+/** Some consecutive rows, and the key after which the next page starts. */
+export interface RowPage {
+  readonly rows: readonly StoredRow[];
+  readonly last: string;
+}
+
+/** How a write treats the tree. */
+export interface TreeWrite {
+  /** Statements for the same transaction. */
+  readonly also?: readonly SqlBatch[];
+  /** Sorted rows that are newer than the writes, the oldest first. */
+  readonly blocks?: readonly Uint8Array[];
+  /** Deletes all other rows. Nothing may read them meanwhile. */
+  readonly replace?: boolean;
+  /** Whether the tree has all of the shard's rows afterwards. By default, as before. */
+  readonly isComplete?: boolean;
+}
+
+/** The latest version of a tree, and the transactions that change it. */
+export class StoredTree {
+  version: LsmTree = new LsmTree();
+  /** False if the shard's rows are in the table of release 4. */
+  isComplete = false;
+  readonly #store: BlockStore;
+  readonly #name: ShardName;
+  readonly #manifest: Manifest;
+  #digest = 0;
+
+  /** Reads the list of SSTables. @throws if it is damaged. */
+  constructor(store: BlockStore, name: ShardName) {
+    this.#store = store;
+    this.#name = name;
+    this.#manifest = new Manifest(store.database, name);
+    const stored = this.#manifest.read();
+    if (stored === undefined) return;
+    const sstables = stored.entries.map((it) => new Sstable(store, name.label, it.id, it.summary));
+    this.version = this.version.with([], sstables);
+    this.isComplete = stored.isComplete;
+    this.#digest = stored.digest;
+  }
+
+  /** True if a partition needs a merge. @param isReadByKey as in `Partition.dueMerge`. */
+  needsMerge(isReadByKey: boolean): boolean {
+    return this.version.partitions.some((it) => it.dueMerge(isReadByKey) > 0);
+  }
+
+  /** Reads a range in order. Writes may happen in between. */
+  *scan([from, before]: RowRange): Generator<StoredRow> {
+    let after = from;
+    for (let hasChanged = true; hasChanged;) {
+      const { version } = this;
+      hasChanged = false;
+      for (const cursor of liveRows(version, after, before)) {
+        const row = cursor.row()!;
+        after = row.key;
+        yield row;
+        // A merge may have deleted the blocks of the old version.
+        hasChanged = version !== this.version;
+        if (hasChanged) break;
+      }
+    }
+  }
+
+  /** Reads a range from its end. Take the rows before the next write. */
+  *scanBackward(range: RowRange): Generator<StoredRow> {
+    const { version } = this;
+    const [after, before] = range;
+    const first = version.partitionAt(after);
+    for (let at = version.partitionAt(before); at >= first; at--) {
+      const runs = version.sstablesIn(at, range)
+        .map((it): SortedRun => ({ id: it.id, seek: (key) => it.seekBefore(key) }));
+      if (runs.length === 0) continue;
+      const end = encodeUtf8(after);
+      const rows = new MergeCursor(runs, before, true);
+      for (let row = rows.next(); row !== undefined; row = rows.next()) {
+        if (row.compareKey(end) <= 0) return;
+        if (!row.isDeleted) yield row.row()!;
+      }
+    }
+  }
+
+  /** Reads the rows of the first partition that has some after a key, in the background. */
+  async page(after: string): Promise<RowPage | undefined> {
+    const partition = this.#partitionAfter(after);
+    if (partition === undefined) return undefined;
+    return pageOf(partition, await this.#store.fetchAll(blockIdsOf(partition.sstables)), after);
+  }
+
+  /** Like `page`, but may run beside writes. It also returns undefined if a merge has interfered. */
+  async tryPage(after: string): Promise<RowPage | undefined> {
+    const partition = this.#partitionAfter(after);
+    if (partition === undefined) return undefined;
+    const ids = blockIdsOf(partition.sstables);
+    const blocks = await this.#store.fetchAll(ids);
+    return ids.every((id) => blocks.has(id)) ? pageOf(partition, blocks, after) : undefined;
+  }
+
+  /** Counts the first rows of a range, or their bytes. Returns undefined at its end. */
+  async total(of: "count" | "size", [after, before]: RowRange): Promise<RowTotal | undefined> {
+    const end = encodeUtf8(before);
+    let total = 0;
+    const last = await this.#visit(after, (row) => {
+      if (row.compareKey(end) < 0) {
+        total += of === "count" ? 1 : row.end - row.keyStart;
+      }
+    });
+    return last === undefined ? undefined : { total, last };
+  }
+
+  /** Checks the first partition that has rows after a key, and returns its size. */
+  async check(after: string): Promise<RowTotal | undefined> {
+    const last = await this.#visit(after);
+    if (last === undefined) return undefined;
+    return { total: this.version.partitions[this.version.partitionAt(last)].bytes, last };
+  }
+
+  /** Reads the list of SSTables again. @throws unless it is intact and the one in memory. */
+  checkManifest(): void {
+    const stored = this.#manifest.read();
+    const isSame = (stored?.digest ?? 0) === this.#digest &&
+      (stored?.isComplete ?? false) === this.isComplete;
+    if (!isSame) {
+      throw this.#store.database.damaged(`a write was lost (${this.#name.label})`);
+    }
+  }
+
+  /** Stores writes with distinct keys in one transaction. */
+  async write(writes: Iterable<StoredWrite>, options: TreeWrite = {}): Promise<void> {
+    const { replace = false } = options;
+    while (!replace && this.version.partitions.some((it) => it.isOverfull)) {
+      // The laxer rule suffices, since an overfull partition is due under both.
+      await this.mergeSome(true);
+    }
+    const added = flushed(replace ? new LsmTree() : this.version, writes, options.blocks);
+    await this.#commit(replace ? this.version.sstables : [], added, options);
+  }
+
+  /** Runs the most urgent merges in one transaction. */
+  async mergeSome(isReadByKey: boolean): Promise<void> {
+    const merges = urgentMerges(this.version.partitions, isReadByKey);
+    if (merges.length > 0) await this.merge(merges);
+  }
+
+  /** Runs merges of distinct partitions in one transaction. */
+  async merge(merges: readonly Merge[]): Promise<void> {
+    const sstables = merges.flatMap(inputOf);
+    // The writer thread deletes their blocks before this one learns of it.
+    using _pins = pin(sstables, await this.#store.fetchAll(blockIdsOf(sstables)));
+    await this.#commit(sstables, merges.flatMap(merged), {});
+  }
+
+  /** Measures the partition of a key, and merges it if little is live. Returns true if it has. */
+  async mergeIfSparse(key: string): Promise<boolean> {
+    const partition = this.version.partitions[this.version.partitionAt(key)];
+    if (!partition.mayBeSparse) return false;
+    const { sstables } = partition;
+    partition.liveBytes ??= await this.#store.borrow(
+      blockIdsOf(sstables),
+      (blocks) => measureLiveBytes(sstables, blocks),
+    );
+    if (!partition.mayBeSparse) return false;
+    await this.merge([{ partition, count: sstables.length }]);
+    return true;
+  }
+
+  /** Deletes the tree. */
+  erase(also: readonly SqlBatch[] = []): Promise<void> {
+    const statements = [this.#manifest.delete(), ...also];
+    return this.write([], { replace: true, isComplete: false, also: statements });
+  }
+
+  #partitionAfter(key: string): Partition | undefined {
+    const { version } = this;
+    return version.partitions.slice(version.partitionAt(key))
+      .find((it) => it.lastOrder > sortable(key));
+  }
+
+  /** As `visitRows`, for the first partition that has rows after a key. The visitor keeps no view. */
+  async #visit(after: string, visitor?: (row: RowCursor) => void): Promise<string | undefined> {
+    const partition = this.#partitionAfter(after);
+    if (partition === undefined) return undefined;
+    const ids = blockIdsOf(partition.sstables);
+    return await this.#store.borrow(ids, (blocks) => visitRows(partition, blocks, after, visitor));
+  }
+
+  async #commit(
+    removed: readonly Sstable[],
+    built: readonly NewSstable[],
+    { also = [], isComplete = this.isComplete }: TreeWrite,
+  ): Promise<void> {
+    const store = this.#store;
+    const { type, shard, label } = this.#name;
+    // Before any block is deleted, so that no id is used twice while a cache may have its block.
+    store.allocate(0);
+    const values: SqlValue[] = [];
+    const added = built.map(({ summary, blocks, largestRowBytes }) => {
+      const sstable = new Sstable(store, label, store.allocate(blocks.length), summary);
+      sstable.largestRowBytes = largestRowBytes;
+      for (const [at, block] of blocks.entries()) {
+        // By their type and shard, a salvage finds the rows of a lost summary.
+        values.push(sstable.firstId + at, at < summary.rowBlocks ? type : null, shard, block);
+      }
+      return sstable;
+    });
+    const indexes = built.map(({ blocks }) => blocks.at(-1)!.slice());
+    const digest = digestOf(this.#digest, [...removed, ...added]);
+    await store.database.write([
+      deleteBlocks(removed.flatMap((it) => [it.firstId, it.id])),
+      insertBlocks(values),
+      ...this.#manifest.update(removed, added, digest, isComplete),
+      ...also,
+    ]);
+    for (const { id } of removed) store.indexes.delete(id);
+    added.forEach(({ id }, at) => store.indexes.set(id, indexes[at]));
+    this.version = this.version.with(removed, added);
+    this.isComplete = isComplete;
+    this.#digest = digest;
+  }
+}
+
+function blockIdsOf(sstables: readonly Sstable[]): number[] {
+  return sstables.flatMap((it) => it.blockIds);
+}
+
+function pin(sstables: readonly Sstable[], blocks: Blocks): Disposable {
+  using pins = new DisposableStack();
+  for (const sstable of sstables) pins.use(sstable.pin(blocks));
+  return pins.move();
+}
+
+function measureLiveBytes(sstables: readonly Sstable[], blocks: Blocks): number {
+  using _pins = pin(sstables, blocks);
+  for (const sstable of sstables) sstable.measureRows();
+  const rows = new MergeCursor(sstables, "");
+  let bytes = 0;
+  for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) {
+    bytes += row.end - row.start;
+  }
+  return bytes;
+}
+
+/** The values are views, since the allocator would keep the memory of many copies. */
+function pageOf(partition: Partition, blocks: Blocks, after: string): RowPage | undefined {
+  const rows: StoredRow[] = [];
+  const last = visitRows(partition, blocks, after, (row) => rows.push(row.view()!));
+  return last === undefined ? undefined : { rows, last };
+}
+
+/** Checks a partition's blocks, visits its live rows after a key, and returns its last key. */
+function visitRows(
+  { sstables, lastOrder }: Partition,
+  blocks: Blocks,
+  after: string,
+  visitor: ((row: RowCursor) => void) | undefined,
+): string | undefined {
+  using _pins = pin(sstables, blocks);
+  if (visitor !== undefined) {
+    const rows = new MergeCursor(sstables, after);
+    for (let row = rows.nextLive(); row !== undefined; row = rows.nextLive()) visitor(row);
+  }
+  return sstables.map((it) => it.summary.last).find((it) => sortable(it) === lastOrder);
+}
+
+/** Yields the live rows between two keys. */
+function* liveRows(tree: LsmTree, after: string, before: string): Generator<RowCursor> {
+  const end = encodeUtf8(before);
+  const last = tree.partitionAt(before);
+  for (let at = tree.partitionAt(after); at <= last; at++) {
+    const rows = new MergeCursor(tree.sstablesIn(at, [after, before]), after);
+    for (let row = rows.next(); row !== undefined; row = rows.next()) {
+      if (row.compareKey(end) >= 0) return;
+      if (!row.isDeleted) yield row;
+    }
+  }
+}

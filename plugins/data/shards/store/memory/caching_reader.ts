@@ -1,0 +1,89 @@
+/** One shard's part of the host's row cache. It holds rows as they are stored, not as they will be. */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
+import type { Row } from "@mycnet/protocols/sessions";
+import type { DecryptedRows } from "../database/decrypted_rows.ts";
+import { archivedRowsMark } from "../../rows/row_order.ts";
+import type { RowCache } from "./row_cache.ts";
+
+/** Reads a shard's stored rows through the cache. */
+export class CachingReader {
+  readonly #cache: RowCache;
+  readonly #stored: DecryptedRows;
+  /** Undefined while nothing is cached, as on most backups. */
+  #owner: number | undefined;
+  /** The background reads in flight whose results would still be right, by key. */
+  #reads = new ChurnMap<string, Promise<void>>();
+
+  constructor(cache: RowCache, stored: DecryptedRows) {
+    this.#cache = cache;
+    this.#stored = stored;
+  }
+
+  /** The number of cached records. */
+  get records(): number {
+    return this.#owner === undefined ? 0 : this.#cache.countRecords(this.#owner);
+  }
+
+  /** True if a row is cached and exists. */
+  hasValue(key: string): boolean {
+    return this.#owner !== undefined && this.#cache.hasValue(this.#owner, key);
+  }
+
+  /** Returns the value of a row, and caches it. */
+  get(key: string): Uint8Array | undefined {
+    const cached = this.#find(key);
+    if (cached !== undefined) return cached.value;
+    const value = this.#stored.get(key);
+    this.#add({ key, value, due: 0 });
+    return value;
+  }
+
+  /** Like `get`, but does not cache the row. */
+  peek(key: string): Uint8Array | undefined {
+    const cached = this.#find(key);
+    return cached === undefined ? this.#stored.get(key) : cached.value;
+  }
+
+  /** As `ShardCopy.prefetch`. */
+  prefetch(key: string): Promise<void> | undefined {
+    if (this.#owner !== undefined && this.#cache.touch(this.#owner, key)) return undefined;
+    const running = this.#reads.size > 0 ? this.#reads.get(key) : undefined;
+    if (running !== undefined) return running;
+    const started = this.#stored.fetch(key, (row) => {
+      if (this.#reads.get(key) !== started) return;
+      this.#reads.delete(key);
+      if (row !== undefined) this.#add(row);
+    });
+    if (started !== undefined) this.#reads.set(key, started);
+    return started;
+  }
+
+  /**
+   * Call this once rows are stored.
+   * @param keeps true to cache them, and false to forget only their earlier versions.
+   */
+  update(rows: Iterable<Row>, keeps: boolean): void {
+    if (!keeps && this.#owner === undefined && this.#reads.size === 0) return;
+    for (const row of rows) {
+      if (this.#reads.size > 0) this.#reads.delete(row.key);
+      const isWanted = keeps && row.key[0] !== archivedRowsMark;
+      if (isWanted && row.value !== undefined) this.#add(row);
+      else if (this.#owner !== undefined) this.#cache.delete(this.#owner, row.key);
+    }
+  }
+
+  /** Forgets all rows. */
+  clear(): void {
+    this.#owner = undefined;
+    this.#reads = new ChurnMap();
+  }
+
+  #find(key: string): Row | undefined {
+    return this.#owner === undefined ? undefined : this.#cache.get(this.#owner, key);
+  }
+
+  #add(row: Row): void {
+    this.#owner ??= this.#cache.newOwner();
+    this.#cache.set(this.#owner, row);
+  }
+}

@@ -1,0 +1,243 @@
+/**
+ * The stored rows that a host keeps in memory, for all its shards.
+ *
+ * It is a circular log with a lossy index, as in MICA (Lim et al., NSDI 2014). New entries overwrite
+ * the oldest, and an old one that is used moves to the front. Both parts are typed arrays, so the
+ * garbage collector has no work with them, and keys that collide cannot slow a lookup.
+ *
+ *     entry = owner:i32 keyLength:i32 valueLength:i32 key:utf16 value padding
+ */
+import { hashText, score } from "@mycnet/protocols/balancing";
+import type { Row } from "@mycnet/protocols/sessions";
+import { copyOf } from "../../../../../core/mod.ts";
+import { recordRows } from "../../rows/row_order.ts";
+
+const headerBytes = 12;
+/** The padding lets most new versions of a row take the place of the old one. */
+const alignment = 16;
+/** The value length of a row that is known not to exist. */
+const absent = -1;
+/** The position in an unused slot, and the result of a search that finds nothing. */
+const none = -Infinity;
+const slotsPerBucket = 8;
+const bytesPerSlot = 128;
+const initialBytes = 16 * 1024;
+/** Growing blocks the event loop for as long as the copy takes, and unused pages take no memory. */
+const growthFactor = 8;
+const recordMark = recordRows[0].charCodeAt(0);
+
+/** Rows by owner and key, without their due times. It grows up to a limit. */
+export class RowCache {
+  readonly #maxBytes: number;
+  /** Three views of the log. */
+  #bytes = new Uint8Array();
+  #units = new Uint16Array();
+  #words = new Int32Array();
+  /** The bytes that were ever appended. An entry's position is that number before it. */
+  #end = 0;
+  /** The index: a hash and a position for each slot. */
+  #hashes = new Uint32Array();
+  #positions = new Float64Array();
+  #lastOwner = 0;
+  /** The records of each owner, until the next change. */
+  #records: Map<number, number> | undefined;
+
+  constructor(maxBytes: number) {
+    this.#maxBytes = aligned(maxBytes);
+  }
+
+  /** Returns an owner that has no rows. */
+  newOwner(): number {
+    this.#lastOwner++;
+    return this.#lastOwner;
+  }
+
+  /** True if it has a row, which then counts as used. */
+  touch(owner: number, key: string): boolean {
+    return this.#use(owner, key) !== none;
+  }
+
+  /** Returns a copy of a row, which then counts as used. */
+  get(owner: number, key: string): Row | undefined {
+    const offset = this.#use(owner, key);
+    if (offset === none) return undefined;
+    const length = this.#words[offset / 4 + 2];
+    if (length === absent) return { key, value: undefined, due: 0 };
+    const start = offset + headerBytes + 2 * key.length;
+    return { key, value: copyOf(this.#bytes.subarray(start, start + length)), due: 0 };
+  }
+
+  /** True if it has a row with a value. That does not count as a use. */
+  hasValue(owner: number, key: string): boolean {
+    const slot = this.#find(owner, key);
+    return slot !== none && this.#words[this.#offsetOf(slot) / 4 + 2] !== absent;
+  }
+
+  /** Adds or replaces a row. One that would take over a quarter of the log is only deleted. */
+  set(owner: number, { key, value }: Row): void {
+    const size = entryBytes(key.length, value?.length ?? 0);
+    const offset = this.#placeFor(owner, key, size);
+    this.#records = undefined;
+    if (offset === none) return;
+    this.#words[offset / 4] = owner;
+    this.#words[offset / 4 + 1] = key.length;
+    this.#words[offset / 4 + 2] = value?.length ?? absent;
+    const keyStart = (offset + headerBytes) / 2;
+    for (let at = 0; at < key.length; at++) this.#units[keyStart + at] = key.charCodeAt(at);
+    if (value !== undefined) this.#bytes.set(value, offset + headerBytes + 2 * key.length);
+  }
+
+  delete(owner: number, key: string): void {
+    const slot = this.#find(owner, key);
+    if (slot === none) return;
+    this.#positions[slot] = none;
+    this.#records = undefined;
+  }
+
+  /** Counts the records that an owner has. */
+  countRecords(owner: number): number {
+    this.#records ??= this.#countAllRecords();
+    return this.#records.get(owner) ?? 0;
+  }
+
+  #countAllRecords(): Map<number, number> {
+    const counts = new Map<number, number>();
+    for (let slot = 0; slot < this.#positions.length; slot++) {
+      if (!this.#isLive(slot)) continue;
+      const offset = this.#offsetOf(slot);
+      const owner = this.#words[offset / 4];
+      const isRecord = this.#words[offset / 4 + 1] > 0 &&
+        this.#units[(offset + headerBytes) / 2] === recordMark;
+      const exists = this.#words[offset / 4 + 2] !== absent;
+      if (isRecord && exists) counts.set(owner, (counts.get(owner) ?? 0) + 1);
+    }
+    return counts;
+  }
+
+  /** Returns the offset of a row's entry, after moving it to the front if it is old. */
+  #use(owner: number, key: string): number {
+    const slot = this.#find(owner, key);
+    if (slot === none) return none;
+    const offset = this.#offsetOf(slot);
+    if (!this.#isOld(slot)) return offset;
+    const size = this.#sizeAt(offset);
+    this.#positions[slot] = none;
+    const moved = this.#append(this.#hashes[slot], size);
+    this.#bytes.copyWithin(moved, offset, offset + size);
+    return moved;
+  }
+
+  /** Returns the offset for a row's new entry, which replaces any other. */
+  #placeFor(owner: number, key: string, size: number): number {
+    const slot = this.#find(owner, key);
+    if (slot !== none) {
+      const offset = this.#offsetOf(slot);
+      if (size <= this.#sizeAt(offset) && !this.#isOld(slot)) return offset;
+      this.#positions[slot] = none;
+    }
+    return size > this.#maxBytes / 4 ? none : this.#append(hashOf(owner, key), size);
+  }
+
+  /** Returns the slot of a row. */
+  #find(owner: number, key: string): number {
+    if (this.#end === 0) return none;
+    const hash = hashOf(owner, key);
+    const first = this.#bucketOf(hash);
+    for (let slot = first; slot < first + slotsPerBucket; slot++) {
+      if (this.#hashes[slot] !== hash || !this.#isLive(slot)) continue;
+      if (this.#isEntryOf(this.#offsetOf(slot), owner, key)) return slot;
+    }
+    return none;
+  }
+
+  #isEntryOf(offset: number, owner: number, key: string): boolean {
+    if (this.#words[offset / 4] !== owner || this.#words[offset / 4 + 1] !== key.length) {
+      return false;
+    }
+    const keyStart = (offset + headerBytes) / 2;
+    for (let at = 0; at < key.length; at++) {
+      if (this.#units[keyStart + at] !== key.charCodeAt(at)) return false;
+    }
+    return true;
+  }
+
+  /** Takes room at the front of the log, adds it to the index, and returns its offset. */
+  #append(hash: number, size: number): number {
+    while (this.#end + size > this.#bytes.length && this.#bytes.length < this.#maxBytes) {
+      this.#grow();
+    }
+    const leftBytes = this.#bytes.length - this.#end % this.#bytes.length;
+    if (size > leftBytes) this.#end += leftBytes;
+    const position = this.#end;
+    this.#end += size;
+    this.#index(hash, position);
+    this.#records = undefined;
+    return position % this.#bytes.length;
+  }
+
+  /** Replaces the oldest entry of a bucket. */
+  #index(hash: number, position: number): void {
+    const first = this.#bucketOf(hash);
+    let oldest = first;
+    for (let slot = first + 1; slot < first + slotsPerBucket; slot++) {
+      if (this.#positions[slot] < this.#positions[oldest]) oldest = slot;
+    }
+    this.#hashes[oldest] = hash;
+    this.#positions[oldest] = position;
+  }
+
+  /** Enlarges the log. It has not wrapped around yet, so all positions stay valid. */
+  #grow(): void {
+    const wanted = Math.max(initialBytes, growthFactor * this.#bytes.length);
+    const length = Math.min(this.#maxBytes, wanted);
+    const old = this.#bytes;
+    // `transferToFixedLength` would write to every page.
+    const buffer = new ArrayBuffer(length);
+    this.#bytes = new Uint8Array(buffer);
+    this.#bytes.set(old);
+    old.buffer.transfer(0);
+    this.#units = new Uint16Array(buffer);
+    this.#words = new Int32Array(buffer);
+    const hashes = this.#hashes;
+    const positions = this.#positions;
+    const slots = slotsPerBucket * Math.ceil(length / bytesPerSlot / slotsPerBucket);
+    this.#hashes = new Uint32Array(slots);
+    this.#positions = new Float64Array(slots).fill(none);
+    positions.forEach((position, slot) => {
+      if (position !== none) this.#index(hashes[slot], position);
+    });
+  }
+
+  #bucketOf(hash: number): number {
+    return hash % (this.#hashes.length / slotsPerBucket) * slotsPerBucket;
+  }
+
+  #isLive(slot: number): boolean {
+    return this.#positions[slot] >= this.#end - this.#maxBytes;
+  }
+
+  /** True for the last quarter of the log. Moving newer entries would fill it with duplicates. */
+  #isOld(slot: number): boolean {
+    return this.#positions[slot] < this.#end - 0.75 * this.#maxBytes;
+  }
+
+  #offsetOf(slot: number): number {
+    return this.#positions[slot] % this.#bytes.length;
+  }
+
+  #sizeAt(offset: number): number {
+    return entryBytes(this.#words[offset / 4 + 1], Math.max(0, this.#words[offset / 4 + 2]));
+  }
+}
+
+function hashOf(owner: number, key: string): number {
+  return score(hashText(key), owner);
+}
+
+function entryBytes(keyLength: number, valueLength: number): number {
+  return aligned(headerBytes + 2 * keyLength + valueLength);
+}
+
+function aligned(bytes: number): number {
+  return Math.ceil(bytes / alignment) * alignment;
+}

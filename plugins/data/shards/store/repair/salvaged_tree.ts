@@ -1,0 +1,147 @@
+/**
+ * Copies the intact rows of a damaged tree, by writing its blocks again from the oldest on.
+ *
+ * An unreadable row must not bring back an older version of its key. So older rows are given up too
+ * where the unreadable part of a block is known to have replaced them, or likely to. Where that is
+ * unknown, they stay, and their range is noted for the operator.
+ */
+import { hashText } from "@mycnet/protocols/balancing";
+import { decodeUtf8 } from "@mycnet/protocols/utf8";
+import type { StoredWrite } from "../database/checksums.ts";
+import { unlessDamaged } from "../database/database.ts";
+import type { ShardName } from "../database/shard_sql.ts";
+import type { StoredRows } from "../database/stored_rows.ts";
+import { RowCursor } from "../lsm/block.ts";
+import { filterStartOf, mayContain } from "../lsm/block_index.ts";
+import type { BlockStore } from "../lsm/block_store.ts";
+import { Manifest } from "../lsm/manifest.ts";
+import { Sstable } from "../lsm/sstable.ts";
+import { groupRows, type RowRange } from "../../rows/row_order.ts";
+import { outdatedNote, unnamedRows, unreadableNote } from "./loss_rows.ts";
+
+const writeBytes = 1024 * 1024;
+const nextBlock =
+  "SELECT id FROM blocks WHERE id > ? AND type = ? AND shard = ? ORDER BY id LIMIT 1";
+
+/** Blocks of rows that belong together, and their SSTable if its summary is intact. */
+interface Source {
+  readonly ids: readonly number[];
+  readonly sstable?: Sstable;
+}
+
+/** What could be read of a source. */
+interface Remains {
+  readonly writes: StoredWrite[];
+  /** The keys of damaged rows. */
+  readonly lost: string[];
+  /** False if rows are missing whose keys are unknown. */
+  isNamed: boolean;
+}
+
+/** Adds what is readable of a shard's tree to `target`, with a note of each unreadable row. */
+export async function salvageTree(
+  store: BlockStore,
+  name: ShardName,
+  target: StoredRows,
+  signal: AbortSignal,
+): Promise<void> {
+  const { sources, isComplete } = sourcesOf(store, name);
+  const lost = new Set<string>(isComplete ? [] : [unnamedRows]);
+  // An SSTable that has vanished with its summary may have had any key.
+  const outdated: RowRange[] = isComplete ? [] : [["", "~"]];
+  for (const source of sources) {
+    signal.throwIfAborted();
+    const remains = remainsOf(store, source);
+    if (!remains.isNamed) lost.add(unnamedRows);
+    const suspects = remains.isNamed ? [] : replacedKeys(source.sstable, target, outdated);
+    const writes = new Map<string, StoredWrite>();
+    for (const key of [...suspects, ...remains.lost]) {
+      lost.add(key);
+      writes.set(key, { key, value: undefined, due: 0, sealed: 0 });
+    }
+    for (const write of remains.writes) {
+      lost.delete(write.key);
+      writes.set(write.key, write);
+    }
+    if (writes.size > 0) await target.write([...writes.values()]);
+  }
+  const notes = [...lost.values().map(unreadableNote), ...outdated.map(outdatedNote)];
+  const distinct = new Map(notes.map((it) => [it.key, it]));
+  for (const group of groupRows(distinct.values(), writeBytes)) {
+    await target.write(group);
+  }
+}
+
+/** Lists the blocks, oldest first. Without an intact manifest, that reads the whole table. */
+function sourcesOf(store: BlockStore, name: ShardName): { sources: Source[]; isComplete: boolean } {
+  const manifest = new Manifest(store.database, name);
+  const entries = unlessDamaged(() => manifest.entries())?.filter((it) => it !== undefined) ?? [];
+  const sources = entries.map(({ id, summary }): Source => {
+    const sstable = new Sstable(store, name.label, id, summary);
+    return {
+      sstable,
+      ids: Array.from({ length: summary.rowBlocks }, (_, at) => sstable.firstId + at),
+    };
+  });
+  const isComplete = unlessDamaged(() => manifest.read()) !== undefined;
+  const listed = new Set(sources.flatMap((it) => it.ids));
+  for (let after = 0; !isComplete;) {
+    const found = unlessDamaged(() => store.database.all(nextBlock, after, name.type, name.shard));
+    const id = Number(found?.[0]?.id);
+    if (!(id > after)) break;
+    if (!listed.has(id)) sources.push({ ids: [id] });
+    after = id;
+  }
+  return { sources: sources.sort((a, b) => a.ids[0] - b.ids[0]), isComplete };
+}
+
+function remainsOf(store: BlockStore, { ids, sstable }: Source): Remains {
+  const remains: Remains = { writes: [], lost: [], isNamed: true };
+  for (const id of ids) {
+    const cursor = RowCursor.over(unlessDamaged(() => store.read(id)) ?? new Uint8Array());
+    while (cursor.next()) {
+      const key = keyOf(cursor);
+      if (key === undefined) remains.isNamed = false;
+      else if (!cursor.isIntact) remains.lost.push(key);
+      else remains.writes.push(cursor.row(key) ?? { key, value: undefined, due: 0, sealed: 0 });
+    }
+  }
+  const found = remains.writes.length + remains.lost.length;
+  if (sstable !== undefined && found !== sstable.summary.rows) {
+    remains.isNamed = false;
+  }
+  return remains;
+}
+
+/** Returns a row's key if it is intact. */
+function keyOf({ block, keyStart, keyEnd, hash }: RowCursor): string | undefined {
+  try {
+    const key = decodeUtf8(block, keyStart, keyEnd);
+    return hashText(key) === hash ? key : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Returns the keys of `target` that an SSTable has too, by its Bloom filter.
+ * @param outdated gets the SSTable's range if the filter is unreadable.
+ */
+function replacedKeys(
+  sstable: Sstable | undefined,
+  target: StoredRows,
+  outdated: RowRange[],
+): string[] {
+  if (sstable === undefined) return [];
+  const { first, last } = sstable.summary;
+  const index = unlessDamaged(() => sstable.index());
+  // Giving up all keys in between would lose megabytes of intact rows for a few outdated ones.
+  if (index === undefined) {
+    if (target.scan([first, last], 1).some(() => true)) outdated.push([first, last]);
+    return [first, last];
+  }
+  const between = target.scan([first, last], Infinity).map((it) => it.key).filter((it) =>
+    mayContain(index, filterStartOf(index), hashText(it))
+  );
+  return [first, ...between, last];
+}

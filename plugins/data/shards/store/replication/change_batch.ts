@@ -1,0 +1,53 @@
+/** The changes that a primary makes between two flushes of its log. They become one entry. */
+import type { Change, ReadRow, Receipt, Row } from "@mycnet/protocols/sessions";
+import { copyOf } from "../../../../../core/mod.ts";
+import { encodeWithDifferences, isLargeRecord } from "./differences.ts";
+
+/** An appended change. */
+export interface PendingChange extends Change {
+  /** Called when the change is committed, unless the term ends first. */
+  readonly onCommit?: (() => void) | undefined;
+}
+
+/** Collects changes, of which only the last write to each row is replicated. */
+export class ChangeBatch {
+  readonly changes: PendingChange[] = [];
+  /** The values that large rows had before this batch. */
+  #bases: Map<string, Uint8Array | undefined> | undefined;
+
+  /** @param read returns the rows as they were before this change. */
+  add(change: PendingChange, read: ReadRow): void {
+    for (const row of change.rows) {
+      if (!isLargeRecord(row)) continue;
+      const isFirst = !this.changes.some(({ rows }) => rows.some((it) => it.key === row.key));
+      if (isFirst) (this.#bases ??= new Map()).set(row.key, read(row.key));
+    }
+    this.changes.push(change);
+  }
+
+  /** Returns the log entry. */
+  encode(): Uint8Array {
+    const { changes } = this;
+    const merged = changes.length === 1 ? changes[0] : merge(changes);
+    return copyOf(encodeWithDifferences(merged, (key) => this.#bases?.get(key)));
+  }
+}
+
+/** Returns an upper bound of the bytes that a change adds to an entry. */
+export function entryBytesOf({ rows, receipt }: Change): number {
+  let bytes = receipt === undefined ? 16 : 48 + 3 * receipt.client.length + receipt.result.length;
+  for (const { key, value } of rows) bytes += 16 + 3 * key.length + (value?.length ?? 0);
+  return bytes;
+}
+
+function merge(changes: readonly Change[]): Change {
+  const rows = new Map<string, Row>();
+  const receipts: Receipt[] = [];
+  for (const change of changes) {
+    for (const row of change.rows) rows.set(row.key, row);
+    if (change.receipt !== undefined) receipts.push(change.receipt);
+  }
+  // A batch is empty if the base of its only change could not be read.
+  const time = changes.at(-1)?.time ?? 0;
+  return { time, rows: [...rows.values()], receipt: receipts.shift(), moreReceipts: receipts };
+}

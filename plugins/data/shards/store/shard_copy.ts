@@ -1,0 +1,488 @@
+/**
+ * The committed state of one copy of a shard: recent writes in memory, over the stored rows.
+ *
+ * Rows move from `dirty` to `flushing` to the database. A failed flush moves them back.
+ *
+ * A snapshot of release 4 may hold rows of later entries, which the new copy then applies again. It
+ * skips a difference whose base it lacks, because its row is already newer. The snapshot says up to
+ * which entry that can be so; beyond that, a missing base means that the copy has diverged.
+ */
+import { decode } from "@mycnet/protocols/codec";
+import {
+  type Change,
+  ChangeBuffer,
+  decodeChange,
+  ReceiptTable,
+  type Row,
+} from "@mycnet/protocols/sessions";
+import { type Host, MycnetError, textOf } from "../../../../core/mod.ts";
+import type { Checkpoint, DecryptedRows } from "./database/decrypted_rows.ts";
+import { CachingReader } from "./memory/caching_reader.ts";
+import { Memtable, rowsOf } from "./memory/memtable.ts";
+import type { RowBudget, RowBuffer } from "./memory/row_budget.ts";
+import { bulkBlockOf } from "./replication/bulk_entry.ts";
+import { decodeWithDifferences, hasDifferences } from "./replication/differences.ts";
+import { chunkKinds, Snapshot } from "./replication/snapshot.ts";
+import { type LiveRow, recordRows, type RowRange } from "../rows/row_order.ts";
+
+const retryMs = 1000;
+/** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
+const hungFlushMs = 30_000;
+const deferredBytes = 128 * 1024;
+/** The row that holds the last entry whose changes a loaded snapshot may have included. */
+const snapshotEndRow = "s";
+/** Bounds the work of a restart, which rebuilds a whole row from each small difference. */
+const maxReplayBytes = 64 * 1024 * 1024;
+/** With this much unwritten data, changes wait for the flush, or are refused if it fails or hangs. */
+const backlogBytes = 16 * 1024 * 1024;
+/** With this much, changes that cannot wait are refused. Those in flight add up to `backlogBytes`. */
+const refusingBytes = 3 * backlogBytes;
+/** With this much, a copy that cannot write fails rather than exhaust the node's memory. */
+const maxBacklogBytes = 4 * backlogBytes;
+
+/** The rows that are due, and the time at which the next one is. */
+export interface DueRows {
+  readonly keys: readonly string[];
+  readonly next: number;
+}
+
+/** One copy of a shard. */
+export class ShardCopy implements Disposable {
+  receipts: ReceiptTable = new ReceiptTable();
+  /** The number of the last applied entry. */
+  applied = 0;
+  /** Why the last flush failed, until one succeeds. */
+  problem: string | undefined;
+  readonly #stored: DecryptedRows;
+  readonly #host: Pick<Host, "now" | "after">;
+  readonly #budget: RowBudget;
+  readonly #changed: (() => void) | undefined;
+  readonly #buffers: readonly RowBuffer[] = [
+    { size: () => this.#deferred.bytes, release: () => this.catchUp() },
+    // Rows that cannot be written yet are bounded by the backlog limits instead.
+    { size: () => this.#mayFlush ? this.#dirty.bytes : 0, release: () => this.flushSoon() },
+  ];
+  /** Entries that a backup has not merged into the dirty rows yet. */
+  readonly #deferred: ChangeBuffer;
+  #dirty = new Memtable();
+  /** The size of all rows that were applied since the last flush. */
+  #replayBytes = 0;
+  #flushing: Memtable | undefined;
+  readonly #cached: CachingReader;
+  /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
+  #isInUse = false;
+  /** The stored rows do not count, and the next flush deletes them. */
+  #storedIsStale: boolean;
+  #storedSequence = 0;
+  readonly #snapshots = new Set<Snapshot>();
+  #flushes = 0;
+  #flushStartedMs = 0;
+  #lastFlush: Promise<unknown> = Promise.resolve();
+  #retryAt = -Infinity;
+
+  /**
+   * The copy's rows count against `budget` until it is disposed.
+   * @param changed is called for each entry and each flush.
+   */
+  constructor(
+    stored: DecryptedRows,
+    checkpoint: Checkpoint | undefined,
+    host: Pick<Host, "now" | "after">,
+    budget: RowBudget,
+    changed?: () => void,
+  ) {
+    this.#changed = changed;
+    this.#stored = stored;
+    this.#host = host;
+    this.#budget = budget;
+    this.#deferred = new ChangeBuffer(Math.min(budget.bytes / 2, deferredBytes));
+    this.#cached = new CachingReader(budget.cache, stored);
+    // Rows without a sequence number are the remains of an interrupted snapshot.
+    this.#storedIsStale = !checkpoint?.sequence;
+    if (checkpoint !== undefined) {
+      this.#storedSequence = checkpoint.sequence || -1;
+      this.applied = checkpoint.sequence;
+      if (!this.#storedIsStale) checkpoint.receipts.forEach((it) => this.receipts.load(it));
+    }
+    for (const buffer of this.#buffers) budget.add(buffer);
+  }
+
+  [Symbol.dispose](): void {
+    for (const buffer of this.#buffers) this.#budget.delete(buffer);
+    this.#budget.expanded.release(this);
+  }
+
+  /** The estimated size of the rows that wait to be written, in bytes. */
+  get dirtyBytes(): number {
+    return this.#dirty.bytes;
+  }
+
+  /** True while the database is too far behind to accept more changes. */
+  get isBacklogged(): boolean {
+    return this.#dirty.bytes > (this.#isStuck ? backlogBytes : refusingBytes);
+  }
+
+  /** True while changes wait for a snapshot. */
+  get isThrottled(): boolean {
+    return this.#snapshots.values().some((it) => it.isThrottling);
+  }
+
+  /** Resolves when the flushes that have been started have ended. It never rejects. */
+  get flushed(): Promise<unknown> {
+    return this.#lastFlush;
+  }
+
+  /** Returns a promise if a row's change should wait for the database or a snapshot. It never rejects. */
+  untilRoom(key?: string): Promise<unknown> | undefined {
+    if (this.#dirty.bytes > backlogBytes && !this.#isStuck) {
+      return this.#lastFlush.then(() => this.flushSoon());
+    }
+    if (this.#snapshots.size === 0) return undefined;
+    return this.#snapshots.values().map((it) => it.untilRoom(key)).find(Boolean);
+  }
+
+  /** Returns a promise if a backup should wait with an entry until rows are written. */
+  untilRoomFor(entry: Uint8Array): Promise<unknown> | undefined {
+    return hasDifferences(entry) ? this.#budget.expanded.untilRoom() : undefined;
+  }
+
+  /** See `ExpandingCopy.startFlush`. */
+  startFlush(): Promise<unknown> | undefined {
+    this.flushSoon();
+    return this.#isStuck ? undefined : this.#lastFlush;
+  }
+
+  /** Counts the records that are in memory, besides those in the blocks of a restore. */
+  countRecords(): number {
+    this.catchUp();
+    const flushing = this.#flushing?.rows().filter((it) => !this.#dirty.has(it.key)) ?? [];
+    let { records } = this.#cached;
+    for (const { key, value } of [...flushing, ...this.#dirty.rows()]) {
+      if (!key.startsWith(recordRows[0])) continue;
+      if (value !== undefined) records++;
+      if (this.#cached.hasValue(key)) records--;
+    }
+    return records;
+  }
+
+  /**
+   * Returns the value of a row, if it exists. That is a new view each time: compare it by its bytes,
+   * and copy it to keep it for long.
+   */
+  get(key: string): Uint8Array | undefined {
+    const known = this.#unwritten(key);
+    return known !== undefined || this.#storedIsStale ? known?.value : this.#cached.get(key);
+  }
+
+  /**
+   * Brings a row into memory without blocking the event loop, so that `get` need not read it.
+   * Returns no promise if there is nothing to wait for. It never rejects: `get` reports the errors.
+   */
+  prefetch(key: string): Promise<void> | undefined {
+    this.#isInUse = true;
+    if (this.#dirty.has(key) || this.#flushing?.has(key) || this.#storedIsStale) return undefined;
+    return this.#cached.prefetch(key);
+  }
+
+  /** Like `prefetch`, for a `scan` of about so many rows after a key. */
+  async prefetchRange(after: string, rows: number): Promise<void> {
+    if (!this.#storedIsStale) await this.#stored.prefetch(after, rows).catch(() => {});
+  }
+
+  /** Like `prefetch`, for the first rows of a scan within one group. */
+  prefetchGroup(range: RowRange, isBackward: boolean): Promise<unknown> | undefined {
+    if (this.#storedIsStale) return undefined;
+    return this.#stored.prefetchGroup(range, isBackward)?.catch(() => {});
+  }
+
+  /** Like `get`, but does not cache the row. */
+  peek(key: string): Uint8Array | undefined {
+    const known = this.#unwritten(key);
+    return known !== undefined || this.#storedIsStale ? known?.value : this.#cached.peek(key);
+  }
+
+  /**
+   * Reads a range in order, without caching it. Take the rows before the next change is applied.
+   * @param expected how many rows the caller is likely to take.
+   */
+  scan(range: RowRange, expected = 16): Generator<LiveRow> {
+    const stored = this.#storedIsStale ? [] : this.#stored.scan(range, expected);
+    return this.#withUnwritten(stored, range, false);
+  }
+
+  /** Like `scan`, from the end of the range. */
+  scanBackward(range: RowRange): Generator<LiveRow> {
+    const stored = this.#storedIsStale ? [] : this.#stored.scanBackward(range);
+    return this.#withUnwritten(stored, range, true);
+  }
+
+  /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
+  async *totals(of: "count" | "size", range: RowRange): AsyncGenerator<number> {
+    await this.checkpoint(0);
+    if (!this.#storedIsStale) yield* this.#stored.totals(of, range);
+  }
+
+  /** Estimates the size of a range, without reading its stored rows. */
+  estimateBytes(range: RowRange): number {
+    let bytes = this.#storedIsStale ? 0 : this.#stored.estimateBytes(range);
+    for (const { key, value } of this.#withUnwritten([], range, false)) {
+      bytes += key.length + value.length;
+    }
+    return bytes;
+  }
+
+  /** Applies a committed change. @throws `unavailable` if far too much is unwritten. */
+  apply(change: Change, sequence: number): void {
+    this.applyAll([change], sequence);
+  }
+
+  /** Like `apply`, for the changes that share one entry. */
+  applyAll(changes: readonly Change[], sequence: number): void {
+    this.catchUp();
+    for (const { time, rows, receipt, moreReceipts } of changes) {
+      for (const row of rows) {
+        this.#put(row);
+        this.#replayBytes += row.value?.length ?? 0;
+      }
+      if (receipt !== undefined) this.receipts.add(receipt);
+      moreReceipts?.forEach((it) => this.receipts.add(it));
+      this.receipts.expire(time);
+    }
+    this.applied = sequence;
+    this.#changed?.();
+    this.#checkBacklog();
+  }
+
+  /** Like `apply`, for the block of a bulk entry. */
+  applyBlock(block: Uint8Array, sequence: number): void {
+    this.catchUp();
+    // Rows take several times the memory of their block, which the budget must see in time.
+    if (this.#snapshots.size > 0 || !this.#stored.takesBlocks(this.#storedIsStale)) {
+      return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
+    }
+    this.#dirty.addBlock(block);
+    this.#replayBytes += block.length;
+    this.applied = sequence;
+    this.#changed?.();
+    this.#budget.grew(block.length);
+    this.#checkBacklog();
+  }
+
+  /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
+  defer(entry: Uint8Array, sequence: number): void {
+    const block = bulkBlockOf(entry);
+    if (block !== undefined) return this.applyBlock(block, sequence);
+    const before = this.#deferred.bytes;
+    if (hasDifferences(entry) || !this.#deferred.add(entry)) {
+      const change = this.decode(entry, sequence);
+      const dirtyBytes = this.#dirty.bytes;
+      this.apply(change, sequence);
+      if (hasDifferences(entry)) {
+        this.#budget.expanded.add(this, this.#dirty.bytes - dirtyBytes - entry.length);
+      }
+      return;
+    }
+    this.applied = sequence;
+    this.#changed?.();
+    this.#budget.grew(this.#deferred.bytes - before);
+  }
+
+  /** Decodes the next entry into whole rows. @throws if the copy has diverged and is rebuilt. */
+  decode(entry: Uint8Array, sequence: number): Change {
+    if (!hasDifferences(entry)) return decodeChange(entry);
+    this.catchUp();
+    const change = decodeWithDifferences(entry, (key) => this.get(key));
+    if (change.unmatched === undefined) return change;
+    const snapshotEnd = this.get(snapshotEndRow);
+    if (snapshotEnd !== undefined && sequence <= (decode(snapshotEnd) as number)) return change;
+    throw this.#stored.diverged(
+      `it lacks the state of ${change.unmatched} that entry ${sequence} changes`,
+    );
+  }
+
+  /** Applies the deferred entries. */
+  catchUp(): void {
+    if (this.#deferred.isEmpty) return;
+    const { time, rows, receipts } = this.#deferred.take();
+    for (const row of rows) this.#put(row);
+    for (const receipt of receipts) this.receipts.add(receipt);
+    this.receipts.expire(time);
+  }
+
+  #checkBacklog(): void {
+    if (this.#dirty.bytes < this.#budget.bytes && this.#replayBytes < maxReplayBytes) return;
+    this.flushSoon();
+    if (this.#dirty.bytes > maxBacklogBytes && this.problem !== undefined) {
+      throw new MycnetError(
+        "unavailable",
+        `too many session changes are unwritten: ${this.problem}`,
+      );
+    }
+  }
+
+  /** Starts a flush, unless one is in progress or has just failed. */
+  flushSoon(): void {
+    if (this.#mayFlush) this.checkpoint(0).catch(() => {}); // It is reported as `problem`.
+  }
+
+  /** Flushes if rows were deleted. They take little memory, so the budget might never do that. */
+  async flushDeletions(): Promise<void> {
+    this.catchUp();
+    if (this.#dirty.hasDeletions) await this.checkpoint(0);
+  }
+
+  /** True if the last flush has failed, or the current one hangs. */
+  get #isStuck(): boolean {
+    if (this.problem !== undefined) return true;
+    return this.#flushing !== undefined && this.#host.now() - this.#flushStartedMs > hungFlushMs;
+  }
+
+  get #mayFlush(): boolean {
+    return this.#flushes === 0 && (this.problem === undefined || this.#host.now() >= this.#retryAt);
+  }
+
+  /** Durably stores everything that has been applied, as of at least this sequence number. */
+  checkpoint(sequence: number): Promise<void> {
+    this.applied = Math.max(this.applied, sequence);
+    return this.#inOrder(() => this.#flush());
+  }
+
+  /** Deletes everything. */
+  clear(): Promise<void> {
+    return this.#inOrder(() => {
+      const reason = "the shard was deleted while its snapshot was being read";
+      for (const it of this.#snapshots) {
+        it.fail(new MycnetError("aborted", reason));
+      }
+      this.#deferred.take();
+      this.#dirty = new Memtable();
+      this.#budget.expanded.release(this);
+      this.applied = 0;
+      this.#cached.clear();
+      this.receipts = new ReceiptTable();
+      this.#storedIsStale = true;
+      return this.#flush();
+    });
+  }
+
+  /** As `ShardState.snapshot`. */
+  async *snapshot(advance: () => void): AsyncGenerator<Uint8Array> {
+    using snapshot = new Snapshot({
+      stored: this.#storedIsStale ? undefined : this.#stored,
+      isUnwritten: (key) => this.#dirty.has(key) || this.#flushing?.has(key) === true,
+      receipts: () => {
+        this.catchUp();
+        return this.receipts.save();
+      },
+    }, this.#host);
+    for (const rows of [this.#flushing, this.#dirty]) {
+      rows?.values().forEach((it) => snapshot.add(it));
+    }
+    this.#snapshots.add(snapshot);
+    try {
+      yield* snapshot.chunks(advance);
+    } finally {
+      this.#snapshots.delete(snapshot);
+    }
+  }
+
+  /** Adds a chunk of another copy's snapshot. */
+  async load(chunk: Uint8Array): Promise<void> {
+    const body = chunk.subarray(1);
+    if (chunk[0] === chunkKinds.receipts) return this.receipts.load(body);
+    if (chunk[0] !== chunkKinds.rows) {
+      throw new MycnetError("corrupted", `unknown kind ${chunk[0]} of session snapshot chunk`);
+    }
+    for (const row of decodeChange(body).rows) this.#put(row);
+    // The snapshot must not arrive faster than it is written.
+    await (this.#dirty.bytes >= this.#budget.bytes ? this.checkpoint(0) : this.#lastFlush);
+  }
+
+  /** Returns up to `limit` rows that are due at `time`, leaving out those in `skip`. */
+  due(time: number, limit: number, skip: ReadonlySet<string>): DueRows {
+    const keys: string[] = [];
+    let next = Infinity;
+    const consider = (key: string, due: number): void => {
+      if (due === 0 || skip.has(key)) return;
+      if (due <= time && keys.length < limit) keys.push(key);
+      else next = Math.min(next, due);
+    };
+    for (const [key, due] of this.#dirty.dueTimes()) consider(key, due);
+    for (const [key, due] of this.#flushing?.dueTimes() ?? []) {
+      if (!this.#dirty.has(key)) consider(key, due);
+    }
+    for (let count = 4, seen = 0; !this.#storedIsStale; count *= 4) {
+      const rows = this.#stored.earliest(count);
+      for (const { key, due } of rows.slice(seen)) {
+        if (key === undefined) return { keys, next: Math.min(next, due) };
+        if (!this.#dirty.has(key) && !this.#flushing?.has(key)) consider(key, due);
+      }
+      seen = rows.length;
+      if (seen < count || next <= Math.max(time, rows.at(-1)!.due)) break;
+    }
+    return { keys, next };
+  }
+
+  #unwritten(key: string): Row | undefined {
+    return this.#dirty.get(key) ?? this.#flushing?.get(key);
+  }
+
+  #withUnwritten(
+    stored: Iterable<LiveRow>,
+    range: RowRange,
+    isBackward: boolean,
+  ): Generator<LiveRow> {
+    const older = this.#flushing?.overlay(stored, range, isBackward) ?? stored;
+    return this.#dirty.overlay(older, range, isBackward);
+  }
+
+  #put(row: Row): void {
+    if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
+    const before = this.#dirty.bytes;
+    this.#dirty.set(row);
+    const grown = this.#dirty.bytes - before;
+    if (grown > 0) this.#budget.grew(grown);
+  }
+
+  #inOrder(work: () => Promise<void>): Promise<void> {
+    this.#flushes++;
+    const done = this.#lastFlush.then(work).finally(() => this.#flushes--);
+    this.#lastFlush = done.catch(() => {});
+    return done;
+  }
+
+  async #flush(): Promise<void> {
+    this.catchUp();
+    const memtable = this.#dirty;
+    const sequence = this.applied;
+    const isEmpty = memtable.bytes === 0;
+    if (isEmpty && sequence === this.#storedSequence) return;
+    this.#flushStartedMs = this.#host.now();
+    this.#flushing = memtable;
+    this.#dirty = new Memtable();
+    this.#replayBytes = 0;
+    const expandedBytes = this.#budget.expanded.bytesOf(this);
+    try {
+      const checkpoint = { sequence, receipts: this.receipts.save() };
+      if (!this.#stored.takesBlocks(this.#storedIsStale)) memtable.decodeBlocks();
+      const blocks = memtable.blocks();
+      await this.#stored.write(memtable.rows(), checkpoint, this.#storedIsStale, blocks);
+      if (blocks.length > 0) this.#cached.clear();
+      else this.#cached.update(memtable.rows(), this.#isInUse);
+      this.#budget.expanded.release(this, expandedBytes);
+      this.#isInUse = false;
+      this.#storedIsStale = false;
+      this.#storedSequence = sequence || (isEmpty ? 0 : -1);
+      this.problem = undefined;
+    } catch (error) {
+      memtable.addAll(this.#dirty);
+      this.#dirty = memtable;
+      this.problem = textOf(error);
+      this.#retryAt = this.#host.now() + retryMs;
+      throw error;
+    } finally {
+      this.#flushing = undefined;
+      this.#changed?.();
+    }
+  }
+}

@@ -1,0 +1,164 @@
+/**
+ * The asynchronous handlers that run on a shard's primary. It gives them up at their deadline or
+ * when the term ends, and finds a moment without any for a planned move.
+ *
+ * While a move is pending, new asynchronous handlers wait briefly, so that the running ones can
+ * finish. Behind a slow handler that would be useless, so they then start as usual. Only an urgent
+ * move holds slow handlers back, for as long as their deadlines allow.
+ */
+import { CallError, type Deadlines, type Host, type PendingMove } from "../../../../core/mod.ts";
+import { ChurnSet } from "../../../shared/collections/churn_set.ts";
+import type { SessionMethod } from "../../sessions/handlers/session_type.ts";
+import type { HandlerRun } from "../../sessions/handlers/handler_run.ts";
+
+/** The longest time for which a handler may hold its key, whatever its deadline, in ms. */
+const maxHandlerMs = 10 * 60_000;
+/** A handler that has run for this long is slow. Others wait for a move no longer, in ms. */
+const slowMs = 2000;
+/** A move that the log has not asked about for this long is no longer pending, in ms. */
+const pendingMs = 1000;
+
+/** A method, or an engine's own work. */
+type Work = Pick<SessionMethod, "readOnly" | "isSynchronous" | "recentMs">;
+
+/** A class, because each step has one, and an object literal with a computed key is slow to create. */
+class Running implements Disposable {
+  readonly method: Work;
+  readonly sinceMs: number;
+  readonly giveUp: (error: unknown) => void;
+  readonly #ended: (running: Running) => void;
+
+  constructor(
+    method: Work,
+    sinceMs: number,
+    giveUp: (error: unknown) => void,
+    ended: (running: Running) => void,
+  ) {
+    this.method = method;
+    this.sinceMs = sinceMs;
+    this.giveUp = giveUp;
+    this.#ended = ended;
+  }
+
+  [Symbol.dispose](): void {
+    this.#ended(this);
+  }
+}
+
+/** The running handlers of one term. */
+export class RunningHandlers {
+  readonly #host: Pick<Host, "now">;
+  readonly #deadlines: Deadlines;
+  /** Handlers that may change a session, the oldest first. */
+  readonly #writers = new ChurnSet<Running>();
+  /** Read-only handlers, which may run twice and so do not delay a move. */
+  readonly #readers = new ChurnSet<Running>();
+  /** Releases each handler that waits for the move. */
+  readonly #held = new Set<() => void>();
+  #pending: { readonly move: PendingMove; readonly askedMs: number } | undefined;
+
+  constructor(host: Pick<Host, "now">, deadlines: Deadlines) {
+    this.#host = host;
+    this.#deadlines = deadlines;
+  }
+
+  /** Waits for a handler, but no longer than its deadline or the term. */
+  limit<T>(key: string, method: SessionMethod, run: HandlerRun, work: Promise<T>): Promise<T> {
+    const { promise, resolve, reject } = Promise.withResolvers<T>();
+    const giveUp = (error: unknown): void => {
+      reject(error);
+      run.abort(error);
+    };
+    const deadline = this.#deadlines.add(Math.min(run.deadline(), maxHandlerMs), () => {
+      const message = `the handler of ${run.service}/${key} did not return before its deadline`;
+      giveUp(new CallError("deadline_exceeded", message));
+    });
+    const running = this.track(method, giveUp);
+    work.then(resolve, reject);
+    return promise.finally(() => {
+      deadline.cancel();
+      running[Symbol.dispose]();
+    });
+  }
+
+  /** Counts a handler as running until disposed. */
+  track(method: Work, giveUp: (error: unknown) => void): Disposable {
+    const running = new Running(method, this.#host.now(), giveUp, this.#ended);
+    (method.readOnly ? this.#readers : this.#writers).add(running);
+    return running;
+  }
+
+  readonly #ended = (running: Running): void => {
+    const { method, sinceMs } = running;
+    (method.readOnly ? this.#readers : this.#writers).delete(running);
+    method.recentMs = Math.max(0.9 * method.recentMs, this.#host.now() - sinceMs);
+    if (this.#writers.size === 0) this.#move?.retry();
+  };
+
+  /** True while a move is pending. */
+  get isMoving(): boolean {
+    return this.#move !== undefined;
+  }
+
+  /** See `ShardState.postponeMove`. */
+  postpone(move: PendingMove): boolean {
+    this.#pending = { move, askedMs: this.#host.now() };
+    return this.#writers.size > 0;
+  }
+
+  /** See `ShardState.cancelMove`. */
+  cancelMove(): void {
+    this.#pending = undefined;
+    for (const release of this.#held) release();
+  }
+
+  /**
+   * Returns a promise if a handler should wait for a pending move before it starts. The wait leaves
+   * it time to run on either owner.
+   */
+  hold(method: Work, deadlineMs: number): Promise<void> | undefined {
+    const move = this.#move;
+    if (move === undefined || method.isSynchronous) return undefined;
+    const [oldest] = this.#writers;
+    const isBehindSlow = oldest !== undefined && this.#host.now() - oldest.sinceMs >= slowMs;
+    // Another slow handler would only delay an urgent move, or be given up.
+    const wouldBeSlow = move.isUrgent && (method.recentMs >= slowMs ||
+      (isBehindSlow && oldest.method === method));
+    if (isBehindSlow && !wouldBeSlow) return undefined;
+    const waitMs = Math.min(
+      wouldBeSlow ? maxHandlerMs : slowMs,
+      (deadlineMs - method.recentMs) / 2,
+    );
+    if (waitMs <= 0) return undefined;
+    const untilMs = this.#host.now() + waitMs;
+    return new Promise((resolve) => {
+      const release = (): void => {
+        deadline.cancel();
+        this.#held.delete(release);
+        resolve();
+      };
+      const review = (): void => {
+        const leftMs = untilMs - this.#host.now();
+        if (leftMs <= 0 || (wouldBeSlow && !this.#move?.isUrgent)) return release();
+        deadline = this.#deadlines.add(Math.min(leftMs, pendingMs), review);
+      };
+      let deadline = this.#deadlines.add(Math.min(waitMs, pendingMs), review);
+      this.#held.add(release);
+    });
+  }
+
+  /** Gives up all handlers and releases those that wait, once the shard takes no more work. */
+  close(reason: () => unknown): void {
+    this.#pending = undefined;
+    for (const running of [...this.#writers, ...this.#readers]) running.giveUp(reason());
+    for (const release of this.#held) release();
+  }
+
+  get #move(): PendingMove | undefined {
+    const pending = this.#pending;
+    if (pending === undefined || this.#host.now() - pending.askedMs < pendingMs) {
+      return pending?.move;
+    }
+    return this.#pending = undefined;
+  }
+}

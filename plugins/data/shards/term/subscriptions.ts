@@ -1,0 +1,182 @@
+/** The subscribers of a shard's sessions. They only ever see committed events. */
+import { decode } from "@mycnet/protocols/codec";
+import {
+  decodeRecord,
+  eventRow,
+  publishedNumber,
+  recordRow,
+  resumePosition,
+} from "@mycnet/protocols/sessions";
+import {
+  CallError,
+  CancellableIterator,
+  type Host,
+  sessionLimits,
+  type SubscriptionMarker,
+} from "../../../../core/mod.ts";
+import type { FollowedRow } from "../engines/engine.ts";
+import type { Term } from "./term.ts";
+
+/** An event, or a marker that only tells the subscriber its position. */
+type Item = { sequence: number; value: unknown } | SubscriptionMarker;
+
+/** How far a subscriber may fall behind, as a multiple of what a session retains. */
+const lagFactor = 4;
+
+/** The events that one subscriber has not read yet. */
+class Subscriber {
+  /** Names its session in messages. */
+  readonly session: string;
+  #queue: { readonly sequence: number; readonly value: Uint8Array }[] = [];
+  #bytes = 0;
+  #end: { readonly error?: CallError | undefined } | undefined;
+  #wake: (() => void) | undefined;
+
+  constructor(session: string) {
+    this.session = session;
+  }
+
+  push(sequence: number, value: Uint8Array): void {
+    if (this.#end !== undefined) return;
+    const count = this.#queue.push({ sequence, value });
+    this.#bytes += value.length;
+    this.#wake?.();
+    const { retainedEvents, retainedEventBytes } = sessionLimits;
+    if (count <= lagFactor * retainedEvents && this.#bytes <= lagFactor * retainedEventBytes) {
+      return;
+    }
+    this.#queue = [];
+    const message = `the subscriber fell ${count} events behind ${this.session}`;
+    const remedy = "Read events faster. Read the session's state again, and subscribe again.";
+    this.end(new CallError("overloaded", message, { remedy }));
+  }
+
+  /** Ends the stream after the queued events. */
+  end(error?: CallError): void {
+    this.#end ??= { error };
+    this.#wake?.();
+  }
+
+  async next(): Promise<{ done?: boolean; value?: Item }> {
+    while (this.#queue.length === 0) {
+      if (this.#end?.error !== undefined) throw this.#end.error;
+      if (this.#end !== undefined) return { done: true };
+      await new Promise<void>((resolve) => this.#wake = resolve);
+    }
+    const { sequence, value } = this.#queue.shift()!;
+    this.#bytes -= value.length;
+    return { value: { sequence, value: decode(value) } };
+  }
+}
+
+/** The subscriptions of one term. The services layer bounds their number. */
+export class Subscriptions {
+  readonly #type: string;
+  readonly #term: Term;
+  readonly #subscribers = new Map<string, Set<Subscriber>>();
+  /** See `SubscriptionMarker.feed`. A key has one while it has subscribers that have not ended. */
+  readonly #feeds = new Map<string, string>();
+  readonly #host: Host;
+
+  constructor(host: Host, type: string, term: Term) {
+    this.#host = host;
+    this.#type = type;
+    this.#term = term;
+    term.primary.signal.addEventListener("abort", () => {
+      for (const subscribers of this.#subscribers.values()) {
+        for (const subscriber of subscribers) subscriber.end(term.notOwner(true));
+      }
+    }, { once: true });
+  }
+
+  /** The number of open subscriptions. */
+  get size(): number {
+    return this.#subscribers.values().reduce((sum, it) => sum + it.size, 0);
+  }
+
+  /** Returns a marker with the starting position, and then the session's events after it. */
+  open(name: string, after: number | undefined, row?: FollowedRow): AsyncIterable<Item> {
+    const key = row?.key ?? name;
+    const subscriber = new Subscriber(`${this.#type}/${name}`);
+    let isStarted = false;
+    let isClosed = false;
+    const start = async (): Promise<{ value?: Item }> => {
+      isStarted = true;
+      await this.#term.answer(undefined);
+      if (this.#term.primary.signal.aborted) throw this.#term.notOwner(false);
+      if (isClosed) return {};
+      const sequence = this.#add(key, after, subscriber);
+      const feed = this.#feeds.getOrInsertComputed(key, () => this.#host.id());
+      if (!await row?.hasEnded()) return { value: { sequence, marker: true, feed } };
+      subscriber.end();
+      return { value: { sequence, marker: true } };
+    };
+    return new CancellableIterator<Item>({
+      next: async () => {
+        if (!isStarted) return await start();
+        const item = await subscriber.next();
+        if (item.done) this.#remove(key, subscriber); // An iterator that has ended is not closed.
+        return item;
+      },
+      close: () => {
+        isClosed = true;
+        subscriber.end();
+        this.#remove(key, subscriber);
+        return Promise.resolve();
+      },
+    });
+  }
+
+  /** Delivers committed events, of which the last has the number `last`. */
+  publish(key: string, last: number, events: readonly Uint8Array[]): void {
+    for (const subscriber of this.#subscribers.get(key) ?? []) {
+      events.forEach((value, at) => subscriber.push(last - events.length + 1 + at, value));
+    }
+  }
+
+  /** Ends the subscriptions of a deleted session. */
+  end(key: string): void {
+    if (this.#subscribers.size === 0) return; // Each run asks, and a new key is slow to hash.
+    this.#feeds.delete(key);
+    for (const subscriber of this.#subscribers.get(key) ?? []) subscriber.end();
+  }
+
+  /** Ends all subscriptions, because all sessions were deleted. */
+  endAll(): void {
+    for (const key of this.#subscribers.keys()) this.end(key);
+  }
+
+  #remove(key: string, subscriber: Subscriber): void {
+    const subscribers = this.#subscribers.get(key);
+    subscribers?.delete(subscriber);
+    if (subscribers?.size !== 0) return;
+    this.#subscribers.delete(key);
+    this.#feeds.delete(key);
+  }
+
+  /** Queues the retained events and registers the subscriber, in one step. */
+  #add(key: string, after: number | undefined, subscriber: Subscriber): number {
+    const { copy } = this.#term;
+    const stored = copy.get(recordRow(key));
+    const range = stored && decodeRecord(stored).events;
+    const position = resumePosition(range, after);
+    if (typeof position !== "number") {
+      const why = position === "dropped"
+        ? `the oldest event that it keeps is ${publishedNumber(range, range![1] + 1)}`
+        : "the session has no such event, or was deleted since";
+      throw new CallError(
+        "not_found",
+        `${subscriber.session} cannot resume after ${after}: ${why}`,
+        {
+          remedy: "Read the session's state again, and subscribe without `after`.",
+        },
+      );
+    }
+    for (let sequence = position + 1; sequence <= (range?.[2] ?? 0); sequence++) {
+      const event = copy.get(eventRow(key, sequence))!;
+      subscriber.push(publishedNumber(range, sequence), event.slice());
+    }
+    this.#subscribers.getOrInsert(key, new Set()).add(subscriber);
+    return publishedNumber(range, position);
+  }
+}

@@ -1,0 +1,338 @@
+/**
+ * This node's term as a shard's primary: the changes that are appended but not yet committed, over
+ * the committed copy. All of it is dropped when the term ends.
+ */
+import { ChurnMap } from "@mycnet/protocols/churn-map";
+import {
+  type Change,
+  encodeChange,
+  type Receipt,
+  receiptLimits,
+  recordRow,
+  type Row,
+  type SessionRecord,
+  viewRecord,
+} from "@mycnet/protocols/sessions";
+import {
+  CallError,
+  codeOf,
+  copyOf,
+  type Deadlines,
+  type ErrorCode,
+  notOwner,
+  type ShardPrimary,
+  textOf,
+} from "../../../../core/mod.ts";
+import { followsLoss } from "../../../shared/shards/lineage.ts";
+import type { PrimaryTerm } from "../store/cuts/primary_term.ts";
+import { readRepairState } from "../store/repair/loss_rows.ts";
+import { bulkFormat, encodeBulk } from "../store/replication/bulk_entry.ts";
+import {
+  ChangeBatch,
+  entryBytesOf,
+  type PendingChange,
+} from "../store/replication/change_batch.ts";
+import { differencesFormat, encodeWithDifferences } from "../store/replication/differences.ts";
+import { type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
+import type { ShardCopy } from "../store/shard_copy.ts";
+import { WriteHooks } from "../store/write_hooks.ts";
+import type { Cause } from "../../sessions/handlers/causes.ts";
+import { KeyLocks } from "./key_locks.ts";
+import { RunningHandlers } from "./running_handlers.ts";
+import { GrowthLimit } from "./growth_limit.ts";
+import { readRestoreState, type RestoreState } from "./restore_state.ts";
+import type { SessionType } from "../../sessions/handlers/session_type.ts";
+
+/** The time that an answer gets to reach its caller before the deadline, in ms. */
+const answerMs = 100;
+/** The most memory that the uncommitted rows of a shard may take, in bytes. */
+const maxPendingBytes = 16 * 1024 * 1024;
+/** The most rows, and bytes of rows, that one step of a deletion reads. */
+const [deletedRows, deletedBytes] = [1024, 4 * 1024 * 1024];
+
+/** The errors with which a shard has refused an append. */
+const refusals = new WeakSet<object>();
+
+/** The primary's view of a shard. */
+export class Term implements PrimaryTerm {
+  readonly primary: ShardPrimary;
+  readonly copy: ShardCopy;
+  readonly locks: KeyLocks;
+  readonly growth: GrowthLimit;
+  readonly deadlines: Deadlines;
+  readonly handlers: RunningHandlers;
+  /** False once the shard is about to move or the term has ended. No handler starts then. */
+  isOpen = true;
+  /** The size of the uncommitted rows and results, in bytes. */
+  pendingBytes = 0;
+  restore: RestoreState;
+  /** True after an accepted loss, until the rows are consistent again. Nothing is served then. */
+  needsRepair: boolean;
+  readonly hooks: WriteHooks<Cause> = new WriteHooks();
+  /** True if changes are recorded in a history, which needs their causes. */
+  keepsHistory = false;
+  readonly #type: string;
+  readonly #format: () => number;
+  readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
+  readonly #rows = new ChurnMap<string, Row>();
+  /** The uncommitted results, by call number. */
+  readonly #receipts = new ChurnMap<number, Receipt[]>();
+  /** The changes that the log has not asked for yet. */
+  #batch: ChangeBatch | undefined;
+
+  constructor(type: SessionType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
+    this.#type = type.name;
+    this.#format = type.format;
+    this.primary = primary;
+    this.copy = copy;
+    this.deadlines = deadlines;
+    this.restore = readRestoreState(this.read);
+    const repair = followsLoss(primary.lineage) ? readRepairState(this.read) : undefined;
+    const isRepaired = repair?.isDone && repair.lineage === primary.lineage;
+    this.needsRepair = followsLoss(primary.lineage) && !isRepaired;
+    this.growth = new GrowthLimit(type.name, primary, () => this.keepsHistory);
+    this.locks = new KeyLocks(type.name);
+    this.handlers = new RunningHandlers(type.host, deadlines);
+    primary.signal.addEventListener("abort", () => this.close(), { once: true });
+  }
+
+  /** Takes no more work, and gives up the running handlers. */
+  close(): void {
+    this.isOpen = false;
+    this.handlers.close(() => this.notOwner(true));
+  }
+
+  /** Returns the latest value of a row, committed or not. */
+  readonly read = (key: string): Uint8Array | undefined => {
+    const pending = this.#rows.get(key);
+    return pending === undefined ? this.copy.get(key) : pending.value;
+  };
+
+  /** Like `read`, but does not cache the row. */
+  peek(key: string): Uint8Array | undefined {
+    const pending = this.#rows.get(key);
+    return pending === undefined ? this.copy.peek(key) : pending.value;
+  }
+
+  /** Returns a promise if a change must wait: for its session to be read, or for room. */
+  prefetch(key: string): Promise<void> | undefined {
+    const row = recordRow(key);
+    const read = () => this.#rows.has(row) ? undefined : this.copy.prefetch(row);
+    return this.copy.untilRoom(row)?.then(read) ?? read();
+  }
+
+  /** Like `ShardCopy.scan`, but includes uncommitted writes. */
+  scan(range: RowRange, expected: number): Generator<LiveRow> {
+    const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
+    return overlay(this.copy.scan(range, expected), writes);
+  }
+
+  /** Like `scan`, from the end of the range. */
+  scanBackward(range: RowRange): Generator<LiveRow> {
+    const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);
+    return overlay(this.copy.scanBackward(range), writes.reverse(), true);
+  }
+
+  /** The keys of the rows that have an uncommitted change. */
+  get uncommittedKeys(): string[] {
+    return [...this.#rows.keys()];
+  }
+
+  /** True if timers may fire and messages may be delivered. */
+  get isActive(): boolean {
+    return this.isOpen && !this.needsRepair && this.restore.phase === "open" &&
+      !this.restore.isPaused;
+  }
+
+  /** True unless the shard is new or was handed over. A node's own restart counts too. */
+  get mayFollowCrash(): boolean {
+    return this.primary.epoch > 1 && !this.primary.previous?.planned;
+  }
+
+  /** Returns the latest record of a session. */
+  recordOf(key: string): SessionRecord | undefined {
+    const value = this.read(recordRow(key));
+    return value && viewRecord(value);
+  }
+
+  /** Returns true if a row of some kind has an uncommitted change. */
+  hasUncommitted(isOfKind: (row: string) => boolean): boolean {
+    for (const row of this.#rows.keys()) if (isOfKind(row)) return true;
+    return false;
+  }
+
+  /** Returns true if a session has an uncommitted change. */
+  isChanging(key: string): boolean {
+    return this.#rows.has(recordRow(key));
+  }
+
+  /** Like `ReceiptTable.find`, but includes uncommitted results. */
+  resultOf(client: string, sequence: number): Uint8Array | "gone" | undefined {
+    return this.#receipts.get(sequence)?.find((it) => it.client === client)?.result ??
+      this.copy.receipts.find(client, sequence);
+  }
+
+  /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
+  append(given: PendingChange, cause?: Cause): void {
+    const change = this.hooks.run(given, cause);
+    const { receipt } = change;
+    const bytes = sizeOf(change);
+    this.#checkRoom(change, bytes);
+    const isWhole = this.#format() < differencesFormat;
+    const { primary } = this;
+    if (!isWhole && this.#toLog(() => primary.reserve?.(entryBytesOf(change), this.#takeBatch))) {
+      this.#batch ??= new ChangeBatch();
+      this.#batch.add(change, this.read);
+    } else {
+      const entry = isWhole ? encodeChange(change) : encodeWithDifferences(change, this.read);
+      this.#changes.set(this.#toLog(() => primary.append(copyOf(entry))), [change]);
+    }
+    for (const row of change.rows) this.#rows.set(row.key, row);
+    this.pendingBytes += bytes;
+    if (receipt === undefined) return;
+    const others = this.#receipts.get(receipt.sequence);
+    if (others === undefined) this.#receipts.set(receipt.sequence, [receipt]);
+    else others.push(receipt);
+  }
+
+  /** Like `append`, for rows of a restore. `read` may see them only once they are committed. */
+  load(rows: readonly Row[], time: number): void {
+    const isBulk = this.#format() >= bulkFormat && this.hooks.saveForCut === undefined;
+    if (!isBulk) return this.append({ time, rows });
+    this.#checkRoom({ time, rows }, 0);
+    this.#toLog(() => this.primary.append(encodeBulk(rows)));
+  }
+
+  /** Deletes the first committed rows of a range. Returns false if it has none. */
+  deleteSome(range: RowRange, time: number): boolean {
+    const rows: Row[] = [];
+    let bytes = 0;
+    for (const { key, value } of this.copy.scan(range, deletedRows)) {
+      rows.push({ key, value: undefined, due: 0 });
+      if (rows.length >= deletedRows || (bytes += value.length) >= deletedBytes) break;
+    }
+    if (rows.length > 0) this.append({ time, rows });
+    return rows.length > 0;
+  }
+
+  /** Removes and returns the changes that have been committed under this number, if they are ours. */
+  take(sequence: number): readonly PendingChange[] | undefined {
+    const changes = this.#changes.get(sequence);
+    if (changes === undefined) return undefined;
+    this.#changes.delete(sequence);
+    for (const change of changes) {
+      const { rows, receipt } = change;
+      this.pendingBytes -= sizeOf(change);
+      for (const row of rows) if (this.#rows.get(row.key) === row) this.#rows.delete(row.key);
+      if (receipt === undefined) continue;
+      const receipts = this.#receipts.get(receipt.sequence)!;
+      if (receipts.length === 1) this.#receipts.delete(receipt.sequence);
+      else receipts.shift();
+    }
+    return changes;
+  }
+
+  /** Resolves with a result once everything that it may depend on is committed. */
+  answer<T>(result: T): Promise<T> {
+    return this.primary.committed().then(() => result, this.#lost);
+  }
+
+  /** Returns a promise if a read of committed rows must wait before it is answered. */
+  confirmRead(): Promise<void> | undefined {
+    const { primary } = this;
+    const confirming = primary.confirmed === undefined ? primary.committed() : primary.confirmed();
+    return confirming?.catch(this.#lost);
+  }
+
+  /** Marks an error as a refusal: the change was fine, but cannot be taken for now. */
+  refuse(error: CallError): CallError {
+    refusals.add(error);
+    return error;
+  }
+
+  /** True for an error of `refuse`, or if `append` threw it because the shard takes no changes now. */
+  isRefusal(error: unknown): boolean {
+    return refusals.has(error as object);
+  }
+
+  /** Rejects with an error once everything that it may depend on is committed. */
+  fail(error: unknown): Promise<never> {
+    // A shard that refuses appends cannot commit either, and the refusal depends on no state.
+    if (this.isRefusal(error)) return Promise.reject(error);
+    return this.primary.committed().then(() => Promise.reject(error), this.#lost);
+  }
+
+  /** Waits for `work`, but fails just before the deadline, so that the caller learns the reason. */
+  beforeDeadline<T>(
+    work: Promise<T>,
+    deadlineMs: number,
+    late: (waitMs: number) => CallError,
+  ): Promise<T> {
+    if (deadlineMs === Infinity) return work;
+    const waitMs = deadlineMs - Math.min(deadlineMs / 20, answerMs);
+    return new Promise((resolve, reject) => {
+      const deadline = this.deadlines.add(waitMs, () => reject(late(Math.round(waitMs))));
+      work.finally(() => deadline.cancel()).then(resolve, reject);
+    });
+  }
+
+  /** Returns the error that has the caller retry on the next primary. */
+  notOwner(mayHaveRun: boolean): CallError {
+    const shard = `shard ${this.primary.shard} of ${this.#type}`;
+    return notOwner(`this node is no longer the primary of ${shard}`, mayHaveRun);
+  }
+
+  readonly #takeBatch = (sequence: number): Uint8Array => {
+    const batch = this.#batch!;
+    this.#batch = undefined;
+    this.#changes.set(sequence, batch.changes);
+    return batch.encode();
+  };
+
+  #toLog<T>(append: () => T): T {
+    try {
+      return append();
+    } catch (error) {
+      const failure = this.#callErrorOf(error);
+      if (failure.code === "unavailable") refusals.add(failure);
+      throw failure;
+    }
+  }
+
+  readonly #lost = (error: unknown): never => {
+    throw this.#callErrorOf(error);
+  };
+
+  #checkRoom({ receipt, time }: Change, bytes: number): void {
+    const { copy, pendingBytes } = this;
+    // The log's own limit counts only the differences.
+    if (pendingBytes + bytes > maxPendingBytes) {
+      const message = `${this.#type} has ${pendingBytes} bytes of changes waiting to be replicated`;
+      throw new CallError("overloaded", message);
+    }
+    if (copy.isBacklogged) {
+      copy.flushSoon();
+      const why = copy.problem ?? "the disk cannot keep up";
+      throw new CallError("unavailable", `${this.#type} refuses changes: ${why}`);
+    }
+    if (receipt === undefined || copy.receipts.bytes < receiptLimits.bytes) return;
+    copy.receipts.acknowledge(receipt.client, receipt.acknowledged);
+    copy.receipts.expire(time);
+    if (copy.receipts.bytes < receiptLimits.bytes) return;
+    const message = `${this.#type} holds ${copy.receipts.bytes} bytes of results for retries`;
+    const remedy = "Return smaller results from calls that change state, or use shorter timeouts.";
+    throw new CallError("overloaded", message, { remedy });
+  }
+
+  #callErrorOf(error: unknown): CallError {
+    const code = codeOf(error) as ErrorCode | undefined;
+    if (code === "lease_lost") return this.notOwner(true);
+    return new CallError(code ?? "internal", textOf(error), { cause: error });
+  }
+}
+
+function sizeOf({ rows, receipt }: Change): number {
+  let bytes = receipt?.result.length ?? 0;
+  for (const { value } of rows) bytes += value?.length ?? 0;
+  return bytes;
+}

@@ -1,0 +1,238 @@
+/**
+ * A shard's prepared transactions, as rows beside its sessions.
+ *
+ * Rows cannot be listed, so each transaction takes a numbered slot, and a header row holds the
+ * number of slots. A decision that other shards may still need takes a slot too. A ring of rows
+ * holds the ids of the latest commits that Raft has decided, as evidence after a restore.
+ */
+import { decode, encode } from "@mycnet/protocols/codec";
+import { eventFloorRow, type Receipt, type Row } from "@mycnet/protocols/sessions";
+import { hasDecider } from "@mycnet/protocols/transactions";
+import type { Host } from "../../../../core/mod.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import type { PendingChange } from "../store/replication/change_batch.ts";
+import type { RowRange } from "../rows/row_order.ts";
+import type { Cause } from "../../sessions/handlers/causes.ts";
+import type { Term } from "../term/term.ts";
+
+const headerRow = "t";
+const slotRow = (slot: number): string => `t${slot}`;
+const commitRow = (count: number): string => `c${count % rememberedCommits}`;
+const rememberedCommits = 256;
+const commitRows: RowRange = ["c", "c:"];
+/** The rows of all slots. */
+export const slotRows: RowRange = ["t", "u"];
+
+/** The notification for subscribers when a call's changes commit. */
+export type Notice = readonly [key: string, last: number, events: Uint8Array[], deleted: boolean];
+
+/** A transaction's changes to one shard. */
+export interface PreparedWork {
+  readonly id: string;
+  readonly xid: string;
+  /** The id of the node that may commit or abort it. */
+  readonly coordinator: string;
+  /** The keys that it has locked. */
+  readonly keys: readonly string[];
+  readonly rows: readonly Row[];
+  readonly notices: readonly Notice[];
+  /** Set if this is a decision to commit, whose changes are applied: the other participants. */
+  readonly others?: readonly string[] | undefined;
+  /** Set if the shard keeps a history. */
+  readonly cause?: Cause | undefined;
+}
+
+type StoredRow = [key: string, value: Uint8Array | null, due: number];
+type StoredWork = [string, string, string, string[], StoredRow[], Notice[], string[]?, Cause?];
+
+/** The prepared transactions of one term. Writes throw as `Term.append`, and change nothing then. */
+export class PreparedStore {
+  /** The decisions to commit that other shards may still need, by transaction id. */
+  readonly decisions: Map<string, PreparedWork> = new Map();
+  readonly #term: Term;
+  readonly #host: Pick<Host, "wallTime">;
+  readonly #slots = new Map<string, number>();
+  readonly #free: number[] = [];
+  #slotCount = 0;
+  #commits = 0;
+  #hasHeader = false;
+  #isCreating = false;
+
+  constructor(term: Term, host: Pick<Host, "wallTime">) {
+    this.#term = term;
+    this.#host = host;
+  }
+
+  /**
+   * Returns the work of earlier terms, or undefined if the shard has never prepared any.
+   * @throws `format_too_new`.
+   */
+  load(): PreparedWork[] | undefined {
+    const stored = this.#term.read(headerRow);
+    const header = stored ?? (this.#term.needsRepair ? this.#deriveHeader() : undefined);
+    if (header === undefined) return undefined;
+    const [version, slots, commits] = decode(header) as number[];
+    checkFormat("prepared sessions", `shard ${this.#term.primary.shard}`, version);
+    this.#hasHeader = stored !== undefined;
+    this.#slotCount = slots;
+    this.#commits = commits;
+    const found: PreparedWork[] = [];
+    for (let slot = slots - 1; slot >= 0; slot--) {
+      const value = this.#term.read(slotRow(slot));
+      if (value === undefined) {
+        this.#free.push(slot);
+        continue;
+      }
+      const work = decodeWork(value);
+      this.#slots.set(work.id, slot);
+      if (work.others === undefined) found.push(work);
+      else this.decisions.set(work.id, work);
+    }
+    return found;
+  }
+
+  /** Stores work without applying it. */
+  prepare(work: PreparedWork): void {
+    this.#add(work, { time: this.#host.wallTime(), rows: [] });
+  }
+
+  /** Replaces the stored form of prepared work. */
+  replace(work: PreparedWork): void {
+    const row = { key: slotRow(this.#slots.get(work.id)!), value: encodeWork(work), due: 0 };
+    this.#term.append({ time: this.#host.wallTime(), rows: [row] });
+  }
+
+  /** Stores the header again, if it was lost. */
+  restoreHeader(): void {
+    if (this.#slotCount > 0 || this.#commits > 0) this.create();
+  }
+
+  /** Applies unprepared rows, in one entry with the result of their call and with the decision. */
+  decide(
+    rows: readonly Row[],
+    decision: PreparedWork | undefined,
+    receipt: Receipt,
+    onCommit: () => void,
+    cause?: Cause,
+  ): void {
+    const change = { time: this.#host.wallTime(), rows: this.#applicable(rows), receipt, onCommit };
+    if (decision === undefined) return this.#term.append(change, cause);
+    this.#add(decision, change, cause);
+    this.decisions.set(decision.id, decision);
+  }
+
+  /** Deletes those of the decisions that exist. */
+  forget(ids: readonly string[]): void {
+    const known = [...new Set(ids)].filter((id) => this.decisions.has(id));
+    if (known.length > 0) this.#finish(known, [], undefined);
+    for (const id of known) this.decisions.delete(id);
+  }
+
+  /** True while the header is not committed for the first time. */
+  get isCreating(): boolean {
+    return this.#isCreating;
+  }
+
+  /** Stores the header, if the shard has none, so that later terms take part in recovery. */
+  create(): void {
+    if (this.#hasHeader) return;
+    this.#term.append({
+      time: this.#host.wallTime(),
+      rows: [header(this.#slotCount, this.#commits)],
+      onCommit: () => this.#isCreating = false,
+    });
+    this.#hasHeader = this.#isCreating = true;
+  }
+
+  /** Applies prepared work and frees its slot, in one entry. */
+  commit(work: PreparedWork, onCommit: (() => void) | undefined): void {
+    const { id, xid, rows, cause = { kind: "transaction", id } } = work;
+    // No restore can lose the decision of a shard, so its commits need no evidence.
+    if (hasDecider(xid)) return this.#finish([id], this.#applicable(rows), onCommit, cause);
+    const writes = [
+      ...this.#applicable(rows),
+      { key: commitRow(this.#commits), value: encode(id), due: 0 },
+      header(this.#slotCount, this.#commits + 1),
+    ];
+    this.#finish([id], writes, onCommit, cause);
+    this.#commits++;
+  }
+
+  /** Discards prepared work. */
+  abort(id: string): void {
+    this.#finish([id], [], undefined);
+  }
+
+  /** Checks whether a transaction is among the latest that have committed. */
+  hasCommitted(id: string): boolean {
+    for (let count = Math.min(this.#commits, rememberedCommits); count-- > 0;) {
+      const value = this.#term.read(commitRow(count));
+      if (value !== undefined && decode(value) === id) return true;
+    }
+    return false;
+  }
+
+  /** Returns a header that covers the rows that a loss has left, if there are any. */
+  #deriveHeader(): Uint8Array | undefined {
+    let slots = 0;
+    for (const { key } of this.#term.scan(slotRows, 16)) {
+      slots = Math.max(slots, Number(key.slice(headerRow.length)) + 1);
+    }
+    const hasCommits = !this.#term.scan(commitRows, 1).next().done;
+    if (slots === 0 && !hasCommits) return undefined;
+    return header(slots, hasCommits ? rememberedCommits : 0).value;
+  }
+
+  #add(work: PreparedWork, change: PendingChange & { readonly rows: Row[] }, cause?: Cause): void {
+    const slot = this.#free.at(-1) ?? this.#slotCount;
+    change.rows.push({ key: slotRow(slot), value: encodeWork(work), due: 0 });
+    if (slot === this.#slotCount) change.rows.push(header(slot + 1, this.#commits));
+    this.#term.append(change, cause);
+    if (this.#free.pop() === undefined) this.#slotCount++;
+    this.#slots.set(work.id, slot);
+  }
+
+  #finish(
+    ids: readonly string[],
+    rows: Row[],
+    onCommit: (() => void) | undefined,
+    cause?: Cause,
+  ): void {
+    const slots = ids.map((id) => this.#slots.get(id)!);
+    for (const slot of slots) rows.push({ key: slotRow(slot), value: undefined, due: 0 });
+    this.#term.append({ time: this.#host.wallTime(), rows, onCommit }, cause);
+    for (const id of ids) this.#slots.delete(id);
+    this.#free.push(...slots);
+  }
+
+  #applicable(rows: readonly Row[]): Row[] {
+    return rows.filter((it) => it.key !== eventFloorRow || this.#raisesFloor(it));
+  }
+
+  /** Another session may have raised the floor further since this write was prepared. */
+  #raisesFloor({ value }: Row): boolean {
+    const current = this.#term.read(eventFloorRow);
+    return current === undefined || (decode(value!) as number) > (decode(current) as number);
+  }
+}
+
+function encodeWork(
+  { id, xid, coordinator, keys, rows, notices, others, cause }: PreparedWork,
+): Uint8Array {
+  const stored = rows.map(({ key, value, due }): StoredRow => [key, value ?? null, due]);
+  const fields = [id, xid, coordinator, keys, stored, notices];
+  if (cause !== undefined) return encode([...fields, others, cause]);
+  return encode(others === undefined ? fields : [...fields, others]);
+}
+
+/** Decodes the row of a slot. */
+export function decodeWork(value: Uint8Array): PreparedWork {
+  const [id, xid, coordinator, keys, stored, notices, others, cause] = decode(value) as StoredWork;
+  const rows = stored.map(([key, value, due]) => ({ key, value: value ?? undefined, due }));
+  return { id, xid, coordinator, keys, rows, notices, others, cause };
+}
+
+function header(slots: number, commits: number): Row {
+  const value = encode([formatVersions["prepared sessions"], slots, commits]);
+  return { key: headerRow, value, due: 0 };
+}

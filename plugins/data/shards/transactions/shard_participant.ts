@@ -1,0 +1,540 @@
+/**
+ * A shard's primary as a participant in transactions.
+ *
+ * Until it is prepared, a branch exists only in this term's memory: its locks, and its changes
+ * over the shard's rows. Prepare replicates both, so that the next primary can restore them. The
+ * deciding shard skips the prepare: its changes and the decision are one entry.
+ *
+ * A branch starts at most once, or a late duplicate of its first call could start it again and read
+ * other data. So a branch that has ended without a decision can never commit.
+ */
+import { encode } from "@mycnet/protocols/codec";
+import { decodeRecord, ReceiptTable, recordRow, type Row } from "@mycnet/protocols/sessions";
+import {
+  deciderOf,
+  type GlobalXid,
+  globalXidOf,
+  parseGlobalXid,
+  xidTag,
+} from "@mycnet/protocols/transactions";
+import {
+  CallError,
+  type Deadline,
+  type Deadlines,
+  type DecidingParticipant,
+  type LiveList,
+  peerDown,
+  type SessionCallContext,
+  type Transactions,
+} from "../../../../core/mod.ts";
+import type { EngineDefinition } from "../engines/engine.ts";
+import { type Cause, causeOfTransaction } from "../../sessions/handlers/causes.ts";
+import { maxHistoryBytes } from "../../sessions/history/rows.ts";
+import { type Calls, receiptOf } from "../../sessions/calls/calls.ts";
+import { checkLimit, Effects } from "../../sessions/handlers/draft.ts";
+import {
+  hasOutsideEffects,
+  type Invocation,
+  type Outcome,
+  type SessionMethod,
+  type SessionType,
+} from "../../sessions/handlers/session_type.ts";
+import type { Subscriptions } from "../term/subscriptions.ts";
+import type { Term } from "../term/term.ts";
+import type { ShardIndexes } from "../../sessions/indexes/shard_indexes.ts";
+import type { StagedWork } from "../../sessions/indexes/unique_terms.ts";
+import { PendingOutcomes } from "./pending_outcomes.ts";
+import { type Notice, PreparedStore, type PreparedWork } from "./prepared_store.ts";
+import { ShardLocks } from "./shard_locks.ts";
+import {
+  branchLost,
+  type CallHeader,
+  checkDurable,
+  type Control,
+  decisionRefused,
+  lineageOf,
+  maxBranches,
+  parseHeader,
+  participantName,
+  termId,
+  wrongTerm,
+} from "./wire.ts";
+
+/** The maximum size of a transaction's changes to one shard. They must fit in one log entry. */
+const maxBranchBytes = 3 * 1024 * 1024;
+/** How long the mark of a branch's first call outlives the transaction's deadline, in ms. */
+const markGraceMs = 10_000;
+const noResult = new Uint8Array();
+const committed = encode(true);
+
+/** The dependencies that shards need to take part in transactions. */
+export interface TransactionDependencies {
+  readonly transactions: LiveList<Transactions>;
+  /** Aborts when the plugin stops. */
+  readonly signal: AbortSignal;
+}
+
+/** The dependencies of a term's participant. */
+export interface ParticipantDependencies extends TransactionDependencies {
+  readonly type: SessionType;
+  readonly term: Term;
+  readonly calls: Calls;
+  readonly engine?: EngineDefinition | undefined;
+  readonly indexes: ShardIndexes;
+  readonly subscriptions: Subscriptions;
+  readonly deadlines: Deadlines;
+  readonly counters: { changes: number };
+  readonly self: () => { readonly cluster: string };
+}
+
+/** An unprepared transaction. */
+interface Branch {
+  readonly id: string;
+  readonly coordinator: string;
+  readonly deadline: Deadline;
+  /** The monotonic time at which its coordinator gives up. */
+  readonly endsAtMs: number;
+  readonly rows: Map<string, Row>;
+  readonly notices: Notice[];
+  bytes: number;
+  cause?: Cause | undefined;
+  /** The number of the latest call. */
+  number: number;
+  succeeded: number;
+  /** The result of the latest call, if it has succeeded. */
+  result?: { readonly value: unknown } | undefined;
+  running?: Promise<unknown> | undefined;
+}
+
+/** The transactions of one term. */
+export class ShardParticipant {
+  readonly outcomes: PendingOutcomes;
+  readonly #dependencies: ParticipantDependencies;
+  readonly #name: string;
+  readonly #termId: string;
+  readonly #locks: ShardLocks;
+  readonly #store: PreparedStore;
+  readonly #branches = new Map<string, Branch>();
+  readonly #prepared = new Map<string, PreparedWork>();
+  /** The first calls of the branches that may start only in this term. */
+  readonly #started = new ReceiptTable();
+  /** Exists from the shard's first transaction on, so that other shards cost nothing. */
+  #recovery: DisposableStack | undefined;
+
+  /** Locks the keys of prepared work. Call it before the term serves. */
+  constructor(dependencies: ParticipantDependencies) {
+    const { type, term } = this.#dependencies = dependencies;
+    this.#name = participantName(type.name, term.primary.shard);
+    this.outcomes = new PendingOutcomes(term.primary);
+    this.#termId = termId(term.primary);
+    this.#locks = new ShardLocks(term.locks, (id, why) => this.#drop(id, why));
+    this.#store = new PreparedStore(term, type.host);
+    const found = this.#store.load();
+    for (const work of found ?? []) {
+      for (const key of work.keys) this.#locks.acquire(work.id, key);
+      this.#locks.prepare(work.id);
+      this.#addPrepared(work);
+    }
+    // An earlier term may have seen a first transaction that never prepared, but has a record.
+    if (found !== undefined || term.primary.epoch > 1) this.#startRecovery();
+    if (found === undefined) {
+      this.#recovery?.dispose();
+      this.#recovery = undefined;
+    }
+    term.primary.signal.addEventListener("abort", () => this.close(), { once: true });
+  }
+
+  /** Runs a call of a transaction on its branch. */
+  async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const { term } = this.#dependencies;
+    const header = parseHeader(context.sessionCall.transaction);
+    if (term.handlers.isMoving && !this.#branches.has(header.id)) {
+      await term.handlers.hold(method, context.deadline());
+      if (!term.isOpen) throw term.notOwner(false);
+    }
+    const branch = this.#branchOf(header, context) ?? this.#begin(header, context);
+    // This is a retry, or the coordinator has given up the earlier call.
+    while (branch.running !== undefined) await branch.running;
+    this.#checkLive(branch);
+    if (header.number === branch.number && branch.result !== undefined) {
+      return await term.answer(branch.result.value);
+    }
+    if (header.number < branch.number) throw branchLost("this call is a late duplicate");
+    this.#checkCalls(branch, header);
+    branch.number = header.number;
+    branch.result = undefined;
+    const result = this.#run(branch, method, input, context);
+    const ended = () => branch.running = undefined;
+    branch.running = result.then(ended, ended);
+    const value = await result.catch((error) => term.fail(error));
+    // The commit or abort confirms the term, so only uncommitted changes are waited for.
+    const isCommitted = !term.isChanging(context.sessionCall.key) && !this.#store.isCreating;
+    return header.term !== undefined && isCommitted ? value : await term.answer(value);
+  }
+
+  /** Runs a step of the commit. An abort returns false if the branch had lost its locks. */
+  control([verb, xid, names = []]: Control, context: SessionCallContext): Promise<boolean> {
+    const header = parseHeader(context.sessionCall.transaction);
+    const branch = this.#branchOf(header, context);
+    const work = this.#prepared.get(header.id);
+    if (verb === "decide") return this.#decide(branch, header, xid, names, context);
+    if (verb === "forget") {
+      this.#store.forget(
+        names.filter((id) => this.#store.decisions.get(id)?.coordinator === context.caller.id),
+      );
+    } else if (verb === "prepare") {
+      if (work === undefined) this.#prepare(branch, header, xid);
+    } else if (verb === "abort") {
+      this.#drop(header.id, "its coordinator aborted it");
+      this.#finish(work, false);
+    } else if (branch !== undefined) {
+      throw new CallError("invalid_argument", `transaction ${header.id} is not prepared`);
+    } else this.#finish(work, true);
+    const isLost = verb === "abort" && (branch ?? work) === undefined && header.previous > 0;
+    return this.#dependencies.term.answer(!isLost);
+  }
+
+  /** Returns the transactions that are prepared here, and those whose commit this shard holds. */
+  transactionIds(): { prepared: string[]; decided: string[] } {
+    return { prepared: [...this.#prepared.keys()], decided: [...this.#store.decisions.keys()] };
+  }
+
+  /** Returns the changes of all undecided transactions. */
+  *staged(): Generator<StagedWork> {
+    for (const { id, rows } of this.#branches.values()) {
+      yield { id, isPrepared: false, rows: rows.values() };
+    }
+    for (const { id, rows } of this.#prepared.values()) yield { id, isPrepared: true, rows };
+  }
+
+  /** Aborts a transaction, unless it is prepared. Its body runs again. */
+  wound(id: string, why: string): void {
+    this.#drop(id, why);
+  }
+
+  /** Lets a repair replace writes of a transaction, if that is still prepared. */
+  amend(id: string, change: (rows: readonly Row[]) => Row[]): void {
+    const work = this.#prepared.get(id);
+    if (work === undefined) return;
+    const rows = change(work.rows);
+    if (rows.every((row, at) => row === work.rows[at])) return;
+    this.#store.replace({ ...work, rows });
+    this.#prepared.set(id, { ...work, rows });
+  }
+
+  /** See {@linkcode PreparedStore.restoreHeader}. */
+  restoreHeader(): void {
+    this.#store.restoreHeader();
+  }
+
+  /** Aborts the transactions that are not prepared. Their bodies run again. */
+  dropUnprepared(why: string): void {
+    for (const id of [...this.#branches.keys()]) this.#drop(id, why);
+  }
+
+  /** Releases all locks, once no handler can start. The next primary restores prepared work. */
+  close(): void {
+    const moved = () => this.#dependencies.term.notOwner(true);
+    this.dropUnprepared("the shard is moving");
+    for (const id of this.#prepared.keys()) this.#locks.release(id, moved);
+    this.outcomes.close();
+    this.#recovery?.dispose();
+  }
+
+  #addPrepared(work: PreparedWork): void {
+    this.#prepared.set(work.id, work);
+    this.outcomes.add(work);
+  }
+
+  #branchOf({ id }: CallHeader, { caller }: SessionCallContext): Branch | undefined {
+    const branch = this.#branches.get(id);
+    const coordinator = (branch ?? this.#prepared.get(id))?.coordinator;
+    if (coordinator === undefined || coordinator === caller.id) return branch;
+    const message = `transaction ${id} belongs to "${coordinator}", not to "${caller.id}"`;
+    throw new CallError("permission_denied", message);
+  }
+
+  #begin(header: CallHeader, context: SessionCallContext): Branch {
+    const { type, term, deadlines, transactions } = this.#dependencies;
+    const { id, leftMs, previous } = header;
+    const { client, sequence, acknowledged } = context.sessionCall;
+    checkDurable(type.definition);
+    if (transactions.size === 0) {
+      const message = `the host of ${type.name} does not run the transactions plugin`;
+      throw new CallError("plugin_missing", message);
+    }
+    if (previous === 0 && (header.term ?? this.#termId) !== this.#termId) {
+      throw wrongTerm(this.#termId);
+    }
+    const mark = header.term === undefined
+      ? term.resultOf(client, sequence)
+      : this.#started.find(client, sequence);
+    if (previous > 0 || this.#prepared.has(id) || mark !== undefined) {
+      throw branchLost("an older one needed them, or the shard has moved");
+    }
+    if (this.#branches.size + this.#prepared.size + this.#store.decisions.size >= maxBranches) {
+      throw new CallError("overloaded", `${this.#name} has ${maxBranches} transactions already`);
+    }
+    const time = type.host.wallTime();
+    const expires = time + leftMs + markGraceMs;
+    const receipt = { client, sequence, acknowledged, expires, result: noResult };
+    if (header.term === undefined) term.append({ time, rows: [], receipt });
+    else {
+      this.#store.create();
+      this.#started.add(receipt);
+      this.#started.expire(time);
+    }
+    this.#startRecovery();
+    const branch: Branch = {
+      id,
+      coordinator: context.caller.id,
+      // The coordinator's own deadline passes first, so that it reports the timeout.
+      deadline: deadlines.add(leftMs + 50, () => this.#drop(id, "its deadline has passed")),
+      endsAtMs: this.#dependencies.type.host.now() + leftMs,
+      rows: new Map(),
+      notices: [],
+      bytes: 0,
+      number: 0,
+      succeeded: 0,
+    };
+    this.#branches.set(id, branch);
+    return branch;
+  }
+
+  async #run(
+    branch: Branch,
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> {
+    const { term, calls } = this.#dependencies;
+    const { key } = context.sessionCall;
+    const turn = this.#locks.acquire(branch.id, key);
+    if (turn !== undefined) {
+      await turn;
+      const nowMs = this.#dependencies.type.host.now();
+      this.#locks.checkTimeLeft(branch.id, method.name, key, branch.endsAtMs - nowMs, nowMs);
+    }
+    const reading = term.prefetch(key);
+    if (reading !== undefined) await reading;
+    // A handler that may call others must not tell them about changes that could still be lost.
+    if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
+    this.#checkLive(branch);
+    const stored = this.#read(branch, recordRow(key));
+    const record = stored && decodeRecord(stored);
+    const effects = new Effects(record?.timers ?? []);
+    const invocation = {
+      key,
+      method,
+      input,
+      call: context,
+      record,
+      effects,
+      transaction: branch.id,
+    };
+    const outcome = await calls.run(invocation, context);
+    using _claims = outcome.claims;
+    this.#checkLive(branch);
+    calls.outbox.checkRoom(effects.sent);
+    this.#stage(branch, invocation, outcome);
+    branch.succeeded++;
+    branch.result = { value: outcome.result };
+    return outcome.result;
+  }
+
+  #read({ rows }: Branch, key: string): Uint8Array | undefined {
+    return rows.has(key) ? rows.get(key)!.value : this.#dependencies.term.read(key);
+  }
+
+  #stage(branch: Branch, invocation: Invocation, outcome: Outcome): void {
+    const { type, term, indexes, engine } = this.#dependencies;
+    const read = (key: string) => this.#read(branch, key);
+    const rows = type.writesOf(invocation, outcome, type.host.wallTime(), read);
+    const { key, effects: { events = [], lastEvent, deleted } } = invocation;
+    const hasNotice = outcome.state !== undefined && (events.length > 0 || deleted);
+    let { bytes } = branch;
+    for (const row of rows) bytes += sizeOf(row) - sizeOf(branch.rows.get(row.key));
+    bytes += indexes.bytesOfWrites(rows, read);
+    if (term.keepsHistory) bytes += maxHistoryBytes(rows, branch.rows, term.read);
+    if (hasNotice) bytes += events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
+    checkLimit(`the transaction's changes to ${this.#name}`, bytes, maxBranchBytes, "bytes");
+    // An engine's accepted work goes on, and its new work was checked on arrival.
+    if (engine === undefined) term.growth.charge(invocation, rows, read);
+    branch.bytes = bytes;
+    if (term.keepsHistory && outcome.state !== undefined) {
+      branch.cause = causeOfTransaction(invocation, branch.cause);
+    }
+    for (const row of rows) branch.rows.set(row.key, row);
+    if (hasNotice) branch.notices.push([key, lastEvent, events, deleted]);
+  }
+
+  #checkLive(branch: Branch): void {
+    if (this.#branches.get(branch.id) !== branch) throw branchLost("it has ended on this shard");
+  }
+
+  #checkCalls(branch: Branch, { previous, succeeded }: CallHeader): void {
+    if (branch.number >= previous && branch.succeeded === succeeded && !branch.running) return;
+    throw branchLost("the outcome of one of its calls is unknown");
+  }
+
+  #prepare(branch: Branch | undefined, header: CallHeader, xid: string): void {
+    const { id } = header;
+    this.#checkXid(xid, id);
+    // All its calls were refused before they ran. Recovery will still wait for this shard.
+    if (branch === undefined && header.previous === 0) {
+      this.#store.create();
+      return this.#startRecovery();
+    }
+    if (branch === undefined) throw branchLost("an older one needed them, or the shard has moved");
+    this.#checkCalls(branch, header);
+    const { coordinator, notices, cause } = branch;
+    const keys = this.#locks.keysOf(id);
+    const work = { id, xid, coordinator, keys, rows: [...branch.rows.values()], notices, cause };
+    this.#store.prepare(work);
+    this.#locks.prepare(id);
+    this.#addPrepared(work);
+    this.#branches.delete(id);
+    branch.deadline.cancel();
+  }
+
+  /** The branch ends in any case, so that no duplicate of a failed call can commit it. */
+  #decide(
+    branch: Branch | undefined,
+    header: CallHeader,
+    xid: string,
+    others: readonly string[],
+    context: SessionCallContext,
+  ): Promise<boolean> {
+    const { term } = this.#dependencies;
+    try {
+      if (branch === undefined) this.#checkDecided(header, others, context);
+      else this.#commit(branch, header, xid, others, context);
+      return term.answer(true);
+    } catch (error) {
+      // Only this term could have committed the branch, so its refusal needs no confirmation.
+      if (branch === undefined || !(error instanceof CallError)) return term.fail(error);
+      throw error.details === undefined ? decisionRefused(error) : error;
+    } finally {
+      this.#locks.recordEnd(header.id, this.#dependencies.type.host.now());
+      this.#drop(header.id, "it has ended");
+    }
+  }
+
+  #commit(
+    branch: Branch,
+    header: CallHeader,
+    xid: string,
+    others: readonly string[],
+    context: SessionCallContext,
+  ): void {
+    const { type, counters } = this.#dependencies;
+    const { id, coordinator, rows, notices } = branch;
+    this.#checkCalls(branch, header);
+    if (rows.size === 0 && others.length === 0) return;
+    let decision: PreparedWork | undefined;
+    if (others.length > 0) {
+      this.#checkXid(xid, id);
+      decision = { id, xid, coordinator, keys: [], rows: [], notices: [], others };
+    }
+    const receipt = receiptOf(context, committed, type.host.wallTime());
+    const { cause = { kind: "transaction", id } } = branch;
+    this.#store.decide([...rows.values()], decision, receipt, () => this.#notify(notices), cause);
+    if (rows.size > 0) counters.changes++;
+  }
+
+  /** Throws unless an earlier attempt of this call has committed, or there is nothing to commit. */
+  #checkDecided(header: CallHeader, others: readonly string[], context: SessionCallContext): void {
+    const { client, sequence } = context.sessionCall;
+    const result = this.#dependencies.term.resultOf(client, sequence);
+    if (result instanceof Uint8Array || header.previous + others.length === 0) return;
+    if (result === undefined && lineageOf(header.term ?? "") === lineageOf(this.#termId)) {
+      throw branchLost("an older one needed them, or the shard has moved");
+    }
+    throw new CallError("answer_gone", `${this.#name} no longer knows whether it has committed`);
+  }
+
+  /** See `DecidingParticipant.decisionOf`. The answer counts once the term is confirmed. */
+  #decisionOf(xid: string, aborts: boolean): readonly string[] | "aborted" | undefined {
+    const { id, history } = this.#fieldsOf(xid)!;
+    if (aborts) this.#drop(id, "another shard could not wait for its decision any longer");
+    const isIntact = deciderOf(history)?.lineage === lineageOf(this.#termId);
+    return this.#store.decisions.get(id)?.others ??
+      (isIntact && !this.#branches.has(id) ? "aborted" : undefined);
+  }
+
+  #fieldsOf(xid: string): GlobalXid | undefined {
+    return parseGlobalXid(globalXidOf(xid, this.#name) ?? "");
+  }
+
+  #checkXid(xid: string, id: string): void {
+    const fields = this.#fieldsOf(xid);
+    if (fields?.id === id && fields.cluster === xidTag(this.#dependencies.self().cluster)) return;
+    throw new CallError("invalid_argument", `"${xid}" is not an xid of ${this.#name}`);
+  }
+
+  #notify(notices: readonly Notice[]): void {
+    const { subscriptions } = this.#dependencies;
+    for (const [key, last, events, deleted] of notices) {
+      subscriptions.publish(key, last, events);
+      if (deleted) subscriptions.end(key);
+    }
+  }
+
+  #finish(work: PreparedWork | undefined, commit: boolean): void {
+    if (work === undefined) return;
+    const { counters } = this.#dependencies;
+    if (commit) this.#store.commit(work, () => this.#notify(work.notices));
+    else this.#store.abort(work.id);
+    if (commit && work.rows.length > 0) counters.changes++;
+    this.#prepared.delete(work.id);
+    this.outcomes.release(work);
+    this.#locks.recordEnd(work.id, this.#dependencies.type.host.now());
+    this.#locks.release(work.id, () => branchLost("it has ended"));
+  }
+
+  /** Aborts a transaction, unless it is prepared. */
+  #drop(id: string, why: string): void {
+    const branch = this.#branches.get(id);
+    if (branch === undefined) return;
+    this.#branches.delete(id);
+    branch.deadline.cancel();
+    this.#locks.release(id, () => branchLost(why));
+  }
+
+  #startRecovery(): void {
+    if (this.#recovery !== undefined) return;
+    const { type: { host }, term, transactions } = this.#dependencies;
+    const idOf = (xid: string) => this.#fieldsOf(xid)?.id ?? "";
+    const finish = async (xid: string, commit: boolean) => {
+      if (!term.isOpen) throw term.notOwner(false);
+      this.#finish(this.#prepared.get(idOf(xid)), commit);
+      if (commit) this.#store.forget([idOf(xid)]);
+      await term.answer(null);
+    };
+    const participant: DecidingParticipant = {
+      name: this.#name,
+      commit: (xid) => finish(xid, true),
+      abort: (xid) => finish(xid, false),
+      listPrepared: () =>
+        [...this.#prepared.values(), ...this.#store.decisions.values()].map((it) => it.xid),
+      decisionOf: (xid, aborts) => term.answer(this.#decisionOf(xid, aborts)),
+      hasCommitted: (xid) => this.#store.hasCommitted(idOf(xid)),
+    };
+    const stack = this.#recovery = new DisposableStack();
+    stack.use(host.on(peerDown, ({ peer }) => {
+      for (const { id, coordinator } of [...this.#branches.values()]) {
+        if (coordinator === peer.id) this.#drop(id, "the link to its coordinator was lost");
+      }
+    }));
+    if (this.#dependencies.signal.aborted) return;
+    // Unregistered at once, because the next term may start before the subscription has ended.
+    const each = transactions.each((it) => {
+      return stack.disposed ? undefined : stack.use(it.register(participant));
+    });
+    stack.defer(() => void each[Symbol.asyncDispose]());
+  }
+}
+
+function sizeOf(row: Row | undefined): number {
+  return row === undefined ? 0 : 32 + 3 * row.key.length + (row.value?.length ?? 0);
+}

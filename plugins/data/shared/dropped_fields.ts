@@ -1,0 +1,28 @@
+/** Logs the fields of a stored input that the running code's schema drops. */
+import type { LogFields, RateLimitedLogger } from "../../../core/mod.ts";
+import { hasStrippedFields, strippedFields } from "../../shared/encoding/unknown_fields.ts";
+
+const maxNames = 10;
+
+/** An input that was stored, perhaps by another version. */
+interface StoredInput {
+  readonly kind: "timer" | "job" | "signal";
+  /** Its method, queue or signal. Each has a rate limit of its own. */
+  readonly subject: string;
+  readonly stored: unknown;
+  readonly parsed: unknown;
+}
+
+/** Warns with the names of the dropped fields, if there are any. Their values are not logged. */
+export function logDroppedFields(
+  log: Pick<RateLimitedLogger, "say">,
+  { kind, subject, stored, parsed }: StoredInput,
+  where: LogFields,
+): void {
+  if (!hasStrippedFields(stored, parsed)) return;
+  const names = new Set(strippedFields(stored, parsed).map((it) => it.name));
+  if (names.size === 0) return;
+  const dropped = [...names].slice(0, maxNames).join(", ");
+  const message = `A ${kind} has fields that its schema drops`;
+  log.say("warn", message, { ...where, dropped }, subject);
+}

@@ -1,0 +1,272 @@
+/** New jobs, as clients, transactions and sessions' handlers pass them to a queue. */
+import { Buffer } from "node:buffer";
+import { decode, encode } from "@mycnet/protocols/codec";
+import type { Priority } from "@mycnet/protocols/frame";
+import {
+  CallError,
+  checkQueue,
+  inputError,
+  invalidOption,
+  jobDelay,
+  type JobLimits,
+  type JobOptions,
+  oneOf,
+  option,
+  type OptionRule,
+  type OptionRules,
+  parseDuration,
+  parseValue,
+  type QueueDefinition,
+  queueLimits,
+  type TransactionContext,
+  validateStrictly,
+} from "../../../core/mod.ts";
+import type { Watch } from "./watched_jobs.ts";
+import { queuesTypeName } from "../../shared/shards/internal_types.ts";
+import {
+  type BatchNumber,
+  outboxOf,
+  type OutboxReceiver,
+  receiverOf,
+  type RequiredFormat,
+} from "../shards/outbox/receiver.ts";
+
+/** The first format that has queues. */
+export const queuesFormat = 4;
+/** The first format whose hosts all replace jobs, delete them and change them in bulk. */
+export const jobChangesFormat = 5;
+/** The number of completed and of cancelled jobs that a queue keeps by default. */
+export const usualKeepCount = 10_000;
+/** From the highest to the lowest. */
+export const priorities = ["critical", "high", "normal", "low"] as const;
+
+/** {@linkcode JobLimits} with their defaults. */
+export interface Limits {
+  readonly concurrency: number;
+  readonly rate?: readonly [limit: number, perMs: number] | undefined;
+}
+
+/** The part of a definition that a queue's host needs. It has none of the application's code. */
+export interface QueueSettings extends Limits {
+  readonly version: number;
+  readonly attempts: number;
+  readonly backoffMs: number;
+  readonly perKey: Limits;
+  readonly deduplicateMs: number;
+  readonly keepCount: number;
+  readonly keepMs: number;
+  readonly maxWaiting: number;
+  /** Release 4 sends and stores none. */
+  readonly keepFailed?: Retention | undefined;
+}
+
+/** How many finished jobs of one state are kept, and for how long. */
+export interface Retention {
+  readonly count?: number | undefined;
+  readonly ms: number;
+}
+
+/** A validated job that is not in its queue yet. */
+export interface NewJob {
+  /** The user's id. */
+  readonly id?: string | undefined;
+  /** A random id, if the adder must know it before the queue has the job. */
+  readonly randomId?: string | undefined;
+  readonly key?: string | undefined;
+  readonly priority?: Priority | undefined;
+  /** Counted on the host's clock. */
+  readonly delayMs?: number | undefined;
+  readonly dueAt?: number | undefined;
+  readonly version: number;
+  readonly input: Uint8Array;
+  /** A `traceparent`. */
+  readonly trace?: string | undefined;
+  /** The gateway's request that has added it. Release 4 ignores it. */
+  readonly requestId?: string | undefined;
+  /** Digests of the gateway client that has chosen its id, and of that call. Release 5 ignores it. */
+  readonly origin?: { readonly client: string; readonly call?: string | undefined } | undefined;
+  readonly replace?: true | undefined;
+  readonly watch?: Watch | undefined;
+}
+
+/** Jobs that are added together. */
+export interface JobBatch {
+  readonly settings: QueueSettings;
+  readonly jobs: readonly NewJob[];
+  /** Set by an outbox. */
+  readonly from?: BatchNumber | undefined;
+}
+
+/** The receiver that the queues plugin contributes. A destination's key is a queue's name. */
+export interface JobReceiver extends OutboxReceiver<JobBatch> {
+  /** Validates a job, and gives it an id and the current trace. */
+  prepare(definition: QueueDefinition, input: unknown, options?: JobOptions): NewJob;
+  /** Has a batch added if the transaction commits. */
+  stage(queue: string, batch: JobBatch, tx: TransactionContext): Promise<unknown>;
+}
+
+/** Has a job added if a session's running handler commits. */
+export function addJobInHandler(
+  context: object,
+  definition: QueueDefinition,
+  input: unknown,
+  options: JobOptions | undefined,
+): { id: string } {
+  const outbox = outboxOf(context, "add");
+  const job = jobReceiverOf(outbox.receivers).prepare(definition, input, options);
+  const batch: JobBatch = { settings: settingsOf(definition), jobs: [job] };
+  outbox.send({ type: queuesTypeName, key: definition.name }, batch);
+  return { id: job.id ?? job.randomId! };
+}
+
+/** Has a job added if a transaction commits. */
+export async function addJobInTransaction(
+  receivers: Iterable<OutboxReceiver>,
+  tx: TransactionContext,
+  definition: QueueDefinition,
+  input: unknown,
+  options: JobOptions | undefined,
+): Promise<{ id: string }> {
+  const receiver = jobReceiverOf(receivers);
+  const job = receiver.prepare(definition, input, options);
+  await receiver.stage(definition.name, { settings: settingsOf(definition), jobs: [job] }, tx);
+  return { id: job.id ?? job.randomId! };
+}
+
+function jobReceiverOf(receivers: Iterable<OutboxReceiver>): JobReceiver {
+  return receiverOf(receivers, { type: queuesTypeName, key: "" }) as JobReceiver;
+}
+
+/** The rule for ids and keys. */
+export const jobName: OptionRule = {
+  expected: `a string of 1 to ${queueLimits.nameBytes} bytes`,
+  accepts: (it) =>
+    typeof it === "string" && it !== "" && it.isWellFormed() &&
+    Buffer.byteLength(it) <= queueLimits.nameBytes,
+};
+/** Only the ids that a host generates start with `@`, so they need no check for duplicates. */
+export const userId: OptionRule = {
+  expected: `${jobName.expected} that does not start with @`,
+  accepts: (it) => jobName.accepts(it) && !`${it}`.startsWith("@"),
+};
+const jobRules: OptionRules<JobOptions> = {
+  id: userId,
+  key: jobName,
+  priority: oneOf(priorities),
+  delay: jobDelay,
+  replace: option.boolean,
+};
+
+/** Returns a definition's settings. */
+export function settingsOf(
+  { queue }: { queue: Omit<QueueDefinition["queue"], "input"> },
+): QueueSettings {
+  const limitsOf = ({ concurrency, rate }: JobLimits, usual: number): Limits => ({
+    concurrency: concurrency ?? usual,
+    rate: rate && [rate.limit, parseDuration(rate.per)],
+  });
+  const keepFailed = queue.keepFailed ?? queue.keep;
+  return {
+    ...limitsOf(queue, queueLimits.running),
+    version: queue.version,
+    attempts: queue.attempts ?? 5,
+    backoffMs: parseDuration(queue.backoff ?? "1s"),
+    perKey: limitsOf(queue.perKey ?? {}, 1),
+    deduplicateMs: parseDuration(queue.deduplicateFor ?? "24h"),
+    keepCount: queue.keep?.count ?? usualKeepCount,
+    keepMs: parseDuration(queue.keep?.age ?? "7d"),
+    maxWaiting: queue.maxWaiting ?? 10_000_000,
+    keepFailed: { count: keepFailed?.count, ms: parseDuration(keepFailed?.age ?? "7d") },
+  };
+}
+
+/** Validates and encodes a job. @throws `invalid_argument`, `too_large`. */
+export function newJob(
+  definition: QueueDefinition,
+  value: unknown,
+  options: JobOptions | undefined,
+  trace: string | undefined,
+  requestId: string | undefined,
+): NewJob {
+  checkQueue("queue", definition);
+  if (options !== undefined) validateStrictly("add", options, jobRules);
+  const { name, queue: { version, input: schema } } = definition;
+  const input = encodeValue(value, "input");
+  // As the worker will see it. The schema's transforms apply there.
+  const parsed = parseValue(schema, decode(input));
+  if (parsed instanceof Promise) {
+    parsed.catch(() => {});
+    throw invalidOption("add", `the input schema of "${name}" must be synchronous`);
+  }
+  if (parsed.issues !== undefined) throw inputError(parsed.issues, `the input of "${name}"`);
+  // Undefined fields would be a quarter of a small job on the wire.
+  const isBare = options === undefined && trace === undefined && requestId === undefined;
+  if (isBare) return { version, input };
+  const { id, key, priority, delay, replace } = options ?? {};
+  if (replace && id === undefined) throw invalidOption("add", "replace needs the id of a job");
+  let job: NewJob = { id, key, priority, version, input, trace, replace: replace || undefined };
+  if (requestId !== undefined) job = { ...job, requestId };
+  if (delay === undefined) return job;
+  if (delay instanceof Date) return { ...job, dueAt: +delay };
+  return { ...job, delayMs: typeof delay === "number" ? delay : parseDuration(delay) };
+}
+
+/** Returns the format that jobs need, and the feature that needs it. */
+export function formatOfJobs(jobs: readonly NewJob[]): RequiredFormat {
+  return jobs.some((it) => it.replace)
+    ? { format: jobChangesFormat, feature: "Replacing a job" }
+    : { format: queuesFormat, feature: "A queue" };
+}
+
+/** Encodes a job's input, result or progress. @throws `too_large`. */
+export function encodeValue(
+  value: unknown,
+  what: string,
+  limit: number = queueLimits.valueBytes,
+): Uint8Array {
+  const bytes = encode(value, what);
+  if (bytes.length <= limit) return bytes;
+  throw new CallError(
+    "too_large",
+    `the job's ${what} has ${bytes.length} bytes; the limit is ${limit}`,
+    {
+      remedy: "Keep large values elsewhere, and pass a reference to them.",
+    },
+  );
+}
+
+/** Row keys escape control characters, which could make a batch too large for one log entry. */
+function escapedBytes(name: string | undefined): number {
+  return 6 * (name?.match(/\p{Cc}/gu)?.length ?? 0);
+}
+
+/** Counts jobs against the limits of one batch. */
+export class BatchSize {
+  #jobs = 0;
+  #bytes = 0;
+
+  /** Adds jobs, or returns false if they do not fit. */
+  tryAdd(jobs: readonly NewJob[]): boolean {
+    const bytes = jobs.reduce(
+      (sum, it) =>
+        sum + it.input.length + (it.watch?.watcher.tag.length ?? 0) + escapedBytes(it.id) +
+        escapedBytes(it.key),
+      this.#bytes,
+    );
+    if (this.#jobs + jobs.length > queueLimits.batchJobs || bytes > queueLimits.batchBytes) {
+      return false;
+    }
+    this.#jobs += jobs.length;
+    this.#bytes = bytes;
+    return true;
+  }
+
+  /** @throws `too_large`. */
+  add(jobs: readonly NewJob[]): void {
+    if (this.tryAdd(jobs)) return;
+    const { batchJobs, batchBytes } = queueLimits;
+    const message =
+      `at most ${batchJobs} jobs with ${batchBytes} bytes of input can be added together`;
+    throw new CallError("too_large", message, { remedy: "Add them in several steps." });
+  }
+}
