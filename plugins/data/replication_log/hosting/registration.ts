@@ -20,8 +20,10 @@ const bootId = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 export class Registration {
   readonly #log: LogContext;
   readonly #hosts: HostStates;
-  #isChanging = false;
-  #wasListed = false;
+  /** Only until the records have listed it does this node rename its rebooted neighbours. */
+  #phase: "joining" | "joined" = "joining";
+  /** Set from the start of a change until the watch has had time to show it. */
+  #change: Promise<void> | undefined;
 
   constructor(log: LogContext, hosts: HostStates) {
     this.#log = log;
@@ -49,9 +51,9 @@ export class Registration {
   /** Adds this node to the hosts, or updates its place, unless it is listed. */
   addSelf(): void {
     const { isListed } = this;
-    this.#wasListed ||= isListed;
-    if (isListed || this.#isChanging) return;
-    const others = this.#wasListed ? [] : this.#rebootedNeighbours();
+    if (isListed) this.#phase = "joined";
+    if (isListed || this.#change !== undefined) return;
+    const others = this.#phase === "joining" ? this.#rebootedNeighbours() : [];
     // Asking starts a host's timeout, so all are asked at once.
     const awaited = others.filter((it) => this.#mayStillAnswer(it.node));
     if (awaited.length > 0) return;
@@ -68,7 +70,7 @@ export class Registration {
 
   /** Removes one host that has been gone for long and holds no copy. */
   removeGoneHost(stateOf: (node: string) => HostState): void {
-    if (this.#isChanging || !this.#hosts.wasAnyGone) return;
+    if (this.#change !== undefined || !this.#hosts.wasAnyGone) return;
     const { placers, records, signal, dependencies } = this.#log;
     // Only a working primary removes hosts, since a node that is cut off sees all others gone.
     const gone = placers.filter((it) => it.shard.primary && it.health.problem === undefined)
@@ -104,10 +106,9 @@ export class Registration {
   }
 
   #pauseDuring(change: Promise<void>): void {
-    this.#isChanging = true;
-    change.catch((error) => this.#log.failed(error))
+    this.#change = change.catch((error) => this.#log.failed(error))
       .then(() => this.#log.host.sleep(watchDelayMs, this.#log.signal)).catch(() => {})
-      .then(() => this.#isChanging = false);
+      .then(() => this.#change = undefined);
   }
 
   /** Such a host stays listed. That tells a log that has lost a host from one that has shrunk. */

@@ -256,12 +256,12 @@ export class HostMonitor implements Disposable {
     // The host may not watch this node in turn.
     if (nowMs - it.heardMs > 1.5 * periodMs && hasAnswered(it)) this.#askForStatus(node);
     const silentMs = nowMs - Math.max(it.heardMs, it.watchedSinceMs);
-    const isSuspect = silentMs > failureTimeout / 2;
-    const isNews = isSuspect && !it.isReported && hasAnswered(it) && it.logs!.size > 0;
+    const isOverdue = silentMs > failureTimeout / 2;
+    const isNews = isOverdue && !it.isReported && hasAnswered(it) && it.logs!.size > 0;
     if (isNews && this.#schedule.isNeighbour(node)) {
       for (const other of this.#schedule.audience) this.#send(other, encode({ silent: node }));
     }
-    it.isReported = isSuspect;
+    it.isReported = isOverdue;
     if (silentMs > failureTimeout) this.#setDown(node, true);
   }
 

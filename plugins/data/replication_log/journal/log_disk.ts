@@ -32,6 +32,14 @@ import { evictSegments, type JournalMember, type SharedJournal } from "./shared_
 /** The pause after a step of the move has failed, in ms. */
 const retryMs = 1000;
 
+/**
+ * How far a log has moved to the shared journal.
+ * - `joined`: that journal has all that the log needs, and no parked file overrides it.
+ * - `moved`: nothing is left to do.
+ * - `evicted`: it is `outside` again after its next checkpoint.
+ */
+type MovePhase = "outside" | "joined" | "moved" | "evicted";
+
 /** The callbacks through which a {@linkcode LogDisk} reaches the shards. */
 export interface DiskContents extends Omit<JournalMember, "evict"> {
   /** Gets each stored write, in order. */
@@ -67,12 +75,7 @@ export class LogDisk implements AsyncDisposable {
   #mayHaveOwnFiles = false;
   /** `unsure` after a failure to write it. */
   #marker: "absent" | "unsure" | "written" = "absent";
-  /** True once the shared journal has all that the log needs, and no parked file overrides it. */
-  #isJoined = false;
-  /** True once nothing is left to do for the move. */
-  #hasMoved = false;
-  /** True from an eviction until the next checkpoint. */
-  #isEvicted = false;
+  #phase: MovePhase = "outside";
   /** Set while a join waits for its checkpoint. It ends that wait. */
   #joinWait: AbortController | undefined;
   #isStarted = false;
@@ -115,7 +118,8 @@ export class LogDisk implements AsyncDisposable {
       await contents.checkpoint();
       kept = await keepDamagedJournal(store, this.#name);
     } else if (this.#own === undefined) {
-      this.#isJoined = this.#shared.resume(this.#name, this.#member);
+      const isResumed = this.#shared.resume(this.#name, this.#member);
+      if (isResumed) this.#phase = "joined";
     }
     if (this.damage !== undefined) {
       const line = "The journal of a replication log is damaged, and its copies are rebuilt.";
@@ -156,7 +160,7 @@ export class LogDisk implements AsyncDisposable {
   /** True if a checkpoint would free enough of the journal, or any of it on a full disk. */
   get wantsCheckpoint(): boolean {
     const own = this.#own;
-    return this.#isEvicted || this.#shared.isCheckpointDue(this.#name) ||
+    return this.#phase === "evicted" || this.#shared.isCheckpointDue(this.#name) ||
       own !== undefined && own.isCheckpointDue(own.segments.firstSegment);
   }
 
@@ -165,7 +169,7 @@ export class LogDisk implements AsyncDisposable {
     const own = this.#withOwn((it) => it.append(encodeCopyWrites(it.version, writes)));
     const isMember = this.#shared.isMember(this.#name);
     const shared = isMember ? this.#shared.write(this.#name, writes) : undefined;
-    if (this.#hasMoved) return shared!;
+    if (this.#phase === "moved") return shared!;
     // While the set of journals changes, a batch could otherwise overtake an earlier one.
     return this.#lastWrite = Promise.all([this.#lastWrite, own, shared]).then(() => {});
   }
@@ -187,10 +191,11 @@ export class LogDisk implements AsyncDisposable {
       else await this.#dependencies.contents.checkpoint();
     } catch (error) {
       if (this.#shared.isCheckpointDue(this.#name, evictSegments)) this.#evict();
-      if (this.#isEvicted) this.#settleProblem = undefined; // The caller reports the exact cause.
+      // The caller reports the exact cause.
+      if (this.#phase === "evicted") this.#settleProblem = undefined;
       throw error;
     }
-    this.#isEvicted = false;
+    if (this.#phase === "evicted") this.#phase = "outside";
     await own?.drop(segment);
   }
 
@@ -218,7 +223,8 @@ export class LogDisk implements AsyncDisposable {
 
   /** True while a write would not reach the journal that a restart reads. */
   get #isHeld(): boolean {
-    return !this.#isJoined && (this.#own === undefined || this.#marker !== "absent");
+    if (this.#phase === "joined" || this.#phase === "moved") return false;
+    return this.#own === undefined || this.#marker !== "absent";
   }
 
   /** Writes to the log's own journal, if it has one. After the move, a failure does not matter. */
@@ -264,7 +270,9 @@ export class LogDisk implements AsyncDisposable {
 
   /** Takes the log to the journal that it should have, unless that is done or in progress. */
   #settle(): void {
-    if (this.#hasMoved || this.#settling !== undefined || this.#isEvicted) return;
+    if (this.#phase === "moved" || this.#settling !== undefined || this.#phase === "evicted") {
+      return;
+    }
     const { host, log, contents } = this.#dependencies;
     if (!this.#isStarted || this.#stopped.signal.aborted || host.now() < this.#retryAtMs) return;
     const format = this.#format;
@@ -294,7 +302,7 @@ export class LogDisk implements AsyncDisposable {
 
   async #move(): Promise<void> {
     const { store } = this.#dependencies;
-    if (!this.#isJoined) await this.#join();
+    if (this.#phase === "outside") await this.#join();
     if (this.#marker !== "written") {
       this.#marker = "unsure";
       await writeMarker(store, this.#name);
@@ -305,7 +313,7 @@ export class LogDisk implements AsyncDisposable {
     await own?.[Symbol.asyncDispose]();
     const files = this.#mayHaveOwnFiles ? await store.list() : [];
     for (const file of ownJournalFiles(files, this.#name)) await store.remove(file);
-    this.#hasMoved = true;
+    this.#phase = "moved";
   }
 
   async #join(): Promise<void> {
@@ -324,7 +332,7 @@ export class LogDisk implements AsyncDisposable {
     }
     // Before the first entry. This may wait for disk space. If it fails, so does the next write.
     if (this.#format !== undefined) this.#sharedJournal?.useFormat(this.#format).catch(() => {});
-    this.#isJoined = true;
+    this.#phase = "joined";
     this.#dependencies.contents.written();
   }
 
@@ -349,8 +357,6 @@ export class LogDisk implements AsyncDisposable {
     this.#joinWait?.abort(new MycnetError("timeout", reason));
     this.#settleProblem = `its state cannot be stored: ${reason}`;
     this.#shared.leave(this.#name);
-    this.#isEvicted = true;
-    this.#isJoined = false;
-    this.#hasMoved = false;
+    this.#phase = "evicted";
   }
 }

@@ -70,15 +70,13 @@ export class JointStop implements Disposable {
   #reports = new Map<string, StopReport>();
   /** When a node last failed to answer. A blocked one handles its signal only afterwards. */
   #silenceMs = -Infinity;
-  #isStopping = false;
-  #isClosingPorts = false;
+  #phase: "running" | "stopping" | "closingPorts" = "running";
 
   constructor(dependencies: JointStopDependencies) {
     this.#dependencies = dependencies;
     const { host } = dependencies;
     this.#owned.use(host.on(ingressClosing, (isClosing) => {
-      this.#isStopping = true;
-      this.#isClosingPorts = isClosing;
+      this.#phase = isClosing ? "closingPorts" : "stopping";
     }));
     this.#owned.use(host.on(peerUp, ({ id }) => void this.#departedMs.delete(id)));
     this.#owned.use(host.on(peerDown, ({ peer }) => {
@@ -94,7 +92,7 @@ export class JointStop implements Disposable {
   /** See `stayHooks`. */
   async stay(workMs: number, moved: Promise<unknown>): Promise<void> {
     const { host, identity, hosted } = this.#dependencies;
-    this.#isStopping = true;
+    if (this.#phase === "running") this.#phase = "stopping";
     if (identity.self.type !== "sclerotia" && hosted.size === 0) return;
     const sinceMs = host.now();
     const limitMs = workMs + signalSpreadMs + handBackMs;
@@ -128,8 +126,10 @@ export class JointStop implements Disposable {
   #ownReport(): StopReport {
     // Every source is asked, because one may remember what it sees for its later answers.
     const answers = Array.from(this.#dependencies.work, (hasWork) => hasWork());
-    if (this.#isClosingPorts) return { isStopping: true, hasWork: true, isClosingPorts: true };
-    return { isStopping: this.#isStopping, hasWork: answers.includes(true) };
+    if (this.#phase === "closingPorts") {
+      return { isStopping: true, hasWork: true, isClosingPorts: true };
+    }
+    return { isStopping: this.#phase === "stopping", hasWork: answers.includes(true) };
   }
 
   /** True if a shard needs this node's copy, or if it is not the only full node that stops. */
