@@ -1,5 +1,5 @@
 /** Carries a command of many requests through a restart of the node that it asks. */
-import { backOff, hasTrait, textOf } from "../../../core/mod.ts";
+import { hasTrait, retry, textOf } from "../../../core/mod.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
 
@@ -26,16 +26,13 @@ export class Steps {
     const { out, runtime: { host }, signal } = this.#context;
     const untilMs = host.now() + (this.#hasBegun ? outageMs : 0);
     this.#hasBegun = true;
-    for (let failures = 0;; failures++) {
-      try {
-        return await request();
-      } catch (error) {
-        const isTransient = hasTrait(error, "transient", "closed");
-        if (!isTransient || signal.aborted || host.now() >= untilMs) throw error;
-        if (!out.json) out.note(printable(`Retrying: ${textOf(error)}`));
-        await backOff(host, retries, failures, signal);
-      }
-    }
+    const shouldRetry = (error: unknown): boolean => {
+      const isTransient = hasTrait(error, "transient", "closed");
+      if (!isTransient || signal.aborted || host.now() >= untilMs) return false;
+      if (!out.json) out.note(printable(`Retrying: ${textOf(error)}`));
+      return true;
+    };
+    return await retry({ host, backoff: retries, signal, shouldRetry }, request);
   }
 
   /** Says what has been done so far, every few seconds. */

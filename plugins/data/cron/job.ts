@@ -31,6 +31,7 @@ import {
   type Lease,
   MycnetError,
   raceTimeout,
+  retry,
   textOf,
   tookOver,
 } from "../../../core/mod.ts";
@@ -257,22 +258,17 @@ class Job implements CronJob, MonitoredJob {
   async #unclaim(): Promise<void> {
     const { host, engine } = this.#setup;
     const key = `run:${this.name}`;
-    for (let failures = 0;; failures++) {
-      try {
-        // A barrier: after it, the claim is either written or never will be.
-        await engine.commit({ then: [] });
-        const { entries: [mark] } = await engine.read(table, { key });
-        if (mark === undefined || new TextDecoder().decode(mark.value) !== this.#id) return;
-        await engine.commit({
-          if: [{ table, key, revision: mark.revision }],
-          then: [{ table, key }],
-        });
-        return;
-      } catch (error) {
-        if (codeOf(error) !== "no_quorum") return;
-      }
-      await backOff(host, retries, failures);
-    }
+    const shouldRetry = (error: unknown): boolean => codeOf(error) === "no_quorum";
+    await retry({ host, backoff: retries, shouldRetry }, async () => {
+      // A barrier: after it, the claim is either written or never will be.
+      await engine.commit({ then: [] });
+      const { entries: [mark] } = await engine.read(table, { key });
+      if (mark === undefined || new TextDecoder().decode(mark.value) !== this.#id) return;
+      await engine.commit({
+        if: [{ table, key, revision: mark.revision }],
+        then: [{ table, key }],
+      });
+    }).catch(() => {});
   }
 
   get #timeZone(): string {

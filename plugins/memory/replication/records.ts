@@ -25,6 +25,7 @@ import {
   MycnetError,
   RateLimitedLogger,
   removedMemoriesKey as removedKey,
+  retry,
   textOf,
   topic,
 } from "../../../core/mod.ts";
@@ -151,16 +152,11 @@ export class Records {
    */
   async create(record: MemoryRecord, found: StoredRecord, signal: AbortSignal): Promise<boolean> {
     const { name, primary } = record;
-    for (let failures = 0;; failures++) {
-      try {
-        return await this.#write(found, record, signal) ||
-          (await this.read(name, signal)).record?.primary.id === primary.id;
-      } catch (error) {
-        if (codeOf(error) !== "no_quorum") throw error;
-        await backOff(this.#host, retries, failures, signal);
-        signal.throwIfAborted();
-      }
-    }
+    const shouldRetry = (error: unknown): boolean => codeOf(error) === "no_quorum";
+    return await retry({ host: this.#host, backoff: retries, signal, shouldRetry }, async () => {
+      if (await this.#write(found, record, signal)) return true;
+      return (await this.read(name, signal)).record?.primary.id === primary.id;
+    });
   }
 
   /**

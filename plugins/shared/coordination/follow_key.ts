@@ -1,9 +1,9 @@
 /** Follows one coordination record, through failures of the watch. */
 import {
-  backOff,
   codeOf,
   type Coordination,
   type Host,
+  retry,
   type TableWrite,
   withoutCallContext,
 } from "../../../core/mod.ts";
@@ -19,18 +19,13 @@ export function followKey(
 ): Disposable {
   const stopped = new AbortController();
   const { signal } = stopped;
-  void withoutCallContext(async () => {
-    for (let failures = 0; !signal.aborted; failures++) {
-      try {
-        for await (const { kind, entries: [entry] } of engine.watch(table, signal, { key })) {
-          if (kind === "view" || entry !== undefined) await see(entry?.value);
-        }
-        return;
-      } catch (error) {
-        if (codeOf(error) === "closed") return;
-      }
-      await backOff(host, retries, failures, signal);
+  const follow = async (): Promise<void> => {
+    for await (const { kind, entries: [entry] } of engine.watch(table, signal, { key })) {
+      if (kind === "view" || entry !== undefined) await see(entry?.value);
     }
-  });
+  };
+  const shouldRetry = (error: unknown): boolean => codeOf(error) !== "closed";
+  withoutCallContext(() => retry({ host, backoff: retries, signal, shouldRetry }, follow))
+    .catch(() => {});
   return { [Symbol.dispose]: () => stopped.abort() };
 }

@@ -1,12 +1,12 @@
 /** Starts a job outside its schedule and follows that run, from any node of the cluster. */
 import {
-  backOff,
   codeOf,
   type Coordination,
   type CronRun,
   didYouMean,
   type Host,
   MycnetError,
+  retry,
   type TableEntry,
 } from "../../../core/mod.ts";
 import {
@@ -106,14 +106,10 @@ async function waitFor(
 
 /** Deletes a request, also for a caller that has left: a later node would start the run. */
 async function withdraw({ host, engine }: ManualRunSetup, key: string): Promise<void> {
-  for (let failures = 0;; failures++) {
-    try {
-      return void await engine.commit({ then: [{ table, key }] });
-    } catch (error) {
-      if (codeOf(error) !== "no_quorum" || failures + 1 >= withdrawals.tries) throw error;
-    }
-    await backOff(host, withdrawals, failures);
-  }
+  const shouldRetry = (error: unknown, attempts: number): boolean =>
+    codeOf(error) === "no_quorum" && attempts < withdrawals.tries;
+  const remove = () => engine.commit({ then: [{ table, key }] });
+  await retry({ host, backoff: withdrawals, shouldRetry }, remove);
 }
 
 /**
