@@ -8,7 +8,7 @@ import {
   textOf,
   validateStrictly,
 } from "../../core/mod.ts";
-import { isFinished, runLabel } from "../../plugins/data/workflows/records.ts";
+import { isFinished, runLabel } from "../../plugins/data/workflows/state/records.ts";
 import { installProbe } from "../../plugins/data/workflows/run/probe.ts";
 import { simulate } from "../simulate.ts";
 import { CrashProbe } from "./crash_probe.ts";

@@ -1,6 +1,10 @@
 /** Numbers the points at which a host of workflows can crash, and crashes it at one of them. */
 import type { WorkflowDefinition } from "../../core/mod.ts";
-import { isFinished, runLabel, type RunRecord } from "../../plugins/data/workflows/records.ts";
+import {
+  isFinished,
+  runLabel,
+  type RunRecord,
+} from "../../plugins/data/workflows/state/records.ts";
 import type { Probe } from "../../plugins/data/workflows/run/probe.ts";
 import type { Replay } from "../../plugins/data/workflows/run/replay.ts";
 import {
@@ -9,7 +13,7 @@ import {
   taskLabel,
   type TaskOwner,
 } from "../../plugins/data/workflows/run/task.ts";
-import { hashOf } from "../../plugins/data/workflows/values.ts";
+import { hashOf } from "../../plugins/data/workflows/state/values.ts";
 
 /** The latest execution of a run's body. */
 export interface Execution {

@@ -4,7 +4,7 @@
  * A sound body is a function of the order of its outcomes. Once that order differs, so may the steps
  * that it reaches, such as how far one branch gets before another fails.
  */
-import type { StepRecord } from "../../plugins/data/workflows/records.ts";
+import type { StepRecord } from "../../plugins/data/workflows/state/records.ts";
 import type { CrashProbe, Execution } from "./crash_probe.ts";
 
 /** Returns the labels of the runs whose first difference between two simulations is a race. */

@@ -2,7 +2,7 @@
 import { parseDuration, type RunInfo } from "../../core/mod.ts";
 import type { NodeOptions } from "../../core/node/config/options.ts";
 import type { Node } from "../../core/node/node.ts";
-import { isFinished } from "../../plugins/data/workflows/records.ts";
+import { isFinished } from "../../plugins/data/workflows/state/records.ts";
 import type { SimNode, StartNode } from "../node.ts";
 import type { Simulation } from "../simulation.ts";
 import type { CrashProbe } from "./crash_probe.ts";

@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import { defineSession } from "../../mod.ts";
-import { queuesType } from "../../plugins/data/queues/wire.ts";
-import { commitKeyOf, rowGroupOf } from "../../plugins/data/workflows/shard_keys.ts";
-import { workflowType } from "../../plugins/data/workflows/wire.ts";
+import { queuesType } from "../../plugins/data/queues/requests/wire.ts";
+import { commitKeyOf, rowGroupOf } from "../../plugins/data/workflows/state/shard_keys.ts";
+import { workflowType } from "../../plugins/data/workflows/requests/wire.ts";
 import { groupOf, placementKey, placementOf } from "../../plugins/shared/shards/placement.ts";
 
 function assertShards(type, expected: Record<string, number>): void {

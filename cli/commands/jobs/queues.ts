@@ -1,6 +1,6 @@
 /** `mycnet queues`: shows job queues, and manages their jobs. */
 import { type JobInfo, MycnetError, type QueueStatus } from "../../../core/mod.ts";
-import { bulkStates, jobStates } from "../../../plugins/data/queues/wire.ts";
+import { bulkStates, jobStates } from "../../../plugins/data/queues/requests/wire.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { readStdin } from "../../io.ts";

@@ -6,8 +6,8 @@ import {
   type StepProgress,
 } from "../../../core/mod.ts";
 import type { RunPage } from "../../../plugins/shared/views/workflow_views.ts";
-import { bulkStates } from "../../../plugins/data/workflows/bulk_wire.ts";
-import { runStates } from "../../../plugins/data/workflows/records.ts";
+import { bulkStates } from "../../../plugins/data/workflows/requests/bulk_wire.ts";
+import { runStates } from "../../../plugins/data/workflows/state/records.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
 import { confirm } from "../../confirm.ts";
 import { type Cell, printableJson } from "../../output.ts";

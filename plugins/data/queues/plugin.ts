@@ -1,9 +1,4 @@
-/**
- * The `mycnet.queues` plugin: durable job queues on the shards of sessions.
- *
- * state/ is a queue's rows and rules, and host/ runs that on the shard's primary. client.ts adds
- * and manages jobs, and worker.ts runs them.
- */
+/** The `mycnet.queues` plugin: durable job queues, stored in shards. README.md lists its folders. */
 import {
   checkQueue,
   definePlugin,
@@ -24,13 +19,13 @@ import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
 import { watchedJobs } from "../shared/watched_jobs.ts";
-import { checkWork } from "./check_work.ts";
-import { queueClient } from "./client.ts";
-import { Connection } from "./connection.ts";
+import { checkWork } from "./worker/check_work.ts";
+import { queueClient } from "./client/client.ts";
+import { Connection } from "./requests/connection.ts";
 import { needs } from "./needs.ts";
-import { PublishedQueues } from "./published_queues.ts";
-import { jobReceiver } from "./receiver.ts";
-import { watchedJobsOf } from "./watched_jobs.ts";
+import { PublishedQueues } from "./client/published_queues.ts";
+import { jobReceiver } from "./client/receiver.ts";
+import { watchedJobsOf } from "./client/watched_jobs.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 

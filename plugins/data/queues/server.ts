@@ -9,16 +9,16 @@ import {
 import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
-import { Connection } from "./connection.ts";
+import { Connection } from "./requests/connection.ts";
 import { HeldCalls } from "../shards/engines/held_calls.ts";
 import { QueueHost } from "./host/queue_host.ts";
-import { JobStarts } from "./job_starts.ts";
+import { JobStarts } from "./worker/job_starts.ts";
 import type { QueuesScope } from "./needs.ts";
-import { PublishedQueues } from "./published_queues.ts";
-import { queueRoutes } from "./routes.ts";
-import { Worker } from "./worker.ts";
+import { PublishedQueues } from "./client/published_queues.ts";
+import { queueRoutes } from "./admin/routes.ts";
+import { Worker } from "./worker/worker.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
-import { queuesSource } from "./application.ts";
+import { queuesSource } from "./admin/application.ts";
 
 /** What the rest of the plugin uses of this part. */
 export interface QueueServer extends Pick<Queues, "work"> {

@@ -16,12 +16,12 @@ import { checkName } from "../../shared/coordination/names.ts";
 import { LatentTables } from "../../shared/stores/latent_tables.ts";
 import { storeOpened, storeTable } from "../../shared/stores/tables.ts";
 import { needs } from "./needs.ts";
-import { startPresence } from "./presence/part.ts";
-import { RestoreGate } from "./restore_gate.ts";
+import { startPresence } from "./presence_part.ts";
+import { RestoreGate } from "./table/restore_gate.ts";
 import { OpenedSchemas } from "./routes/opened_schemas.ts";
 import { storeRoutes } from "./routes/routes.ts";
-import { TableStore } from "./table_store.ts";
-import { limitTombstones } from "./tombstone_limit.ts";
+import { TableStore } from "./table/table_store.ts";
+import { limitTombstones } from "./table/tombstone_limit.ts";
 
 /** How often a watch checks for the engine that replaces a stopped one, in ms. */
 const pollIntervalMs = 100;

@@ -1,9 +1,4 @@
-/**
- * The `mycnet.workflows` plugin: durable workflows on the shards of sessions.
- *
- * run/ executes one run, and host/ stores and schedules the runs of a shard on its primary.
- * client.ts starts and manages runs from any node.
- */
+/** The `mycnet.workflows` plugin: durable workflows, stored in shards. README.md lists its folders. */
 import {
   definePlugin,
   emptyConfig,
@@ -22,10 +17,10 @@ import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
-import { runClient, runCollection } from "./client.ts";
-import { Connection } from "./connection.ts";
+import { runClient, runCollection } from "./client/client.ts";
+import { Connection } from "./requests/connection.ts";
 import { needs } from "./needs.ts";
-import { runReceiver } from "./receiver.ts";
+import { runReceiver } from "./client/receiver.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 

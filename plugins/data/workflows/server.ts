@@ -15,16 +15,16 @@ import { HeldCalls } from "../shards/engines/held_calls.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { Tracing } from "../../shared/calls/tracing.ts";
 import type { WorkflowsScope } from "./needs.ts";
-import { Connection } from "./connection.ts";
+import { Connection } from "./requests/connection.ts";
 import { runCacheBytes } from "./host/run_cache_size.ts";
 import { WorkflowHost } from "./host/workflow_host.ts";
-import { workflowRoutes } from "./routes.ts";
+import { workflowRoutes } from "./admin/routes.ts";
 import { hideBodyRejections } from "./run/rejections.ts";
-import { CommitComparison } from "./run_comparison.ts";
+import { CommitComparison } from "./admin/run_comparison.ts";
 import type { NodeParts } from "./run/task.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { TimeSlicer } from "../../shared/node/time_slicer.ts";
-import { workflowsSource } from "./application.ts";
+import { workflowsSource } from "./admin/application.ts";
 
 /** Starts the part. */
 export function startServer(

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { defineWorkflow, NonRetryableError } from "../../../mod.ts";
-import { workflowType } from "../../../plugins/data/workflows/wire.ts";
+import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { patienceMs, waitFor } from "../../harness/wait.ts";
 import { bearer, lab, token } from "../admin/fixture.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { NonRetryableError } from "../../../mod.ts";
 import { backups, replicationLog } from "../../../plugin.ts";
-import { queuesType } from "../../../plugins/data/queues/wire.ts";
+import { queuesType } from "../../../plugins/data/queues/requests/wire.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, many, once, queueOf, sleep, test } from "./fixture.ts";
 

@@ -1,7 +1,7 @@
 // Under random faults, no job is lost or completed twice, keys keep their order, and limits hold.
 import assert from "node:assert/strict";
 import { Workers } from "../../../plugins/data/queues/host/workers.ts";
-import { JobRun } from "../../../plugins/data/queues/job_run.ts";
+import { JobRun } from "../../../plugins/data/queues/worker/job_run.ts";
 import { Keys } from "../../../plugins/data/queues/state/keys.ts";
 import { Outbox } from "../../../plugins/data/shards/outbox/outbox.ts";
 import { Term } from "../../../plugins/data/shards/term/term.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { NonRetryableError } from "../../../mod.ts";
-import { queuesType } from "../../../plugins/data/queues/wire.ts";
+import { queuesType } from "../../../plugins/data/queues/requests/wire.ts";
 import { hostOrders, many, order, queueOf, sleep, test } from "./fixture.ts";
 
 test(

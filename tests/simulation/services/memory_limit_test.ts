@@ -14,7 +14,7 @@ import {
   defineWorkflow,
   type Node,
 } from "../../../mod.ts";
-import { defaultShards } from "../../../plugins/data/workflows/shard_keys.ts";
+import { defaultShards } from "../../../plugins/data/workflows/state/shard_keys.ts";
 import { type SimNode, simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { FakeMemory } from "./fake_memory.ts";

@@ -1,9 +1,9 @@
 // Under random faults, each run ends once as if undisturbed, and no effect is lost or repeated.
 import assert from "node:assert/strict";
 import { requests } from "../../../plugins/data/workflows/host/requests.ts";
-import { RunStore } from "../../../plugins/data/workflows/host/store.ts";
+import { RunStore } from "../../../plugins/data/workflows/state/store.ts";
 import { installProbe } from "../../../plugins/data/workflows/run/probe.ts";
-import { idempotencyKeyOf } from "../../../plugins/data/workflows/values.ts";
+import { idempotencyKeyOf } from "../../../plugins/data/workflows/state/values.ts";
 import { simulate } from "../../../simulation.ts";
 import { DamagedDisk, damages } from "../damaged_disk.ts";
 import { scenario } from "../harness.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups, coordination } from "../../../plugin.ts";
-import { queuesType } from "../../../plugins/data/queues/wire.ts";
+import { queuesType } from "../../../plugins/data/queues/requests/wire.ts";
 import {
   encodeFormat,
   formatRecord,
@@ -10,7 +10,7 @@ import {
 } from "../../../plugins/shared/node/cluster_format.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import { requests } from "../../../plugins/data/queues/host/requests.ts";
-import { defaultShards } from "../../../plugins/data/workflows/shard_keys.ts";
+import { defaultShards } from "../../../plugins/data/workflows/state/shard_keys.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, flow, once, queueOf, sleep, test } from "./fixture.ts";
 

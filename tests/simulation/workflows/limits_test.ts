@@ -1,6 +1,6 @@
 // The bounds on runs and signals.
 import assert from "node:assert/strict";
-import { defaultShards } from "../../../plugins/data/workflows/shard_keys.ts";
+import { defaultShards } from "../../../plugins/data/workflows/state/shard_keys.ts";
 import { keyInShard } from "../../../plugins/shared/shards/placement.ts";
 import { flow, sleep, test } from "./fixture.ts";
 

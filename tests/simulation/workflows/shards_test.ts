@@ -6,7 +6,7 @@ import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
 import { defineSession } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
-import { workflowType } from "../../../plugins/data/workflows/wire.ts";
+import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { EngineClient } from "../../../plugins/data/shards/requests/engine_client.ts";
 import { scenario } from "../harness.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../plugin.ts";
-import { workflowType } from "../../../plugins/data/workflows/wire.ts";
+import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
 import { scenario } from "../harness.ts";
 import { Cluster, once, sleep, test, workflowOf } from "./fixture.ts";
 

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { workflowLimits } from "../../../core/contracts/workflows.ts";
 import { NonRetryableError } from "../../../mod.ts";
 import { sessions } from "../../../plugin.ts";
-import { workflowType } from "../../../plugins/data/workflows/wire.ts";
+import { workflowType } from "../../../plugins/data/workflows/requests/wire.ts";
 import { hostOrders, order } from "../queues/fixture.ts";
 import { flow, queueOf, sleep, test, throwing, workflowOf } from "./fixture.ts";
 import { restartPlugins } from "../../harness/reload.ts";

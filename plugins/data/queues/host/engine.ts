@@ -15,7 +15,7 @@ import {
 import type { JobBatch } from "../../shared/jobs.ts";
 import { type EngineShard, isQuery, type ShardEngine } from "../../shards/engines/engine.ts";
 import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
-import { queueFull } from "../wire.ts";
+import { queueFull } from "../requests/wire.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { HostedQueue } from "./hosted_queue.ts";
 import { prefetchFor } from "./prefetch.ts";

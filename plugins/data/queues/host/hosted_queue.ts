@@ -13,7 +13,7 @@ import { jobLayout } from "../state/jobs.ts";
 import { noSettings, Queue } from "../state/queue.ts";
 import { Table } from "../../shards/engines/table.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
-import { arrivalMs } from "../wire.ts";
+import { arrivalMs } from "../requests/wire.ts";
 import { FailureLog } from "./failure_log.ts";
 import { OutcomePolls } from "./outcome_polls.ts";
 import { Waiters } from "./waiters.ts";

@@ -4,7 +4,7 @@ import type { Attempt, Job, WorkerRef } from "../state/jobs.ts";
 import { completeLate, refundAttempt, refuteLoss, resumeAttempt } from "../state/late_attempts.ts";
 import { endAttempt } from "../state/ending.ts";
 import { isUnstarted, type Outcome, unstarted } from "../state/outcome.ts";
-import type { SyncRequest } from "../wire.ts";
+import type { SyncRequest } from "../requests/wire.ts";
 import type { Step } from "./step.ts";
 
 /** The number of lost workers that may still show that they were only cut off. */

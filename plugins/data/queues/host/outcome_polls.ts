@@ -1,7 +1,7 @@
 /** The held requests of the engines that watch a queue's jobs. */
 import type { SessionCallContext } from "../../../../core/mod.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
-import { longPollMs } from "../wire.ts";
+import { longPollMs } from "../requests/wire.ts";
 
 /** The requests that wait for an outcome. */
 export class OutcomePolls {

@@ -3,7 +3,7 @@ import { allPrefetched } from "../../shards/engines/engine.ts";
 import type { IndexEntry } from "../state/jobs.ts";
 import { readyIndexes } from "../state/keys.ts";
 import type { Queue } from "../state/queue.ts";
-import { messageBytes, type Requests, type SyncRequest } from "../wire.ts";
+import { messageBytes, type Requests, type SyncRequest } from "../requests/wire.ts";
 import type { HostedQueue } from "./hosted_queue.ts";
 
 /** The most jobs that are read for one request. */

@@ -5,7 +5,7 @@ import { changePage, destroyPage, formatCursor, parseCursor } from "../state/bul
 import { bytesOf, type IndexEntry, type Job, positionOf } from "../state/jobs.ts";
 import { outboxOf } from "../state/watchers.ts";
 import type { Queue } from "../state/queue.ts";
-import { messageBytes, noSuchJob, queueFull, type Requests } from "../wire.ts";
+import { messageBytes, noSuchJob, queueFull, type Requests } from "../requests/wire.ts";
 import { type HostedQueue, offerSettings } from "./hosted_queue.ts";
 import { submitJob } from "./submit.ts";
 

@@ -2,7 +2,7 @@
 import { type AddedJob, CallError, type SessionCallContext } from "../../../../core/mod.ts";
 import type { NewJob } from "../../shared/jobs.ts";
 import { addJob, needsRoom } from "../state/adding.ts";
-import { queueFull } from "../wire.ts";
+import { queueFull } from "../requests/wire.ts";
 import type { HostedQueue } from "./hosted_queue.ts";
 
 /** Gives the job the version of the queue's workers, and leaves its settings alone. */

@@ -4,7 +4,7 @@ import { isFinished } from "../state/jobs.ts";
 import { failureReasonOf } from "../state/outcome.ts";
 import { stateOf } from "../state/place.ts";
 import type { Queue } from "../state/queue.ts";
-import { type JobEnd, longPollMs, messageBytes } from "../wire.ts";
+import { type JobEnd, longPollMs, messageBytes } from "../requests/wire.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 
 /** How long a request is held if one of its jobs may still be on its way, in ms. */

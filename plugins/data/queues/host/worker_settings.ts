@@ -9,7 +9,7 @@ import { crc32 } from "node:zlib";
 import type { Host } from "../../../../core/mod.ts";
 import type { QueueSettings } from "../../shared/jobs.ts";
 import type { Queue } from "../state/queue.ts";
-import type { SyncRequest } from "../wire.ts";
+import type { SyncRequest } from "../requests/wire.ts";
 
 /** How long workers run without the stored settings before theirs apply, in ms. It outlasts a restart. */
 const rollbackMs = 30_000;

@@ -17,7 +17,7 @@ import {
   messageBytes,
   type SyncRequest,
   type SyncResponse,
-} from "../wire.ts";
+} from "../requests/wire.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
 import { LostAttempts } from "./lost_attempts.ts";
 import type { Step } from "./step.ts";

@@ -1,6 +1,5 @@
 /** Works through many jobs of a queue, one bounded page at a time. */
 import type { JobState } from "../../../../core/mod.ts";
-import type { BulkAction, BulkPage, BulkRequest, DestroyPage } from "../wire.ts";
 import { bytesOf, finishedStates, type IndexEntry, type Job, positionOf } from "./jobs.ts";
 import type { Queue } from "./queue.ts";
 
@@ -10,6 +9,36 @@ const pageEntries = 500;
 const pageBytes = 512 * 1024;
 /** Sorts after the rest of any row's key. */
 const lastKey = "\u{10ffff}";
+
+/** What a bulk request does to each job that it selects. */
+export type BulkAction = "count" | "retry" | "cancel" | "delete";
+
+/** One page of a bulk operation. See `BulkJobOptions`. Times are in ms since 1970. */
+export interface BulkRequest {
+  readonly action: BulkAction;
+  readonly state: JobState;
+  readonly key?: string | undefined;
+  readonly since?: number | undefined;
+  readonly until?: number | undefined;
+  /** The `next` of the previous page, or the empty string. */
+  readonly after: string;
+}
+
+/** The numbers of jobs that a page has selected and changed. */
+export interface BulkPage {
+  readonly matched: number;
+  readonly changed: number;
+  readonly next?: string | undefined;
+}
+
+/** One page of the deletion of a queue. */
+export interface DestroyPage {
+  /** The number of jobs that it has deleted. */
+  readonly deleted: number;
+  readonly isDone: boolean;
+  /** True if only running jobs are left, which end soon. */
+  readonly isWaiting?: boolean;
+}
 
 const actions: Record<BulkAction, (queue: Queue, job: Job, time: number) => boolean> = {
   count: () => false,

@@ -10,7 +10,6 @@ import { settingsOf } from "../../shared/jobs.ts";
 import type { DamagedShard, RepairSteps } from "../../shards/engines/engine.ts";
 import { visitKeys } from "../../shards/engines/repair.ts";
 import { Table } from "../../shards/engines/table.ts";
-import { jobLabel } from "../wire.ts";
 import {
   finishedStates,
   type IndexEntry,
@@ -24,7 +23,7 @@ import {
   queueBundling,
 } from "./jobs.ts";
 import { Keys, type Lane } from "./keys.ts";
-import { stateOf } from "./place.ts";
+import { jobLabel, stateOf } from "./place.ts";
 
 const indexes = ["waiting", "delayed", "running", ...finishedStates, "keyed"];
 const inputLost = "its input was lost with a damaged disk";

@@ -8,7 +8,7 @@ import { newerVersionReason } from "./outcome.ts";
 import type { Queue } from "./queue.ts";
 import { afterStart } from "./rate.ts";
 
-/** A worker's slots for suspects. See ../worker_suspects.ts. */
+/** A worker's slots for suspects. See ../worker/worker_suspects.ts. */
 export interface SuspectReport {
   /** The number of its suspects that have no outcome yet. */
   readonly held: number;

@@ -16,8 +16,8 @@ import {
   type TrackedPresence,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import { StoreCodec } from "../codec.ts";
-import { readRules } from "../options.ts";
+import { StoreCodec } from "../table/codec.ts";
+import { readRules } from "../table/options.ts";
 import { isSameRow, type Roster, type RosterEntry } from "./roster.ts";
 import type { Tracker } from "./tracker.ts";
 

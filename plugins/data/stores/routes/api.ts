@@ -31,7 +31,7 @@ import type {
 } from "./messages.ts";
 import { storeTable } from "../../../shared/stores/tables.ts";
 import type { JsonRecord, RecordPage } from "../../../shared/views/store_views.ts";
-import { TableStore } from "../table_store.ts";
+import { TableStore } from "../table/table_store.ts";
 import type { EventResponse } from "../../../shared/http/route_types.ts";
 
 /** The longest JSON text of a value, in bytes. */

@@ -9,9 +9,9 @@ import { decode } from "@mycnet/protocols/codec";
 import type { Host } from "../../../../core/mod.ts";
 import { type BackupFile, blockReader } from "../../../shared/backup/source.ts";
 import { checkFormat } from "../../../shared/storage/formats.ts";
-import { runLayout, stepLayout } from "../host/layouts.ts";
-import type { Meta } from "../host/store.ts";
-import { isFinished, type RunRecord, type StepRecord } from "../records.ts";
+import { runLayout, stepLayout } from "../state/layouts.ts";
+import type { Meta } from "../state/store.ts";
+import { isFinished, type RunRecord, type StepRecord } from "../state/records.ts";
 
 /** The memory for the runs of one pass, and what a run takes beside its row, in bytes. */
 const passBytes = 64 * 1024 * 1024;

@@ -8,7 +8,7 @@ import {
   type WorkflowFinding,
 } from "../../../../core/mod.ts";
 import { backupFileOf } from "../../../shared/backup/source.ts";
-import { isSetAside, needsUndo, type StepRecord } from "../records.ts";
+import { isSetAside, needsUndo, type StepRecord } from "../state/records.ts";
 import { hasEffects, literalsOf, unsafeChange } from "../run/changes.ts";
 import { anyValue, DryRun, type Pause } from "../run/dry_run.ts";
 import { endingOf } from "../run/ending.ts";

@@ -6,7 +6,7 @@ import {
   type UntypedAuthorize,
 } from "../../../../core/mod.ts";
 import type { Version } from "../run/task.ts";
-import type { Requests } from "../wire.ts";
+import type { Requests } from "../requests/wire.ts";
 
 /** A hosted version of a workflow. */
 export interface AuthorizingVersion extends Version {

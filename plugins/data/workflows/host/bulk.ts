@@ -1,7 +1,7 @@
 /** Deletes a run, and applies an operator's change to a bounded page of a shard's runs. */
 import { CallError, codeOf } from "../../../../core/mod.ts";
-import { type BulkPage, type BulkRequest, isInProgress, numberAt } from "../bulk_wire.ts";
-import { isFinished, type RunRecord } from "../records.ts";
+import { type BulkPage, type BulkRequest, isInProgress, numberAt } from "../requests/bulk_wire.ts";
+import { isFinished, type RunRecord } from "../state/records.ts";
 import { authorize, type Call, labelOf } from "./call.ts";
 import { maxRunning, type ShardRuns } from "./shard_runs.ts";
 

@@ -7,8 +7,8 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
-import { runLabel, type RunRecord } from "../records.ts";
-import { noSuchRun } from "../wire.ts";
+import { runLabel, type RunRecord } from "../state/records.ts";
+import { noSuchRun } from "../requests/wire.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 
 /** A run on its shard's primary. It may not exist. */

@@ -1,7 +1,7 @@
 /** Hosts a workflow only once the cluster has the format that it needs. */
 import { anySignal, codeOf, type ReadinessProbe, textOf } from "../../../../core/mod.ts";
 import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
-import type { Connection } from "../connection.ts";
+import type { Connection } from "../requests/connection.ts";
 
 const retryMs = 1000;
 

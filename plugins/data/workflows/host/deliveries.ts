@@ -10,13 +10,13 @@ import {
   workflowLimits,
 } from "../../../../core/mod.ts";
 import type { RunBatch, RunMessage } from "../../shared/run_messages.ts";
-import { newBatchLimit } from "../receiver.ts";
-import { hasEnded, type RunRecord } from "../records.ts";
-import { encodeParsed, signalSchema, storedError } from "../values.ts";
-import { noSuchRun } from "../wire.ts";
+import { newBatchLimit } from "../client/receiver.ts";
+import { hasEnded, type RunRecord } from "../state/records.ts";
+import { encodeParsed, signalSchema, storedError } from "../state/values.ts";
+import { noSuchRun } from "../requests/wire.ts";
 import { type Call, definitionWith, type RunRef } from "./call.ts";
 import type { ShardRuns } from "./shard_runs.ts";
-import type { StagedBatch } from "./store.ts";
+import type { StagedBatch } from "../state/store.ts";
 import { checkOpen, encodeSignal } from "./signals.ts";
 import { newRun, recordOf, startingVersion, startRun } from "./starts.ts";
 

@@ -17,14 +17,14 @@ import {
   isQuery,
   type ShardEngine,
 } from "../../shards/engines/engine.ts";
-import { fromSessions, sumCounts } from "../connection.ts";
-import { codeVersionOf } from "../newer_host.ts";
+import { fromSessions, sumCounts } from "../requests/connection.ts";
+import { codeVersionOf } from "../client/newer_host.ts";
 import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
 import { answerCommit } from "../run/transaction.ts";
 import { servedMethodsChanged } from "../../../shared/calls/served_methods.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
 import { gatewayMethods } from "./gateway_methods.ts";
-import { runBundling } from "./layouts.ts";
+import { runBundling } from "../state/layouts.ts";
 import { repairRuns } from "./repair.ts";
 import type { Call } from "./call.ts";
 import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
@@ -32,14 +32,14 @@ import { Deliveries, type StageContext } from "./deliveries.ts";
 import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
 import { shardOfKey } from "@mycnet/protocols/replication";
 import type { RunMessage } from "../../shared/run_messages.ts";
-import { isFinished } from "../records.ts";
+import { isFinished } from "../state/records.ts";
 import {
   checkWholeShardKey,
   chosenShards,
   defaultShards,
   rowGroupOf,
   shardsOf,
-} from "../shard_keys.ts";
+} from "../state/shard_keys.ts";
 import { DeferredHosting, type Hosting } from "./deferred_hosting.ts";
 import { ShardRuns } from "./shard_runs.ts";
 import { authorizeRegistered } from "../../../shared/calls/guarded_names.ts";

@@ -9,19 +9,13 @@
  * the queue has nothing left. If the queue is down, runs stop waiting for it after a while.
  */
 import { backOff, Condition, onAbort, raceTimeout, textOf } from "../../../../core/mod.ts";
-import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
-import type { OutcomePage, WatchedJobs } from "../../shared/watched_jobs.ts";
-import type { NodeParts, TaskOwner } from "../run/task.ts";
+import type { OutcomePage } from "../../shared/watched_jobs.ts";
+import { watchedJobsOf } from "../run/jobs.ts";
+import type { TaskOwner } from "../run/task.ts";
 
 /** How long runs wait for a queue that may have earlier outcomes, in ms. It outlasts a restart. */
 const patienceMs = 15_000;
 const retries = { initial: 200, cap: 5000, least: 0.5 };
-
-/** Returns the queues plugin. @throws `plugin_missing`. */
-export function watchedJobsOf({ watchedJobs: [jobs] }: NodeParts): WatchedJobs {
-  if (jobs !== undefined) return jobs;
-  throw missingPlugin("mycnet.queues", "the mycnet.queues plugin is not running");
-}
 
 /** One request after another, for as long as this node leads the shard. */
 export class JobFeed {

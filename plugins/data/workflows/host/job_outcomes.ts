@@ -6,11 +6,11 @@
  */
 import { withoutCallContext } from "../../../../core/mod.ts";
 import type { JobOutcome, OutcomePage } from "../../shared/watched_jobs.ts";
-import type { RunRecord, StepRecord } from "../records.ts";
+import type { RunRecord, StepRecord } from "../state/records.ts";
 import { parseJobTag, replyOfJob } from "../run/jobs.ts";
 import type { JobWatch, TaskOwner } from "../run/task.ts";
 import { JobFeed } from "./job_feed.ts";
-import type { WatchedQueue } from "./store.ts";
+import type { WatchedQueue } from "../state/store.ts";
 
 /** The number of waiting runs that are checked for steps of an earlier epoch at a time. */
 const sweptRuns = 100;

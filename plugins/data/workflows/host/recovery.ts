@@ -6,9 +6,9 @@ import {
   type RunRecord,
   type StepRecord,
   unhandledFailures,
-} from "../records.ts";
+} from "../state/records.ts";
 import { isHeldAsRepeat } from "../run/restores.ts";
-import type { RunStore } from "./store.ts";
+import type { RunStore } from "../state/store.ts";
 
 const fresh: Progress = {
   attempts: 0,

@@ -17,12 +17,12 @@ import {
   type RunRecord,
   runStates,
   type StepRecord,
-} from "../records.ts";
+} from "../state/records.ts";
 import type { WorkflowContext } from "../run/task.ts";
-import { rowGroupOf } from "../shard_keys.ts";
-import { layouts } from "./layouts.ts";
-import { expiryRowOf, type Reply } from "./replies.ts";
-import { type Meta, newMeta, type WatchedQueue } from "./store.ts";
+import { rowGroupOf } from "../state/shard_keys.ts";
+import { layouts } from "../state/layouts.ts";
+import { expiryRowOf, type Reply } from "../state/replies.ts";
+import { type Meta, newMeta, type WatchedQueue } from "../state/store.ts";
 
 /** The length of each of the two numbers with which the key of an index row ends. */
 const positionLength = 11;

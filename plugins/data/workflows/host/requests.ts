@@ -9,11 +9,11 @@ import {
   type Parent,
   type RunRecord,
   type StepRecord,
-} from "../records.ts";
+} from "../state/records.ts";
 import { notifyParent } from "../run/remote.ts";
-import { hashOf, idempotencyKeyOf } from "../values.ts";
-import { headerOf } from "../views.ts";
-import { longPollMs, type Requests } from "../wire.ts";
+import { hashOf, idempotencyKeyOf } from "../state/values.ts";
+import { headerOf } from "../requests/views.ts";
+import { longPollMs, type Requests } from "../requests/wire.ts";
 import { changePage, deleteRun } from "./bulk.ts";
 import { authorize, type Call, existing, labelOf } from "./call.ts";
 import type { Deliveries } from "./deliveries.ts";
@@ -21,7 +21,7 @@ import { prepareRetry, skipStuck } from "./recovery.ts";
 import type { ShardRuns } from "./shard_runs.ts";
 import { awaitReply, sendSignal } from "./signals.ts";
 import { newRun, startRun } from "./starts.ts";
-import { stepBytes } from "./store.ts";
+import { stepBytes } from "../state/store.ts";
 
 const [pageSteps, pageBytes] = [1000, 1024 * 1024];
 

@@ -9,13 +9,13 @@ import {
 } from "../../../../core/mod.ts";
 import { allPrefetched, type EngineShard, prefetchMs } from "../../shards/engines/engine.ts";
 import type { Isolation, SuspectSlot } from "../../../shared/calls/suspects.ts";
-import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../records.ts";
+import { finishedStates, isFinished, type RunRecord, type StepRecord } from "../state/records.ts";
 import { ActiveRun, maxSleepMs, type RunHost } from "../run/active_run.ts";
 import type { Version, WorkflowContext } from "../run/task.ts";
-import { interactionsFormat } from "../wire.ts";
+import { interactionsFormat } from "../requests/wire.ts";
 import { JobOutcomes } from "./job_outcomes.ts";
-import { RunChanges } from "./run_changes.ts";
-import { RunStore } from "./store.ts";
+import { RunChanges } from "../run/run_changes.ts";
+import { RunStore } from "../state/store.ts";
 import { Takeover } from "./takeover.ts";
 
 /** The most runs of a shard that are `running`. Others wait for their turn. */

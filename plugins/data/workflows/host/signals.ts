@@ -7,9 +7,14 @@ import {
   workflowLimits,
 } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { hasEnded, type RunRecord } from "../records.ts";
-import { encodeParsed, hashOf, replySchema, signalSchema } from "../values.ts";
-import { interactionsFormat, longPollMs, type ReplyAnswer, type SignalRequest } from "../wire.ts";
+import { hasEnded, type RunRecord } from "../state/records.ts";
+import { encodeParsed, hashOf, replySchema, signalSchema } from "../state/values.ts";
+import {
+  interactionsFormat,
+  longPollMs,
+  type ReplyAnswer,
+  type SignalRequest,
+} from "../requests/wire.ts";
 import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { type Call, definitionWith, existing, labelOf, type RunRef } from "./call.ts";
 import { newRun, startRun } from "./starts.ts";

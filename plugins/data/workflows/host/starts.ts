@@ -1,9 +1,9 @@
 /** Creates runs. */
 import type { WorkflowDefinition } from "../../../../core/mod.ts";
 import { formatTraceparent } from "../../../shared/calls/tracing.ts";
-import type { RunRecord } from "../records.ts";
+import type { RunRecord } from "../state/records.ts";
 import { probe } from "../run/probe.ts";
-import { checkRunId, encodeParsed, hashOf } from "../values.ts";
+import { checkRunId, encodeParsed, hashOf } from "../state/values.ts";
 import { definitionOf, type RunRef } from "./call.ts";
 import { newestVersion } from "./shard_runs.ts";
 

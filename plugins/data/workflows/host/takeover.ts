@@ -1,7 +1,7 @@
 /** Finds the work that may have killed a shard's previous primary. */
 import type { EngineShard } from "../../shards/engines/engine.ts";
-import type { RunRecord, StepRecord } from "../records.ts";
-import type { RunStore } from "./store.ts";
+import type { RunRecord, StepRecord } from "../state/records.ts";
+import type { RunStore } from "../state/store.ts";
 
 /**
  * How long all bodies are watched after a crash, in ms. A request whose run killed the previous

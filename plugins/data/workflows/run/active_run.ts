@@ -13,7 +13,7 @@ import {
   setAsideReason,
   type SuspectSlot,
 } from "../../../shared/calls/suspects.ts";
-import type { RunStore } from "../host/store.ts";
+import type { RunStore } from "../state/store.ts";
 import {
   type Ending,
   type InboxEntry,
@@ -25,13 +25,13 @@ import {
   type RunRecord,
   type StepRecord,
   unhandledFailures,
-} from "../records.ts";
+} from "../state/records.ts";
 import { cancelledError, isAborted } from "./cancellation.ts";
 import { endOfJob } from "./jobs.ts";
 import { OutcomeOrder } from "./outcome_order.ts";
 import { missingFormat, publish } from "./publishing.ts";
-import type { RunChanges } from "../host/run_changes.ts";
-import { hashOf, restoredError, storedError } from "../values.ts";
+import type { RunChanges } from "./run_changes.ts";
+import { hashOf, restoredError, storedError } from "../state/values.ts";
 import { runApi } from "./api.ts";
 import { attempt } from "./attempt.ts";
 import { BodyWatch } from "./body_watch.ts";

@@ -19,8 +19,8 @@ import {
   type WorkflowRun,
 } from "../../../../core/mod.ts";
 import { jobName, priorities, userId } from "../../shared/jobs.ts";
-import { maxTime } from "../records.ts";
-import { encodeValue, hashOf, signalSchema } from "../values.ts";
+import { maxTime } from "../state/records.ts";
+import { encodeValue, hashOf, signalSchema } from "../state/values.ts";
 import { formerNames } from "./changes.ts";
 import { EffectCalls } from "./effect_calls.ts";
 import { SignalWaits } from "./signal_waits.ts";

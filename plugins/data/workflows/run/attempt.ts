@@ -2,7 +2,7 @@
 import { inContext, textOf } from "../../../../core/mod.ts";
 import { parseTraceparent } from "../../../shared/calls/tracing.ts";
 import type { Suspect, SuspectSlot } from "../../../shared/calls/suspects.ts";
-import { runLabel } from "../records.ts";
+import { runLabel } from "../state/records.ts";
 import {
   type AttemptEnd,
   isolationOfAttempt,

@@ -5,7 +5,7 @@
  * that a crash would mean is stored before them, and erased after them.
  */
 import { isolationOf, lossesIfLost, type SuspectSlot } from "../../../shared/calls/suspects.ts";
-import { runLabel, type StepRecord } from "../records.ts";
+import { runLabel, type StepRecord } from "../state/records.ts";
 import { releaseWhenCommitted, type TaskOwner } from "./task.ts";
 
 /** Watches a body until it has got the outcomes of the steps that were open at the crash. */

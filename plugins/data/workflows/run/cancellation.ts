@@ -4,7 +4,7 @@
  * A cancelled task starts no attempt, unless it must find out whether an earlier one has taken
  * effect. Its attempt in flight is waited for, and is aborted first if the author has asked so.
  */
-import { isRollingBack, mayHaveEffect, type RunRecord } from "../records.ts";
+import { isRollingBack, mayHaveEffect, type RunRecord } from "../state/records.ts";
 import { MycnetError } from "../../../../core/mod.ts";
 import { type Task, taskLabel } from "./task.ts";
 

@@ -4,7 +4,7 @@
  */
 import { decode } from "@mycnet/protocols/codec";
 import { type OptionRule, textOf } from "../../../../core/mod.ts";
-import { needsUndo, type RunRecord, type StepRecord } from "../records.ts";
+import { needsUndo, type RunRecord, type StepRecord } from "../state/records.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
 import { userId } from "../../shared/jobs.ts";
 import type { Replay } from "./replay.ts";

@@ -1,6 +1,6 @@
 /** A replay on copies of a run's rows. It runs no step, and stores, sends and logs nothing. */
 import { decode } from "@mycnet/protocols/codec";
-import type { RunRecord, StepRecord } from "../records.ts";
+import type { RunRecord, StepRecord } from "../state/records.ts";
 import { runApi } from "./api.ts";
 import { type DryStep, Replay } from "./replay.ts";
 import type { BodyOwner, Version } from "./task.ts";

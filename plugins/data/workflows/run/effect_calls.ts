@@ -1,7 +1,7 @@
 /** The methods of `run` that have no step. They check their arguments, and note their effects. */
 import { didYouMean, invalidOption } from "../../../../core/mod.ts";
-import type { RunRecord } from "../records.ts";
-import { encodeParsed, encodePublished, replySchema } from "../values.ts";
+import type { RunRecord } from "../state/records.ts";
+import { encodeParsed, encodePublished, replySchema } from "../state/values.ts";
 import { encodeEvent } from "./publishing.ts";
 import type { Replay } from "./replay.ts";
 

@@ -8,8 +8,8 @@ import {
   stackOf,
   textOf,
 } from "../../../../core/mod.ts";
-import type { Ending, StepRecord } from "../records.ts";
-import { encodeParsed, restoredError, storedError } from "../values.ts";
+import type { Ending, StepRecord } from "../state/records.ts";
+import { encodeParsed, restoredError, storedError } from "../state/values.ts";
 import { hasEffects } from "./changes.ts";
 import { type BodyEnd, type Replay, stepsOfError } from "./replay.ts";
 import type { TaskOwner, Version, WorkflowContext } from "./task.ts";

@@ -16,8 +16,8 @@ import {
 import { hasUnknownOutcome } from "../../../shared/calls/unknown_outcome.ts";
 import { shortageDelayMs, shortageRetryMs } from "../../../shared/node/memory_shortage.ts";
 import { isCancelled, needsCertainty } from "./cancellation.ts";
-import { storedError } from "../values.ts";
-import { maxTime, type Progress } from "../records.ts";
+import { storedError } from "../state/values.ts";
+import { maxTime, type Progress } from "../state/records.ts";
 import type { Task, TaskOwner } from "./task.ts";
 import { logProblem } from "./logging.ts";
 

@@ -13,20 +13,25 @@ import {
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
-import { type JobOutcome, watchedJobsFormat } from "../../shared/watched_jobs.ts";
-import { watchedJobsOf } from "../host/job_feed.ts";
-import type { StepRecord } from "../records.ts";
-import { restoredError, storedError } from "../values.ts";
+import { type JobOutcome, type WatchedJobs, watchedJobsFormat } from "../../shared/watched_jobs.ts";
+import type { StepRecord } from "../state/records.ts";
+import { restoredError, storedError } from "../state/values.ts";
 import { completion } from "./running_attempt.ts";
 import { isAborted, isCancelled, needsCertainty } from "./cancellation.ts";
 import type { AttemptEnd } from "./failures.ts";
-import type { Task, TaskOwner } from "./task.ts";
+import type { NodeParts, Task, TaskOwner } from "./task.ts";
 
 /** Names the step that waits for a job. */
 interface JobTag {
   readonly id: string;
   readonly index: number;
   readonly retries: number;
+}
+
+/** Returns the queues plugin. @throws `plugin_missing`. */
+export function watchedJobsOf({ watchedJobs: [jobs] }: NodeParts): WatchedJobs {
+  if (jobs !== undefined) return jobs;
+  throw missingPlugin("mycnet.queues", "the mycnet.queues plugin is not running");
 }
 
 /** Reads `Watcher.tag`. */

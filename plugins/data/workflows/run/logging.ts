@@ -6,7 +6,7 @@ import {
   type LogLevel,
   requestFields,
 } from "../../../../core/mod.ts";
-import type { RunRecord } from "../records.ts";
+import type { RunRecord } from "../state/records.ts";
 import type { Replay } from "./replay.ts";
 import type { BodyOwner, Task, TaskOwner } from "./task.ts";
 

@@ -3,10 +3,10 @@ import { Buffer } from "node:buffer";
 import { decode, encode } from "@mycnet/protocols/codec";
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { isRollingBack } from "../records.ts";
+import { isRollingBack } from "../state/records.ts";
 import type { Effects } from "./effects.ts";
-import { encodePublished } from "../values.ts";
-import { interactionsFormat } from "../wire.ts";
+import { encodePublished } from "../state/values.ts";
+import { interactionsFormat } from "../requests/wire.ts";
 import type { Replay } from "./replay.ts";
 import type { Task, TaskOwner } from "./task.ts";
 

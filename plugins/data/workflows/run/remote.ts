@@ -9,9 +9,9 @@ import {
   textOf,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
-import { runError } from "../client.ts";
-import { nextRound, runLabel, type RunRecord } from "../records.ts";
-import { idempotencyKeyOf, storedError } from "../values.ts";
+import { runError } from "../client/client.ts";
+import { nextRound, runLabel, type RunRecord } from "../state/records.ts";
+import { idempotencyKeyOf, storedError } from "../state/values.ts";
 import { traced } from "./attempt.ts";
 import { isCancelled } from "./cancellation.ts";
 import { askQueue } from "./jobs.ts";

@@ -10,7 +10,7 @@
  * A step whose name is still in the body's source is not missing. For the others, a trial decides
  * (trial.ts).
  */
-import { mayHaveEffect, needsUndo, type StepRecord } from "../records.ts";
+import { mayHaveEffect, needsUndo, type StepRecord } from "../state/records.ts";
 import { describeLostUndo, hasEffects } from "./changes.ts";
 import { DryRun, type Pause, type StoredRun } from "./dry_run.ts";
 import type { Replay } from "./replay.ts";

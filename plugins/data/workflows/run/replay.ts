@@ -13,9 +13,9 @@ import {
   workflowLimits,
 } from "../../../../core/mod.ts";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { countOutcomes, needsUndo, type StepRecord } from "../records.ts";
+import { countOutcomes, needsUndo, type StepRecord } from "../state/records.ts";
 import { Effects } from "./effects.ts";
-import { restoredError } from "../values.ts";
+import { restoredError } from "../state/values.ts";
 import { BodyRejections } from "./rejections.ts";
 import type { StepSpec, Task, Version } from "./task.ts";
 

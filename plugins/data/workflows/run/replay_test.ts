@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { encode } from "@mycnet/protocols/codec";
-import type { RunRecord, StepRecord } from "../records.ts";
-import { storedError } from "../values.ts";
+import type { RunRecord, StepRecord } from "../state/records.ts";
+import { storedError } from "../state/values.ts";
 import { literalsOf, unsafeChange } from "./changes.ts";
 import { Replay } from "./replay.ts";
 import type { StepSpec, Version } from "./task.ts";

@@ -1,6 +1,6 @@
 /** Stops a transaction or child whose record a partial restore has separated from its effect. */
 import { MycnetError } from "../../../../core/mod.ts";
-import type { Progress } from "../records.ts";
+import type { Progress } from "../state/records.ts";
 import { noteFailure } from "./failures.ts";
 import type { Task, TaskOwner } from "./task.ts";
 

@@ -10,7 +10,7 @@ import {
   type StepContext,
   type StepEmitter,
 } from "../../../../core/mod.ts";
-import { idempotencyKeyOf } from "../values.ts";
+import { idempotencyKeyOf } from "../state/values.ts";
 import { cancelledError } from "./cancellation.ts";
 import { type AttemptEnd, failureOf } from "./failures.ts";
 import { StepEvents } from "./publishing.ts";

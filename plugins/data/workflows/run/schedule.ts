@@ -1,6 +1,6 @@
 /** Decides when a task of a run can go on. */
 import { decode } from "@mycnet/protocols/codec";
-import { type InboxEntry, isRollingBack, mayHaveEffect, type RunRecord } from "../records.ts";
+import { type InboxEntry, isRollingBack, mayHaveEffect, type RunRecord } from "../state/records.ts";
 import { isCancelled, mustFinish } from "./cancellation.ts";
 import { type JobWatch, type Task, taskLabel } from "./task.ts";
 

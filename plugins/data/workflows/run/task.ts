@@ -20,10 +20,10 @@ import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/sus
 import type { Tracing } from "../../../shared/calls/tracing.ts";
 import type { WatchedJobs } from "../../shared/watched_jobs.ts";
 import type { TimeSlicer } from "../../../shared/node/time_slicer.ts";
-import type { Connection } from "../connection.ts";
-import type { RunStore } from "../host/store.ts";
-import type { Outcome, Progress, RunRecord, StepRecord } from "../records.ts";
-import { encodeValue } from "../values.ts";
+import type { Connection } from "../requests/connection.ts";
+import type { RunStore } from "../state/store.ts";
+import type { Outcome, Progress, RunRecord, StepRecord } from "../state/records.ts";
+import { encodeValue } from "../state/values.ts";
 
 /** One hosted version of a workflow. */
 export interface Version {

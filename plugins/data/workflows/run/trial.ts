@@ -2,7 +2,7 @@
  * A trial finds out whether a body still reaches some stored steps. It is a dry run in which each step
  * without an outcome gets a placeholder as its result.
  */
-import type { StepRecord } from "../records.ts";
+import type { StepRecord } from "../state/records.ts";
 import { hasEffects } from "./changes.ts";
 import { anyValue, DryRun } from "./dry_run.ts";
 

@@ -1,0 +1,209 @@
+/**
+ * Group commit for `add`: one request is in flight, and the jobs added meanwhile share the next.
+ *
+ * Each add has its own deadline and signal. A request lasts as long as one of its adds waits.
+ */
+import { type AddedJob, CallError, type Deadline, onAbort, textOf } from "../../../../core/mod.ts";
+import { ChurnSet } from "../../../shared/collections/churn_set.ts";
+import { BatchSize, formatOfJobs, type NewJob, type QueueSettings } from "../../shared/jobs.ts";
+import { RecentDurations } from "../../../shared/calls/recent_durations.ts";
+import type { Connection } from "../requests/connection.ts";
+import { queueFull } from "../requests/wire.ts";
+
+/** The most memory for the adds that wait for their turn, in bytes. */
+const maxWaitingBytes = 1024 * 1024 * 1024;
+/** The memory that a waiting job takes beside its input, in bytes. */
+const jobBytes = 1024;
+/** An add whose deadline is this close to its request's gets that request's error, in ms. */
+const sameDeadlineMs = 100;
+
+/** One call of `add`. It is a class so that V8 does not pretenure it. */
+class Add {
+  readonly answer: PromiseWithResolvers<AddedJob[]> = Promise.withResolvers();
+  readonly jobs: readonly NewJob[];
+  readonly bytes: number;
+  /** See `RequiredFormat`. */
+  readonly format: number;
+  readonly sinceMs: number;
+  readonly untilMs: number;
+  readonly deadline: Deadline;
+
+  constructor(
+    jobs: readonly NewJob[],
+    bytes: number,
+    sinceMs: number,
+    timeoutMs: number,
+    deadline: Deadline,
+  ) {
+    this.jobs = jobs;
+    this.bytes = bytes;
+    this.format = formatOfJobs(jobs).format;
+    this.sinceMs = sinceMs;
+    this.untilMs = sinceMs + timeoutMs;
+    this.deadline = deadline;
+  }
+}
+
+interface Request {
+  /** The adds that still wait for its answer. */
+  readonly open: Set<Add>;
+  readonly abort: AbortController;
+}
+
+/** Adds jobs to one queue, in the order of the calls. */
+export class Adder {
+  readonly #connection: Connection;
+  readonly #queue: string;
+  readonly #settings: QueueSettings;
+  /** The adds that are not sent yet, oldest first. */
+  readonly #waiting = new ChurnSet<Add>();
+  readonly #durations = new RecentDurations();
+  #waitingBytes = 0;
+  #request: Request | undefined;
+  #isSending = false;
+  /** Why the latest request failed, if it did. */
+  #problem: string | undefined;
+
+  constructor(connection: Connection, queue: string, settings: QueueSettings) {
+    this.#connection = connection;
+    this.#queue = queue;
+    this.#settings = settings;
+  }
+
+  /** Adds all of these jobs, or none. */
+  async add(jobs: readonly NewJob[], timeoutMs: number, signal?: AbortSignal): Promise<AddedJob[]> {
+    if (signal?.aborted) throw this.#aborted(signal, false);
+    if (jobs.length === 0) return [];
+    const { host, deadlines } = this.#connection;
+    const bytes = this.#checkSize(jobs);
+    const deadline = deadlines.add(timeoutMs, () => {
+      this.#giveUp(add, (isSent) => this.#timedOut(timeoutMs, isSent));
+    });
+    const add = new Add(jobs, bytes, host.now(), timeoutMs, deadline);
+    const listener = signal && onAbort(signal, () => {
+      this.#giveUp(add, (isSent) => this.#aborted(signal, isSent));
+    });
+    this.#waiting.add(add);
+    this.#waitingBytes += add.bytes;
+    if (!this.#isSending) this.#connection.finishBeforeStop(this.#sendAll());
+    try {
+      return await add.answer.promise;
+    } finally {
+      add.deadline.cancel();
+      listener?.[Symbol.dispose]();
+    }
+  }
+
+  /** Returns the memory that jobs take while they wait. @throws `too_large`, `overloaded`. */
+  #checkSize(jobs: readonly NewJob[]): number {
+    new BatchSize().add(jobs);
+    const bytes = jobs.reduce((sum, it) => sum + it.input.length + jobBytes, 0);
+    if (this.#waitingBytes + bytes <= maxWaitingBytes) return bytes;
+    const message = `too many jobs of this node wait to be added to "${this.#queue}"`;
+    throw new CallError("overloaded", message, { remedy: "Await earlier adds first." });
+  }
+
+  async #sendAll(): Promise<void> {
+    using _stop = onAbort(this.#connection.signal, () => this.#failWaiting());
+    this.#isSending = true;
+    await null; // Lets the caller's loop add more.
+    while (this.#waiting.size > 0) {
+      const batch = this.#takeBatch();
+      if (batch.length > 0) await this.#send(batch);
+      await this.#connection.host.barrier(); // Its callers may add their next jobs.
+    }
+    this.#isSending = false;
+  }
+
+  #failWaiting(): void {
+    const message = `this node stopped or reloaded before a job was added to "${this.#queue}"`;
+    const error = new CallError("closed", message);
+    for (const add of this.#waiting) this.#giveUp(add, () => error);
+  }
+
+  #takeBatch(): Add[] {
+    const size = new BatchSize();
+    const batch: Add[] = [];
+    const nowMs = this.#connection.host.now();
+    for (const add of this.#waiting) {
+      if (this.#isTooLate(add, nowMs)) {
+        this.#giveUp(add, () => this.#overloaded());
+        continue;
+      }
+      // A cluster that refuses one kind of add must not fail the others with it.
+      const isSameKind = add.format === (batch[0] ?? add).format;
+      if (!isSameKind || !size.tryAdd(add.jobs)) break;
+      this.#stopWaiting(add);
+      batch.push(add);
+    }
+    return batch;
+  }
+
+  /** Under overload, each add would be sent just before its deadline, and fail although it is stored. */
+  #isTooLate({ sinceMs, untilMs }: Add, nowMs: number): boolean {
+    const waitedMs = nowMs - sinceMs;
+    const leftMs = untilMs - nowMs;
+    return waitedMs > leftMs && !this.#durations.admit("add", leftMs, nowMs, waitedMs);
+  }
+
+  /** Never rejects. */
+  async #send(batch: readonly Add[]): Promise<void> {
+    const untilMs = Math.max(...batch.map((it) => it.untilMs));
+    for (const add of batch) {
+      if (untilMs - add.untilMs < sameDeadlineMs) add.deadline.cancel();
+    }
+    const request = { open: new Set(batch), abort: new AbortController() };
+    const { signal } = request.abort;
+    const sinceMs = this.#connection.host.now();
+    const timeout = Math.max(1, Math.ceil(untilMs - sinceMs));
+    const input = { settings: this.#settings, groups: batch.map((it) => it.jobs) };
+    this.#request = request;
+    try {
+      const results = await this.#connection.ask(this.#queue, "add", input, { signal, timeout });
+      this.#problem = undefined;
+      this.#durations.record("add", sinceMs, this.#connection.host.now());
+      for (const [position, add] of batch.entries()) {
+        const added = results[position];
+        if (added === null) add.answer.reject(queueFull(this.#queue));
+        else add.answer.resolve(added);
+      }
+    } catch (error) {
+      if (!signal.aborted) this.#problem = textOf(error);
+      for (const add of batch) add.answer.reject(error);
+    }
+    this.#request = undefined;
+  }
+
+  #giveUp(add: Add, errorOf: (isSent: boolean) => CallError): void {
+    const request = this.#request;
+    const isSent = request?.open.delete(add) ?? false;
+    if (!isSent) this.#stopWaiting(add);
+    add.answer.reject(errorOf(isSent));
+    if (request?.open.size === 0) request.abort.abort();
+  }
+
+  #stopWaiting(add: Add): void {
+    if (this.#waiting.delete(add)) this.#waitingBytes -= add.bytes;
+  }
+
+  #timedOut(timeoutMs: number, isSent: boolean): CallError {
+    const phase = isSent ? "got no answer" : "waited behind earlier adds";
+    const cause = this.#problem === undefined ? "" : `; before it, ${this.#problem}`;
+    const message = `add() of the queue "${this.#queue}" ${phase} for ${timeoutMs} ms${cause}`;
+    const remedy = isSent
+      ? "The job may exist. Repeat the add with the same id."
+      : "Nothing was added. Repeat the add, or raise its timeout.";
+    return new CallError("deadline_exceeded", message, { mayHaveRun: isSent, remedy });
+  }
+
+  #overloaded(): CallError {
+    const message = `add() of the queue "${this.#queue}" waited too long behind earlier adds`;
+    const remedy = "Nothing was added. Add jobs more slowly, or raise the timeout.";
+    return new CallError("overloaded", message, { mayHaveRun: false, remedy });
+  }
+
+  #aborted(signal: AbortSignal, isSent: boolean): CallError {
+    const message = `add() of the queue "${this.#queue}" was aborted by the caller's signal`;
+    return new CallError("aborted", message, { mayHaveRun: isSent, cause: signal.reason });
+  }
+}

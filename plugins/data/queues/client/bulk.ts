@@ -1,0 +1,67 @@
+/** Changes many jobs, with one request for each page. A failover repeats none of them. */
+import {
+  abortedError,
+  type BulkJobOptions,
+  invalidOption,
+  type JobState,
+  oneOf,
+  option,
+  validateStrictly,
+} from "../../../../core/mod.ts";
+import { jobName } from "../../shared/jobs.ts";
+import { eachPage, validDate } from "../../../shared/shards/paging.ts";
+import type { Connection } from "../requests/connection.ts";
+import type { BulkAction } from "../state/bulk.ts";
+import { bulkStates } from "../requests/wire.ts";
+
+/** The wait for the running jobs of a queue that is being deleted, in ms. */
+const runningMs = 50;
+
+/** Applies an action to the selected jobs, and returns how many it has changed. */
+export async function changeJobs(
+  connection: Connection,
+  queue: string,
+  action: BulkAction,
+  options: BulkJobOptions<JobState>,
+): Promise<number> {
+  const method = `${action}Many`;
+  const states = oneOf(bulkStates[action]);
+  if (!states.accepts(options?.state)) {
+    throw invalidOption(method, `state must be ${states.expected}`);
+  }
+  validateStrictly(method, options, {
+    state: states,
+    key: jobName,
+    since: validDate,
+    until: validDate,
+    signal: option.signal,
+    onProgress: option.function,
+  });
+  const { state, key, since, until, signal, onProgress } = options;
+  const selection = { action, state, key, since: since?.getTime(), until: until?.getTime() };
+  const changePage = (after: string) =>
+    connection.ask(queue, "bulk", { ...selection, after }, { signal });
+  let changed = 0;
+  for await (const page of eachPage(changePage)) {
+    changed += page.changed;
+    onProgress?.(changed);
+  }
+  return changed;
+}
+
+/** Deletes a queue with all its jobs, and returns their number. */
+export async function destroyQueue(
+  connection: Connection,
+  queue: string,
+  options: { readonly signal?: AbortSignal },
+): Promise<number> {
+  validateStrictly("destroy", options, { signal: option.signal });
+  const { signal } = options;
+  for (let deleted = 0;;) {
+    if (signal?.aborted) throw abortedError(signal);
+    const page = await connection.ask(queue, "destroy", null, { signal });
+    deleted += page.deleted;
+    if (page.isDone) return deleted;
+    if (page.isWaiting) await connection.host.sleep(runningMs, connection.signal);
+  }
+}

@@ -1,0 +1,176 @@
+/** The client of one queue. */
+import { decode } from "@mycnet/protocols/codec";
+import {
+  type AddOptions,
+  backoffMs,
+  codeOf,
+  currentRequestId,
+  durationIn,
+  inputError,
+  invalidOption,
+  type JobInfo,
+  type JobOptions,
+  MycnetError,
+  oneOf,
+  option,
+  type OptionRule,
+  parseDuration,
+  parseValue,
+  partsOf,
+  type QueueClient,
+  type QueueDefinition,
+  validateStrictly,
+} from "../../../../core/mod.ts";
+import { requestMs } from "../../shards/requests/engine_client.ts";
+import { jobName, type NewJob, newJob, settingsOf } from "../../shared/jobs.ts";
+import { awaitOtherWork } from "../../../shared/calls/suspects.ts";
+import { eachPage } from "../../../shared/shards/paging.ts";
+import { Adder } from "./adder.ts";
+import { changeJobs, destroyQueue } from "./bulk.ts";
+import type { Connection } from "../requests/connection.ts";
+import { Results } from "./results.ts";
+import type { Job } from "../state/jobs.ts";
+import { jobLabel, stateOf } from "../state/place.ts";
+import { type JobEnd, jobStates, noSuchJob } from "../requests/wire.ts";
+
+const pageJobs = 500;
+const addRules = { timeout: durationIn("1ms", "24d"), signal: option.signal };
+/** The waits between the requests for a job that may be on its way. */
+const arrivalRetries = { initial: 20, cap: 500, least: 1 };
+
+function checked<T>(method: string, name: string, value: T, rule: OptionRule = jobName): T {
+  if (rule.accepts(value)) return value;
+  throw invalidOption(method, `${name} must be ${rule.expected}`);
+}
+
+/** Returns a new client. */
+export function queueClient(connection: Connection, definition: QueueDefinition): QueueClient {
+  const { name } = definition;
+  const adder = new Adder(connection, name, settingsOf(definition));
+  const results = new Results(connection, name);
+  const addJobs = (method: string, jobs: readonly NewJob[], options: AddOptions | undefined) => {
+    if (options !== undefined) validateStrictly(method, options, addRules);
+    return adder.add(jobs, parseDuration(options?.timeout ?? requestMs), options?.signal);
+  };
+  return {
+    async add(input, options) {
+      const { job, limits } = splitOptions(options);
+      const [added] = await addJobs(
+        "add",
+        [newJob(definition, input, job, connection.trace, currentRequestId())],
+        limits,
+      );
+      return added;
+    },
+    async addMany(jobs, options) {
+      const isList = Array.isArray(jobs) && jobs.every((it) => "input" in Object(it));
+      if (!isList) throw invalidOption("addMany", "expected an array of { input, ...options }");
+      const all = jobs.map(({ input, ...it }) =>
+        newJob(definition, input, it, connection.trace, currentRequestId())
+      );
+      return await addJobs("addMany", all, options);
+    },
+    async result(id, options = {}) {
+      validateStrictly("result", options, { timeout: option.duration, signal: option.signal });
+      const timeoutMs = options.timeout === undefined ? Infinity : parseDuration(options.timeout);
+      const ended = results.wait(checked("result", "id", id), timeoutMs, options.signal);
+      return resultOf(definition, await awaitOtherWork(ended));
+    },
+    async get(id) {
+      const job = await connection.ask(name, "get", checked("get", "id", id));
+      return job === null ? undefined : infoOf(job, decode);
+    },
+    async *list(state) {
+      checked("list", "state", state, oneOf(jobStates));
+      const readPage = (after: string) =>
+        connection.ask(name, "list", { state, after, limit: pageJobs });
+      for await (const { jobs } of eachPage(readPage)) {
+        for (const job of jobs) yield infoOf(job, decode);
+      }
+    },
+    status: () => connection.ask(name, "status", null),
+    retry: async (id) => await changeJob(connection, name, "retry", checked("retry", "id", id)),
+    async cancel(id, options = {}) {
+      validateStrictly("cancel", options, { unlessStarted: option.boolean });
+      const request = options.unlessStarted ? "withdraw" : "cancel";
+      return await changeJob(connection, name, request, checked("cancel", "id", id));
+    },
+    delete: async (id) => await changeJob(connection, name, "delete", checked("delete", "id", id)),
+    retryMany: (options) => changeJobs(connection, name, "retry", options),
+    cancelMany: (options) => changeJobs(connection, name, "cancel", options),
+    deleteMany: (options) => changeJobs(connection, name, "delete", options),
+    destroy: (options = {}) => destroyQueue(connection, name, options),
+    pause: async () => void await connection.ask(name, "pause", true),
+    resume: async () => void await connection.ask(name, "pause", false),
+  };
+}
+
+/** Separates the options of the job from those of the request. A wrong value goes to the first. */
+function splitOptions(
+  options: (JobOptions & AddOptions) | undefined,
+): { job: JobOptions | undefined; limits?: AddOptions } {
+  if (!option.object.accepts(options)) return { job: options };
+  const { timeout, signal, ...job } = options!;
+  return { job, limits: { timeout, signal } };
+}
+
+/** Changes one job. If a session's handler may just have added it, this waits for it to arrive. */
+async function changeJob(
+  connection: Connection,
+  queue: string,
+  request: "retry" | "cancel" | "withdraw" | "delete",
+  id: string,
+): Promise<boolean> {
+  const { host, signal } = connection;
+  let firstMissMs: number | undefined;
+  for (let misses = 0;; misses++) {
+    try {
+      return await connection.ask(queue, request, id);
+    } catch (error) {
+      const { arrivalMs = 0 } = partsOf(partsOf(error, "details").details, "arrivalMs");
+      firstMissMs ??= host.now();
+      if (codeOf(error) !== "not_found" || host.now() - firstMissMs >= Number(arrivalMs)) {
+        throw error;
+      }
+      await host.sleep(backoffMs(arrivalRetries, misses, 0), signal);
+    }
+  }
+}
+
+/** Returns a stored job as users see it. @param read decodes its values. */
+export function infoOf(job: Job, read: (bytes: Uint8Array) => unknown): JobInfo {
+  const { id, key, priority = "normal", attempts, failures = [] } = job;
+  return {
+    id,
+    key,
+    priority,
+    state: stateOf(job),
+    addedAt: new Date(job.addedAt),
+    at: new Date(job.at),
+    node: job.attempt?.worker.node,
+    attempts,
+    failures: failures.map(({ isUncertain: _, ...it }) => ({ ...it, at: new Date(it.at) })),
+    unreadable: job.attempt ? undefined : job.unreadable?.reason,
+    input: read(job.input!),
+    progress: job.progress && read(job.progress),
+    result: job.result && read(job.result),
+  };
+}
+
+async function resultOf(
+  { name, queue }: QueueDefinition,
+  { id, state, result, reason }: JobEnd,
+): Promise<unknown> {
+  const job = jobLabel(name, id);
+  if (state === undefined) throw noSuchJob(name, id);
+  if (state === "failed") throw new MycnetError("job_failed", `${job} has failed ${reason}`);
+  if (state === "cancelled") {
+    throw new MycnetError("cancelled", `${job} was cancelled`, {
+      remedy: "`retry` runs it again.",
+    });
+  }
+  if (queue.output === undefined) return undefined;
+  const parsed = await parseValue(queue.output, result && decode(result));
+  if (parsed.issues === undefined) return parsed.value;
+  throw inputError(parsed.issues, `the result of ${job}`);
+}

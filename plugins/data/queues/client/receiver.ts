@@ -1,0 +1,32 @@
+/** Takes the jobs that sessions' handlers and transactions add. */
+import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
+import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../../shared/jobs.ts";
+import { type Connection, nameOperation } from "../requests/connection.ts";
+import { queuesType } from "../requests/wire.ts";
+import { currentRequestId } from "../../../../core/mod.ts";
+
+/** Returns the receiver of all queues. */
+export function jobReceiver(connection: Connection): JobReceiver {
+  return {
+    type: queuesTypeName,
+    requires: ({ jobs }) => formatOfJobs(jobs),
+    newLimit() {
+      const size = new BatchSize();
+      return { tryAdd: ({ jobs }) => size.tryAdd(jobs), add: ({ jobs }) => size.add(jobs) };
+    },
+    merge: (batches) => ({
+      settings: batches.at(-1)!.settings,
+      jobs: batches.flatMap((it) => it.jobs),
+    }),
+    deliver: ({ key }, batch, signal) => connection.ask(key, "deliver", batch, { signal }),
+    prepare(definition, input, options) {
+      const job = newJob(definition, input, options, connection.trace, currentRequestId());
+      return job.id === undefined ? { ...job, randomId: connection.host.id() } : job;
+    },
+    async stage(queue, batch, tx) {
+      await connection.enable(formatOfJobs(batch.jobs));
+      return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch)
+        .catch((error) => Promise.reject(nameOperation(error, queue, "add")));
+    },
+  };
+}

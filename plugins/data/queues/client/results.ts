@@ -1,0 +1,116 @@
+/** Waits for the jobs of one queue to finish, with few requests for all of them. */
+import { abortedError, anySignal, hasTrait, MycnetError, onAbort } from "../../../../core/mod.ts";
+import type { Connection } from "../requests/connection.ts";
+import { arrivalMs, type JobEnd, maxAwaited } from "../requests/wire.ts";
+
+/** Beyond this many held requests, the oldest is merged into the next. */
+const maxRequests = 64;
+const maxTimerMs = 2 ** 31 - 1;
+const retryMs = 500;
+
+interface Request {
+  readonly abort: AbortController;
+  waiters: number;
+}
+
+interface Waiter extends PromiseWithResolvers<JobEnd> {
+  readonly id: string;
+  readonly sinceMs: number;
+  request?: Request | undefined;
+}
+
+/** The calls of `result` for one queue. */
+export class Results {
+  readonly #connection: Connection;
+  readonly #queue: string;
+  readonly #waiters = new Set<Waiter>();
+  /** The requests in flight, oldest first. */
+  readonly #requests = new Set<Request>();
+  #isSendDue = false;
+
+  constructor(connection: Connection, queue: string) {
+    this.#connection = connection;
+    this.#queue = queue;
+  }
+
+  /** Resolves when a job has finished or turns out not to exist, through any outage. */
+  async wait(id: string, timeoutMs: number, signal: AbortSignal | undefined): Promise<JobEnd> {
+    const { host } = this.#connection;
+    if (signal?.aborted) throw abortedError(signal);
+    if (this.#waiters.size >= maxAwaited) {
+      throw new MycnetError(
+        "overloaded",
+        `this node already waits for ${maxAwaited} jobs of "${this.#queue}"`,
+      );
+    }
+    const waiter: Waiter = { id, sinceMs: host.now(), ...Promise.withResolvers() };
+    using _abort = signal && onAbort(signal, () => waiter.reject(abortedError(signal)));
+    using _timer = timeoutMs > maxTimerMs
+      ? undefined
+      : host.after(timeoutMs, () => waiter.reject(timeoutError(id, timeoutMs)));
+    this.#waiters.add(waiter);
+    void this.#send();
+    try {
+      return await waiter.promise;
+    } finally {
+      this.#removeWaiter(waiter);
+    }
+  }
+
+  /** Also aborts its request, if no other waiter needs that. */
+  #removeWaiter(waiter: Waiter): void {
+    this.#waiters.delete(waiter);
+    const { request } = waiter;
+    if (request === undefined) return;
+    request.waiters--;
+    if (request.waiters === 0) request.abort.abort();
+  }
+
+  /** Asks for the jobs that no request in flight has. */
+  async #send(): Promise<void> {
+    if (this.#isSendDue) return;
+    const { host, signal: stopped } = this.#connection;
+    this.#isSendDue = true;
+    await host.barrier();
+    this.#isSendDue = false;
+    if (this.#waiters.values().every((it) => it.request !== undefined)) return;
+    const waiters = this.#collectWaiters();
+    const request = { abort: new AbortController(), waiters: waiters.length };
+    const { signal } = request.abort;
+    for (const it of waiters) it.request = request;
+    this.#requests.add(request);
+    try {
+      const ids = waiters.map((it) => it.id);
+      const fresh = waiters.filter((it) => host.now() - it.sinceMs < arrivalMs).map((it) => it.id);
+      const ends = await this.#connection.ask(this.#queue, "wait", { ids, fresh }, { signal });
+      const byId = new Map(ends.map((it) => [it.id, it]));
+      for (const { id, resolve } of waiters) {
+        const end = byId.get(id);
+        if (end !== undefined) resolve(end);
+      }
+    } catch (error) {
+      if (hasTrait(error, "needsOperator")) waiters.forEach((it) => it.reject(error));
+      else await host.sleep(retryMs, anySignal(signal, stopped)).catch(() => {});
+    }
+    this.#requests.delete(request);
+    for (const it of waiters) if (it.request === request) it.request = undefined;
+    if (stopped.aborted) {
+      this.#waiters.forEach((it) => it.reject(new MycnetError("closed", "this node is stopping")));
+    } else if (!signal.aborted) void this.#send();
+  }
+
+  /** Returns the waiters of the next request. At the limit, it aborts the oldest and adds its waiters. */
+  #collectWaiters(): Waiter[] {
+    const isAtLimit = this.#requests.size >= maxRequests;
+    const oldest = isAtLimit ? this.#requests.values().next().value : undefined;
+    oldest?.abort.abort();
+    return [...this.#waiters].filter((it) => it.request === undefined || it.request === oldest);
+  }
+}
+
+function timeoutError(id: string, timeoutMs: number): MycnetError {
+  const message = `the job ${JSON.stringify(id)} has not finished within ${timeoutMs} ms`;
+  return new MycnetError("deadline_exceeded", message, {
+    remedy: "It is not cancelled. Wait again.",
+  });
+}

@@ -1,0 +1,257 @@
+/** Sends requests to the primaries of queues. The first use has the full nodes host the shards. */
+import {
+  abortedError,
+  anySignal,
+  backOff,
+  CallError,
+  type Coordination,
+  Deadlines,
+  hasTrait,
+  type Host,
+  type LiveList,
+  orAborted,
+  parseDuration,
+  type QueueStatus,
+  raceTimeout,
+  type SessionCallOptions,
+  type Sessions,
+  textOf,
+  withoutCallContext,
+} from "../../../../core/mod.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
+import { queuesEnabled } from "../../../shared/shards/internal_types.ts";
+import type { Upgrade } from "../../../shared/node/cluster_format.ts";
+import { formatOfJobs, jobChangesFormat, queuesFormat } from "../../shared/jobs.ts";
+import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
+import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
+import {
+  EngineClient,
+  type RequestAnswer,
+  type RequestInput,
+  requestMs,
+} from "../../shards/requests/engine_client.ts";
+import type { BulkRequest } from "../state/bulk.ts";
+import { queuesType, type Requests } from "./wire.ts";
+
+/** The start of the message of a failed call: its route and key. */
+const routePrefix = /^mycnet\.queues\/\w+ of "[^"]*"/;
+/** The public methods behind the requests that have another name. */
+const operations: Readonly<Record<string, string>> = {
+  deliver: "add",
+  submit: "add",
+  sync: "work",
+  wait: "result",
+  withdraw: "cancel",
+  outcomes: "result",
+};
+const anyQueue: RequiredFormat = { format: queuesFormat, feature: "A queue" };
+const enableRetries = { initial: 50, cap: 1000, least: 0.5 };
+
+/** The plugins that requests go through. A reload may replace them while jobs run. */
+export interface Providers {
+  readonly sessions: LiveList<Sessions>;
+  readonly engines: LiveList<Coordination>;
+  readonly upgrades: LiveList<Upgrade>;
+}
+
+/** This node's access to all queues. */
+export class Connection implements Disposable {
+  readonly host: Host;
+  /** Aborts when the plugin stops. */
+  readonly signal: AbortSignal;
+  readonly tracing: Tracing = new Tracing();
+  readonly deadlines: Deadlines;
+  readonly #providers: Providers;
+  /** The work that a drain waits for. */
+  readonly #unfinished = new Set<Promise<void>>();
+  readonly #enabling = new Map<number, Promise<void>>();
+  /** The format that the cluster is known to have, or 0 until queues are known to be hosted. */
+  #format = 0;
+  #isDraining = false;
+  #engineClient: EngineClient<Requests> | undefined;
+
+  constructor(host: Host, providers: Providers, signal: AbortSignal) {
+    this.host = host;
+    this.signal = signal;
+    this.deadlines = new Deadlines(host);
+    this.#providers = providers;
+  }
+
+  /** The `traceparent` of the running code, if it has one. */
+  get trace(): string | undefined {
+    const context = this.tracing.outgoing();
+    return context && formatTraceparent(context);
+  }
+
+  /** Has the full nodes host the queues. @throws `not_finalized`; the coordination engine's errors. */
+  enable({ format, feature }: RequiredFormat = anyQueue): Promise<void> {
+    const enable = async (): Promise<void> => {
+      const hasMarker = await this.#hasMarker();
+      if (!hasMarker || format > queuesFormat) {
+        await this.#first(this.#providers.upgrades, "mycnet.upgrade").require(format, feature);
+      }
+      if (!hasMarker) {
+        await this.#engine.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
+      }
+      this.#format = Math.max(this.#format, format);
+    };
+    return this.#enabling.getOrInsertComputed(
+      format,
+      () =>
+        withoutCallContext(enable).catch((error) => {
+          this.#enabling.delete(format);
+          throw error;
+        }),
+    );
+  }
+
+  /** Sends a request, again after each failover. It may serve many callers, so it inherits nothing. */
+  async ask<K extends keyof Requests>(
+    queue: string,
+    request: K,
+    input: RequestInput<Requests[K]>,
+    options: SessionCallOptions = {},
+  ): Promise<RequestAnswer<Requests[K]>> {
+    try {
+      const required = requiredFormat(request, input);
+      if (this.#format < required.format) {
+        const label = `${queuesType().name}/${request} of "${queue}"`;
+        options = await this.#enableInTime(required, label, options);
+      }
+      return await withoutCallContext(() => this.#client.ask(queue, request, input, options));
+    } catch (error) {
+      throw nameOperation(error, queue, operationOf(request, input));
+    }
+  }
+
+  /** Returns all queues, without starting their shards if there are none. */
+  async queues(options: SessionCallOptions): Promise<QueueStatus[]> {
+    if (this.#format === 0 && !await this.#hasMarker()) return [];
+    if (this.#format === 0) await orAborted(this.enable(), options.signal ?? this.signal);
+    const all = await withoutCallContext(() => this.#client.askAll("queues", null, options))
+      .catch((error) => Promise.reject(nameOperation(error, "", "queues")));
+    return all.flat().sort((a, b) => a.name < b.name ? -1 : 1);
+  }
+
+  /** Has a drain wait for work, which must not reject. */
+  finishBeforeStop(work: Promise<void>): void {
+    this.#unfinished.add(work);
+    work.then(() => this.#unfinished.delete(work));
+  }
+
+  /** True while adds are in flight. */
+  get isAdding(): boolean {
+    return this.#unfinished.size > 0;
+  }
+
+  /** Waits for the adds in flight, for at most `limitMs`. */
+  async drain(limitMs: number): Promise<void> {
+    this.#isDraining = true;
+    if (this.#unfinished.size === 0) return;
+    const finished = async (): Promise<void> => {
+      while (this.#unfinished.size > 0) await Promise.all(this.#unfinished);
+    };
+    await raceTimeout(this.host, limitMs, finished(), () => {});
+  }
+
+  [Symbol.dispose](): void {
+    this.deadlines[Symbol.dispose]();
+  }
+
+  /** Tries `enable` until a request's timeout. Returns its options with the time that is left. */
+  async #enableInTime(
+    required: RequiredFormat,
+    label: string,
+    options: SessionCallOptions,
+  ): Promise<SessionCallOptions> {
+    const { host } = this;
+    const timeoutMs = parseDuration(options.timeout ?? requestMs);
+    const untilMs = host.now() + timeoutMs;
+    const late = new AbortController();
+    using _timer = host.after(timeoutMs, () => late.abort());
+    const signal = anySignal(late.signal, options.signal, this.signal);
+    let problem = "the coordination store does not answer";
+    for (let failures = 0; !signal.aborted; failures++) {
+      try {
+        await orAborted(this.enable(required), signal);
+        return { ...options, timeout: Math.max(1, Math.ceil(untilMs - host.now())) };
+      } catch (error) {
+        if (signal.aborted) break;
+        if (hasTrait(error, "needsOperator", "plugin_missing", "closed")) throw error;
+        problem = textOf(error);
+        await backOff(host, enableRetries, failures, signal);
+      }
+    }
+    if (options.signal?.aborted) throw abortedError(options.signal);
+    if (this.signal.aborted) throw stopping();
+    throw new CallError(
+      "deadline_exceeded",
+      `${label} timed out after ${timeoutMs} ms: ${problem}`,
+      {
+        remedy: "Nothing was changed. Check that a majority of the full nodes is running.",
+      },
+    );
+  }
+
+  get #client(): EngineClient<Requests> {
+    return this.#engineClient ??= new EngineClient(
+      queuesType(),
+      (type, key) => this.#first(this.#providers.sessions, "sessions").session(type, key),
+    );
+  }
+
+  get #engine(): Coordination {
+    return this.#first(this.#providers.engines, "raft");
+  }
+
+  async #hasMarker(): Promise<boolean> {
+    return (await this.#engine.read(queuesEnabled.table)).entries.length > 0;
+  }
+
+  #first<T>([provider]: LiveList<T>, name: string): T {
+    if (provider !== undefined) return provider;
+    if (this.#isDraining) throw stopping();
+    throw missingPlugin(
+      name,
+      `queues need the ${name} plugin, or one in its place`,
+    );
+  }
+}
+
+function requiredFormat(request: keyof Requests, input: unknown): RequiredFormat {
+  switch (request) {
+    case "add":
+      return formatOfJobs((input as RequestInput<Requests["add"]>).groups.flat());
+    case "submit":
+      return { format: jobChangesFormat, feature: "Adding a job at the admin endpoint" };
+    case "bulk":
+      return { format: jobChangesFormat, feature: "Changing jobs in bulk" };
+    case "delete":
+    case "destroy":
+      return { format: jobChangesFormat, feature: "Deleting jobs" };
+    default:
+      return anyQueue;
+  }
+}
+
+/** Returns the public name of a request that depends on its input. */
+function operationOf(request: keyof Requests, input: unknown): string {
+  if (request === "pause" && !input) return "resume";
+  return request === "bulk" ? `${(input as BulkRequest).action}Many` : request;
+}
+
+/** Replaces the internal route in an error's message with the operation and the queue. */
+export function nameOperation(error: unknown, queue: string, request: string): unknown {
+  if (!(error instanceof Error) || !routePrefix.test(error.message)) return error;
+  const { message, stack } = error;
+  const operation = request === "queues"
+    ? "listing the queues"
+    : `${operations[request] ?? request}() of the queue "${queue}"`;
+  error.message = message.replace(routePrefix, () => operation);
+  error.stack = stack?.replace(message, () => error.message);
+  return error;
+}
+
+function stopping(): CallError {
+  return new CallError("closed", "this node is stopping or reloading");
+}

@@ -1,0 +1,328 @@
+/** The internal session type through which nodes reach queues. A call's key is the queue's name. */
+import { z } from "zod";
+import {
+  type AddedJob,
+  CallError,
+  defineSession,
+  type JobState,
+  queueLimits,
+  type QueueStatus,
+  serviceName,
+} from "../../../../core/mod.ts";
+import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
+import {
+  BatchSize,
+  type JobBatch,
+  jobName,
+  type NewJob,
+  priorities,
+  type QueueSettings,
+  userId,
+} from "../../shared/jobs.ts";
+import type { Isolation } from "../../../shared/calls/suspects.ts";
+import type { OutcomePage, OutcomeRequest } from "../../shared/watched_jobs.ts";
+import type { PlacedType } from "../../../shared/shards/placement.ts";
+import type { BulkAction, BulkPage, BulkRequest, DestroyPage } from "../state/bulk.ts";
+import type { Job, WorkerRef } from "../state/jobs.ts";
+import type { Outcome } from "../state/outcome.ts";
+import type { SuspectReport } from "../state/starting.ts";
+
+/** All queues share these shards, so their background work does not grow with the queues. */
+export const shardCount = 6;
+/** The longest time for which a host holds a request that has no news, in ms. */
+export const longPollMs = 50_000;
+/** The same for a worker that has jobs. Its requests are its heartbeats. */
+export const heartbeatMs = 400;
+/** A message takes no further job or result once it has this many bytes. */
+export const messageBytes: number = 256 * 1024;
+/** How much of an error a job records. Lengths are in characters. */
+export const failureLimits = {
+  reasonLength: 500,
+  causes: 5,
+  causeLength: 200,
+  stackLength: 4000,
+} as const;
+/** How long an unknown job may take to arrive from a session's outbox or a transaction, in ms. */
+export const arrivalMs = 10_000;
+/** The number of results that one node may wait for in one queue. */
+export const maxAwaited = 10_000;
+const maxTagBytes = 512;
+export const jobStates = [
+  "waiting",
+  "delayed",
+  "running",
+  "completed",
+  "failed",
+  "cancelled",
+] as const;
+
+/** The states to which each action applies. */
+export const bulkStates: Readonly<Record<BulkAction, readonly JobState[]>> = {
+  count: jobStates,
+  retry: ["failed", "cancelled", "delayed"],
+  cancel: ["waiting", "delayed", "running"],
+  delete: jobStates.filter((it) => it !== "running"),
+};
+
+/** The `details` of the error for an unknown job. */
+export interface MissingJob {
+  /** How long the job may take to arrive from a session's outbox, in ms. */
+  readonly arrivalMs: number;
+}
+
+/** All that a worker holds. So a lost message or a new primary needs no further recovery. */
+export interface SyncRequest {
+  readonly worker: Omit<WorkerRef, "node">;
+  /** A hash of its version and input schema. */
+  readonly reader: string;
+  readonly settings: QueueSettings;
+  /** 0 while it drains. */
+  readonly concurrency: number;
+  /** False until its first answer. It gets no job before, since it would stop without a report. */
+  readonly isKnown: boolean;
+  readonly number: number;
+  /** It takes no more answers to requests up to this number, so their other jobs never arrived. */
+  readonly settled: number;
+  /** The tokens of its attempts that are not in `outcomes`. */
+  readonly holding: readonly string[];
+  readonly outcomes: readonly (readonly [token: string, outcome: Outcome])[];
+  readonly progress: readonly (readonly [token: string, value: Uint8Array])[];
+  /** The attempts that the host may have given up, with the ids of their jobs. */
+  readonly overdue?: readonly (readonly [token: string, id: string])[] | undefined;
+  /** True if the host should hold the request until it has news. */
+  readonly waits: boolean;
+  /** Absent from a worker of release 4, which gets one suspect at a time. */
+  readonly suspects?: SuspectReport | undefined;
+}
+
+/** An attempt that a worker is to run. */
+export interface Assignment
+  extends Pick<Job, "id" | "key" | "version" | "trace" | "attempts" | "requestId"> {
+  readonly token: string;
+  readonly input: Uint8Array;
+  /** True if it takes the offered slot. */
+  readonly isSuspect?: true | undefined;
+}
+
+/** The host's answer to a worker. */
+export interface SyncResponse {
+  readonly jobs: readonly Assignment[];
+  /** The tokens of attempts that were cancelled, and of those that now belong to others. */
+  readonly cancelled: readonly string[];
+  readonly revoked: readonly string[];
+  /** Those of `cancelled` that count as running until their handlers end, each with the reason. */
+  readonly aborted?: readonly (readonly [token: string, reason: string])[] | undefined;
+  /** How long the host held the request. The worker's lease starts that long after it sent it. */
+  readonly heldMs: number;
+  /** How the next suspect must run, if one is waiting. */
+  readonly nextSuspect?: Isolation | undefined;
+}
+
+/** A job that has finished, or without a state, that is not stored. */
+export interface JobEnd {
+  readonly id: string;
+  readonly state?: JobState;
+  readonly result?: Uint8Array | undefined;
+  readonly reason?: string | undefined;
+}
+
+/** The requests, with their answers. */
+export interface Requests {
+  /** Each group is added whole, or is null if it does not fit. */
+  add(
+    input: { settings: QueueSettings; groups: readonly (readonly NewJob[])[] },
+  ): (AddedJob[] | null)[];
+  /** Adds an operator's job, with the version and settings that the queue has stored. */
+  submit(job: Omit<NewJob, "version">): AddedJob;
+  deliver(input: JobBatch): null;
+  sync(input: SyncRequest): SyncResponse;
+  /** Answers as soon as one of the jobs has ended. Those in `fresh` may still be in an outbox. */
+  wait(input: { ids: readonly string[]; fresh: readonly string[] }): JobEnd[];
+  get(id: string): Job | null;
+  list(
+    input: { state: JobState; after: string; limit: number },
+  ): { jobs: Job[]; next?: string | undefined };
+  retry(id: string): boolean;
+  cancel(id: string): boolean;
+  /** Cancels a job unless it has had an attempt. */
+  withdraw(id: string): boolean;
+  delete(id: string): boolean;
+  outcomes(input: OutcomeRequest): OutcomePage;
+  bulk(input: BulkRequest): BulkPage;
+  /** Repeat it until it is done. */
+  destroy(input: null): DestroyPage;
+  pause(isPaused: boolean): null;
+  status(input: null): QueueStatus;
+  /** All queues of the key's shard. */
+  queues(input: null): QueueStatus[];
+}
+
+let defined: PlacedType | undefined;
+
+/** Returns the type. Its schemas are built on first use, because most nodes have no queue. */
+export function queuesType(): PlacedType {
+  return defined ??= define();
+}
+
+function define(): PlacedType {
+  const count = z.int().min(0);
+  const token = z.string().max(64);
+  const [name, id] = [jobName, userId].map((rule) =>
+    z.string().refine(rule.accepts, rule.expected)
+  );
+  const settings = settingsSchema();
+  const owner = z.object({ type: z.string().regex(serviceName), shard: count });
+  const watch = z.object({
+    watcher: owner.extend({ tag: bytes(maxTagBytes) }),
+    wasAdded: z.boolean().optional(),
+    retries: z.boolean().optional(),
+    stop: z.object({ aborts: z.boolean(), needsCertainty: z.boolean() }).optional(),
+  });
+  const optional = { id, randomId: id, key: name, priority: z.enum(priorities), trace: token };
+  const jobs = z.array(
+    z.object({
+      ...optional,
+      requestId: token,
+      origin: z.object({ client: token, call: token.optional() }),
+      delayMs: z.number(),
+      dueAt: z.number(),
+      replace: z.literal(true),
+      watch,
+    })
+      .partial()
+      .extend({ version: count, input: bytes(queueLimits.valueBytes) }),
+  );
+  const fits = (it: NewJob[]) => new BatchSize().tryAdd(it);
+  const groups = z.array(jobs).max(queueLimits.batchJobs).refine((it) => fits(it.flat()));
+  const batch = z.object({ settings, jobs: jobs.refine(fits) });
+  const ids = z.array(name).max(maxAwaited);
+  const write = (input: z.ZodType) => ({ input, output: z.unknown() });
+  // These wait behind no other call, and may run twice.
+  const read = (input: z.ZodType) => ({ ...write(input), readOnly: true });
+  const methods = {
+    stage: write(batch),
+    add: write(z.object({ settings, groups })),
+    submit: write(jobs.element.omit({ version: true })),
+    deliver: read(batch.extend({ from: z.tuple([z.hex().max(64), count]) })),
+    sync: read(syncSchema(settings)),
+    wait: read(z.object({ ids, fresh: ids })),
+    get: read(name),
+    list: read(
+      z.object({ state: z.enum(jobStates), after: z.string(), limit: count.min(1).max(1000) }),
+    ),
+    retry: write(name),
+    cancel: write(name),
+    withdraw: write(name),
+    delete: write(name),
+    outcomes: read(
+      owner.extend({
+        acknowledged: z.array(z.string().regex(/^[0-9a-z]{22}$/)).max(1000),
+        waitsIn: z.string().max(100).optional(),
+      }),
+    ),
+    bulk: write(bulkSchema(name)),
+    destroy: write(z.null()),
+    pause: write(z.boolean()),
+    status: read(z.null()),
+    queues: read(z.null()),
+  };
+  const type = defineSession(queuesTypeName, {
+    version: 1,
+    shards: shardCount,
+    state: z.unknown(),
+    methods,
+  });
+  // All rows and transactions of a queue are in its shard.
+  return { ...type, placement: "group" };
+}
+
+function settingsSchema(): z.ZodType {
+  const count = z.int().min(0);
+  const ms = z.number().min(0);
+  const limits = z.object({
+    concurrency: z.int().min(1).max(queueLimits.running),
+    rate: z.tuple([count, ms]).optional(),
+  });
+  const counts = { version: count, attempts: count, keepCount: count, maxWaiting: count };
+  return limits.extend({
+    ...counts,
+    perKey: limits,
+    backoffMs: ms,
+    deduplicateMs: ms,
+    keepMs: ms,
+    keepFailed: z.object({ count: count.optional(), ms }).optional(),
+  });
+}
+
+function bulkSchema(key: z.ZodType<string>): z.ZodType {
+  return z.object({
+    action: z.enum(["count", "retry", "cancel", "delete"]),
+    state: z.enum(jobStates),
+    key: key.optional(),
+    since: z.number().optional(),
+    until: z.number().optional(),
+    after: z.string().max(1000),
+  }).refine(({ action, state }) => bulkStates[action].includes(state), {
+    path: ["state"],
+    message: "the action does not apply to jobs in this state",
+  });
+}
+
+function syncSchema(settings: z.ZodType): z.ZodType {
+  const count = z.int().min(0);
+  const token = z.string().max(64);
+  const reason = z.string().max(failureLimits.reasonLength);
+  const reader = z.string().regex(/^[0-9a-f]{12}$/);
+  const outcome = z.discriminatedUnion("kind", [
+    z.object({ kind: z.literal("completed"), result: bytes(queueLimits.valueBytes).optional() }),
+    z.object({
+      kind: z.enum(["failed", "fatal", "lost", "timeout"]),
+      reason,
+      causes: z.array(z.string().max(failureLimits.causeLength)).max(failureLimits.causes)
+        .optional(),
+      stack: z.string().max(failureLimits.stackLength).optional(),
+      isUncertain: z.literal(true).optional(),
+      later: z.object({ delayMs: z.number().min(0), hold: z.enum(["key", "queue"]).optional() })
+        .optional(),
+    }),
+    z.object({ kind: z.literal("unreadable"), reason, reader }),
+    z.object({ kind: z.literal("released"), isUnstarted: z.literal(true).optional() }),
+  ]);
+  const isolation = z.enum(["limited", "alone"]).optional();
+  const waiting = z.array(token).optional();
+  return z.object({
+    worker: z.object({ id: token, generation: z.number(), silenceMs: z.number() }),
+    reader,
+    settings,
+    concurrency: count.max(queueLimits.workerConcurrency),
+    isKnown: z.boolean(),
+    number: count,
+    settled: count,
+    holding: z.array(token),
+    outcomes: z.array(z.tuple([token, outcome])),
+    progress: z.array(z.tuple([token, bytes(queueLimits.progressBytes)])),
+    overdue: z.array(z.tuple([token, z.string().max(queueLimits.nameBytes)])).optional(),
+    waits: z.boolean(),
+    suspects: z.object({ held: count, offered: isolation, expected: isolation, waiting })
+      .optional(),
+  });
+}
+
+function bytes(most: number): z.ZodType<Uint8Array> {
+  return z.custom<Uint8Array>((it) => it instanceof Uint8Array && it.length <= most);
+}
+
+/** Returns the error for a queue that has reached `maxWaiting`. */
+export function queueFull(queue: string): CallError {
+  return new CallError("overloaded", `the queue "${queue}" is full, so nothing was added`, {
+    remedy: "Start more workers, or raise maxWaiting in their defineQueue.",
+  });
+}
+
+/** Returns the error for an unknown id. */
+export function noSuchJob(queue: string, id: string, details?: MissingJob): CallError {
+  return new CallError("not_found", `the queue "${queue}" has no job ${JSON.stringify(id)}`, {
+    remedy: "Check the id. Finished jobs are deleted as `keep` in defineQueue says.",
+    details,
+  });
+}

@@ -1,0 +1,394 @@
+/**
+ * Runs the jobs of one queue on this node.
+ *
+ * It keeps one request at the queue's primary, which answers as soon as it has jobs. A second one
+ * reports outcomes, and takes the first one's place. Each answer renews one lease for all attempts.
+ */
+import { Buffer } from "node:buffer";
+import { hash } from "node:crypto";
+import { ChurnMap } from "@mycnet/protocols/churn-map";
+import {
+  backOff,
+  Condition,
+  jsonSchema,
+  MycnetError,
+  parseDuration,
+  type QueueDefinition,
+  raceTimeout,
+  RateLimitedLogger,
+  textOf,
+  withoutCallContext,
+  type WorkOptions,
+} from "../../../../core/mod.ts";
+import { ChurnSet } from "../../../shared/collections/churn_set.ts";
+import { settingsOf } from "../../shared/jobs.ts";
+import type { Suspects } from "../../../shared/calls/suspects.ts";
+import type { Connection } from "../requests/connection.ts";
+import { abortGraceMs, JobRun, type RunOwner } from "./job_run.ts";
+import type { JobStarts } from "./job_starts.ts";
+import { Lease, leaseMarginMs } from "./lease.ts";
+import type { Outcome } from "../state/outcome.ts";
+import { jobLabel } from "../state/place.ts";
+import {
+  type Assignment,
+  longPollMs,
+  messageBytes,
+  type SyncRequest,
+  type SyncResponse,
+} from "../requests/wire.ts";
+import { WorkerSuspects } from "./worker_suspects.ts";
+
+const defaultSilenceMs = 4500;
+const maxNamedJobs = 10;
+const requestMs = 10_000;
+/** How long a stopping worker tries to report its last outcomes, in ms. It outlasts a failover. */
+const reportMs = 3000;
+/** How often a worker that is short of memory checks whether it has recovered, in ms. */
+const recoveryCheckMs = 250;
+const retries = { initial: 50, cap: 1000, least: 0.5 };
+const released: Outcome = { kind: "released" };
+const blocked: Outcome = {
+  kind: "lost",
+  reason: "the event loop was blocked beyond silenceTimeout",
+};
+
+/** The parts of a node that its workers share. */
+export interface WorkerDependencies {
+  readonly connection: Connection;
+  readonly suspects: Suspects;
+  readonly starts: JobStarts;
+  /** That of this node's process. */
+  readonly generation: number;
+  readonly isShortOfMemory: () => boolean;
+}
+
+/** One `node.work`. */
+export class Worker {
+  /** Why its latest request failed, if it did. */
+  problem: string | undefined;
+  /** True once the queue has answered. */
+  isKnown = false;
+  readonly #connection: Connection;
+  readonly #owner: RunOwner;
+  readonly #self: Pick<SyncRequest, "worker" | "reader" | "settings">;
+  readonly #runs = new ChurnMap<string, JobRun>();
+  readonly #inFlight = new ChurnSet<SyncRequest>();
+  readonly #changed = new Condition();
+  readonly #stopped = new AbortController();
+  readonly #suspects: WorkerSuspects;
+  readonly #starts: JobStarts;
+  readonly #lease: Lease;
+  readonly #isShortOfMemory: () => boolean;
+  /** True from a shortage of memory until the worker has seen its end. */
+  #awaitsMemory = false;
+  /** The number of the latest request that was answered. */
+  #answered = 0;
+  #concurrency: number;
+  #requests = 0;
+  #failures = 0;
+  /** True if the queue must hear from it now, even without an outcome. */
+  #hasNews = true;
+  #isSendDue = false;
+  #draining: Promise<void> | undefined;
+
+  /** Its arguments must have passed `checkWork`. */
+  constructor(
+    { connection, suspects, starts, generation, isShortOfMemory }: WorkerDependencies,
+    definition: QueueDefinition,
+    handler: RunOwner["handler"],
+    options: WorkOptions,
+  ) {
+    this.#connection = connection;
+    const { host, tracing } = connection;
+    const { version, input } = definition.queue;
+    const reader = hash("sha256", JSON.stringify([version, jsonSchema(input, "input")])).slice(
+      0,
+      12,
+    );
+    const silenceMs = parseDuration(options.silenceTimeout ?? defaultSilenceMs);
+    const worker = { id: host.id().slice(0, 12), generation, silenceMs };
+    const log = new RateLimitedLogger(host);
+    const ended = (run: JobRun): void => {
+      // The report of a late success may follow an earlier one, after which the run was dropped.
+      if (run.isOverdue) this.#runs.set(run.job.token, run);
+      this.#sendSoon();
+    };
+    this.#owner = { host, tracing, log, definition, handler, reader, ended };
+    this.#self = { worker, reader, settings: settingsOf(definition) };
+    this.#concurrency = options.concurrency ?? 1;
+    this.#suspects = new WorkerSuspects(suspects, () => this.#sendSoon());
+    this.#starts = starts;
+    this.#isShortOfMemory = isShortOfMemory;
+    this.#lease = new Lease(host, {
+      isNeeded: () => this.#runs.size > 0,
+      stalled: (lateMs) => this.#reportBlock(lateMs),
+      // A handler that goes on may still complete its job.
+      expired: () => this.#runs.values().forEach((it) => it.abort(leaseLost(), this.#lostOutcome)),
+    });
+    starts.workers.add(this);
+    this.#sendSoon();
+  }
+
+  /** See `StartingWorker.contact`. */
+  async contact(): Promise<void> {
+    if (this.#runs.size === 0) return;
+    const next = this.#requests + 1;
+    this.#hasNews = true;
+    this.#sendSoon();
+    const isDone = () => this.#answered >= next || this.problem !== undefined;
+    await this.#changed.until(isDone, this.#stopped.signal).catch(() => {});
+  }
+
+  /** Takes no more jobs, lets the running ones finish for `limitMs`, and hands the rest back. */
+  drain(limitMs: number): Promise<void> {
+    const draining = this.#drain(limitMs); // A later call may have a shorter limit.
+    return this.#draining ??= draining;
+  }
+
+  async #drain(limitMs: number): Promise<void> {
+    const { signal } = this.#stopped;
+    if (signal.aborted) return;
+    const within = (ms: number, holds: () => boolean) =>
+      raceTimeout(
+        this.#owner.host,
+        ms,
+        this.#changed.until(holds, signal).catch(() => {}),
+        () => {},
+      );
+    const haveEnded = () => this.#runs.values().every((it) => it.outcome !== undefined);
+    const reason = new MycnetError("closed", "the worker is stopping");
+    this.#concurrency = 0;
+    this.#hasNews = true;
+    for (const run of this.#runs.values()) if (!run.hasStarted) run.abort(reason, released);
+    this.#sendSoon();
+    await within(limitMs, haveEnded);
+    for (const run of this.#runs.values()) run.stop(reason, released);
+    await within(abortGraceMs, haveEnded);
+    const isReported = () => this.#runs.size + this.#inFlight.size === 0 && !this.#hasNews;
+    if (this.isKnown) await within(reportMs, isReported);
+    if (this.#runs.size > 0 && !signal.aborted) {
+      const fields = { queue: this.#owner.definition.name, jobs: this.#runs.size };
+      this.#owner.host.log.warn(
+        "A stopping worker cannot report its jobs, so they count as lost",
+        fields,
+      );
+    }
+    this.#stopped.abort();
+    this.#lease[Symbol.dispose]();
+    this.#starts.workers.delete(this);
+    this.#suspects[Symbol.dispose]();
+    for (const run of this.#runs.values()) run.stop(reason, released, 0);
+  }
+
+  /** Waits a turn, so that jobs that end together are reported together. */
+  #sendSoon(): void {
+    if (this.#isSendDue || this.#stopped.signal.aborted) return;
+    this.#isSendDue = true;
+    const { host, tracing } = this.#owner;
+    host.barrier().then(() => {
+      this.#isSendDue = false;
+      const request = this.#stopped.signal.aborted ? undefined : this.#nextRequest();
+      if (request) {
+        tracing.run(undefined, undefined, () => withoutCallContext(() => this.#send(request)));
+      }
+      this.#changed.changed();
+    });
+  }
+
+  #nextRequest(): SyncRequest | undefined {
+    if (this.#inFlight.values().some((it) => !it.waits)) return undefined;
+    const holding: string[] = [];
+    const outcomes: [string, Outcome][] = [];
+    const progress: [string, Uint8Array][] = [];
+    const overdue: [string, string][] = [];
+    const hasLease = this.#lease.isValid;
+    let bytes = 0;
+    for (const run of this.#runs.values()) {
+      const { outcome, job: { token } } = run;
+      if (!hasLease) run.isOverdue = true;
+      if (run.isOverdue) overdue.push([token, run.job.id]);
+      if (run.progress !== undefined) progress.push([token, run.progress]);
+      if (outcome === undefined || bytes >= messageBytes) holding.push(token);
+      else {
+        outcomes.push([token, outcome]);
+        bytes += sizeOf(outcome);
+      }
+    }
+    const concurrency = this.#hasMemory()
+      ? this.#concurrency
+      : Math.min(this.#concurrency, holding.length);
+    this.#suspects.prepare(holding.length < concurrency);
+    const waits = outcomes.length === 0 && !this.#hasNews && !this.#suspects.hasNews;
+    const isHeld = !this.#suspects.hasNewOffer &&
+      this.#inFlight.values().some((it) => it.number === this.#requests);
+    if (waits && (isHeld || concurrency + holding.length === 0)) return undefined;
+    this.#hasNews = false;
+    const number = ++this.#requests;
+    const settled = (this.#inFlight.values().next().value?.number ?? number) - 1;
+    return {
+      ...this.#self,
+      concurrency,
+      isKnown: this.isKnown,
+      number,
+      settled,
+      holding,
+      outcomes,
+      progress,
+      overdue: overdue.length > 0 ? overdue : undefined,
+      waits,
+      suspects: this.#suspects.report(number, holding),
+    };
+  }
+
+  /** Returns false while the node is short of memory. The worker asks for jobs again afterwards. */
+  #hasMemory(): boolean {
+    if (!this.#awaitsMemory && this.#isShortOfMemory()) void this.#awaitMemory();
+    return !this.#awaitsMemory;
+  }
+
+  async #awaitMemory(): Promise<void> {
+    const { signal } = this.#stopped;
+    this.#awaitsMemory = true;
+    do {
+      await this.#owner.host.sleep(recoveryCheckMs, signal).catch(() => {});
+    } while (!signal.aborted && this.#isShortOfMemory());
+    this.#awaitsMemory = false;
+    this.#hasNews = true;
+    this.#sendSoon();
+  }
+
+  async #send(request: SyncRequest): Promise<void> {
+    const { host, log, definition: { name } } = this.#owner;
+    const { signal } = this.#stopped;
+    const timeout = requestMs + (request.waits && request.holding.length === 0 ? longPollMs : 0);
+    const sentMs = host.now();
+    this.#inFlight.add(request);
+    try {
+      const response = await this.#connection.ask(name, "sync", request, {
+        signal,
+        timeout,
+        priority: "high",
+      });
+      this.problem = undefined;
+      this.#failures = 0;
+      this.isKnown = true;
+      this.#answered = Math.max(this.#answered, request.number);
+      if (!signal.aborted) this.#receive(request, response, sentMs);
+    } catch (error) {
+      if (signal.aborted) return;
+      this.problem = `the worker of "${name}" gets no jobs: ${textOf(error)}`;
+      log.say(
+        "warn",
+        "A worker cannot reach its queue",
+        { queue: name, reason: textOf(error) },
+        name,
+      );
+      await backOff(host, retries, this.#failures++, signal);
+      this.#hasNews = true;
+    }
+    this.#inFlight.delete(request);
+    this.#suspects.ended(request);
+    this.#sendSoon();
+  }
+
+  #receive(
+    request: SyncRequest,
+    { jobs, cancelled, revoked, aborted, heldMs, nextSuspect }: SyncResponse,
+    sentMs: number,
+  ): void {
+    const runs = this.#runs;
+    for (const [token, outcome] of request.outcomes) {
+      const run = runs.get(token);
+      if (run?.outcome === outcome) runs.delete(token);
+    }
+    this.#suspects.confirmed(request);
+    if (request.number === this.#requests) this.#suspects.next = nextSuspect;
+    for (const [token, sent] of request.progress) {
+      if (runs.get(token)?.progress === sent) runs.get(token)!.progress = undefined;
+    }
+    this.#abortRuns(cancelled, revoked, new Map(aborted));
+    const untilMs = sentMs + heldMs + request.worker.silenceMs - leaseMarginMs;
+    const leftMs = untilMs - this.#owner.host.now();
+    // The jobs of a late answer may have gone to others. The next request hands them back.
+    const isLate = leftMs < 2 * leaseMarginMs;
+    if (isLate && jobs.length > 0) {
+      const { log, definition: { name } } = this.#owner;
+      const remedy = "If this repeats, raise silenceTimeout in node.work.";
+      log.say("warn", "Jobs arrived too late to start, and are handed back", {
+        queue: name,
+        remedy,
+      }, name);
+    }
+    const isWanted = !isLate && this.#concurrency > 0 && this.#hasMemory();
+    const accepted = isWanted ? jobs.flatMap((it) => this.#accept(it, request) ?? []) : [];
+    for (const run of accepted) runs.set(run.job.token, run);
+    // The next request hands the others back.
+    if (isLate || accepted.length < jobs.length) this.#hasNews = true;
+    this.#lease.renew(untilMs);
+    this.#starts.add(accepted);
+  }
+
+  #abortRuns(
+    cancelled: readonly string[],
+    revoked: readonly string[],
+    aborted: ReadonlyMap<string, string>,
+  ): void {
+    for (const token of cancelled) {
+      const run = this.#runs.get(token);
+      const reason = new MycnetError("cancelled", aborted.get(token) ?? "the job was cancelled");
+      if (aborted.has(token)) run?.abort(reason, released);
+      else run?.stop(reason, released);
+    }
+    for (const token of revoked) {
+      const run = this.#runs.get(token);
+      if (run === undefined) continue;
+      run.isOverdue = true;
+      run.stop(leaseLost(), this.#lostOutcome);
+    }
+  }
+
+  /** An outage uses up no attempt. A stall must, or the job that causes it would repeat forever. */
+  get #lostOutcome(): Outcome {
+    return this.#lease.hasStalled ? blocked : released;
+  }
+
+  /** Returns undefined if two primaries have used the same offer of a slot. */
+  #accept(job: Assignment, request: SyncRequest): JobRun | undefined {
+    const { token, id, isSuspect } = job;
+    if (!isSuspect) return new JobRun(this.#owner, job);
+    const slot = this.#suspects.assign(token, request);
+    const suspect = {
+      label: jobLabel(this.#owner.definition.name, id),
+      recordWaiting: (isWaiting: boolean) => this.#suspects.recordWaiting(token, isWaiting),
+    };
+    return slot && new JobRun(this.#owner, job, (start) => slot.run(suspect, start));
+  }
+
+  #reportBlock(lateMs: number): void {
+    const { log, definition: { name } } = this.#owner;
+    const { silenceMs } = this.#self.worker;
+    const { blocker } = this.#starts;
+    void this.contact();
+    const runs = blocker === undefined ? this.#runs.values().take(maxNamedJobs) : [blocker];
+    log.say("warn", "The event loop was blocked for too long, so the queue may repeat its jobs", {
+      queue: name,
+      ids: Array.from(runs, (it) => it.job.id).join(" "),
+      silentMs: Math.round(lateMs + silenceMs - leaseMarginMs),
+      silenceTimeoutMs: silenceMs,
+      remedy: "Compute on a thread, or raise silenceTimeout in node.work.",
+    }, name);
+  }
+}
+
+/** Returns about how many bytes an outcome takes in a request. */
+function sizeOf(outcome: Outcome): number {
+  if (outcome.kind === "completed") return outcome.result?.length ?? 0;
+  return Buffer.byteLength(JSON.stringify(outcome));
+}
+
+function leaseLost(): MycnetError {
+  return new MycnetError("lease_lost", "the worker has lost contact with its queue", {
+    remedy:
+      "The job runs again. If handlers block the event loop, raise silenceTimeout in node.work.",
+  });
+}

@@ -1,0 +1,149 @@
+/**
+ * A worker's slots for suspects (plugins/shared/calls/suspects.ts).
+ *
+ * An attempt counts from the moment when the queue assigns it, so a suspect cannot wait for its slot
+ * on the worker. Instead the queue says that a suspect is next, and the worker takes a slot and
+ * offers it. A slot that the next answer has not used is freed, so a paused queue holds up no other.
+ */
+import type { Isolation, Suspects, SuspectSlot } from "../../../shared/calls/suspects.ts";
+import type { SuspectReport } from "../state/starting.ts";
+import type { SyncRequest } from "../requests/wire.ts";
+
+/** A slot without a job. */
+interface Offer {
+  readonly slot: SuspectSlot;
+  /** The numbers of the unanswered requests that have offered it. */
+  readonly requests: Set<number>;
+  /** True once one of them was answered. */
+  isDeclined: boolean;
+}
+
+/** A change of `SuspectReport.waiting` that the queue has not confirmed. */
+interface Change {
+  /** The number of the latest request before it. */
+  readonly after: number;
+  confirm(): void;
+}
+
+/** The suspects of one worker. */
+export class WorkerSuspects implements Disposable {
+  /** How the queue's next suspect must run, if it has one. */
+  next: Isolation | undefined;
+  readonly #suspects: Suspects;
+  readonly #changed: () => void;
+  /** The slots of attempts, by token. */
+  readonly #held = new Map<string, SuspectSlot>();
+  readonly #waiting = new Set<string>();
+  readonly #unconfirmed = new Set<Change>();
+  #offer: Offer | undefined;
+  #acquiring: AbortController | undefined;
+  #latestRequest = 0;
+
+  /** @param changed asks for a request. */
+  constructor(suspects: Suspects, changed: () => void) {
+    this.#suspects = suspects;
+    this.#changed = changed;
+  }
+
+  /** True if it has a slot that no request has offered yet. */
+  get hasNewOffer(): boolean {
+    return this.#offer?.requests.size === 0;
+  }
+
+  /** True if a suspect waits for the queue to hear from the worker. */
+  get hasNews(): boolean {
+    return this.#unconfirmed.size > 0;
+  }
+
+  /** Takes a slot, or queues for one, if a suspect is next and the worker has room for it. */
+  prepare(hasRoom: boolean): void {
+    if (!hasRoom || this.next === undefined) {
+      this.#stopAcquiring();
+      if (this.hasNewOffer) this.#withdraw();
+      return;
+    }
+    if (this.#offer !== undefined || this.#acquiring !== undefined) return;
+    const slot = this.#suspects.tryAcquire(this.next);
+    if (slot === undefined) this.#acquire(this.next);
+    else this.#offer = { slot, requests: new Set(), isDeclined: false };
+  }
+
+  /** Returns its part of a request. @param holding the tokens of the attempts that go on. */
+  report(request: number, holding: readonly string[]): SuspectReport {
+    const offer = this.#offer?.isDeclined ? undefined : this.#offer;
+    offer?.requests.add(request);
+    this.#latestRequest = request;
+    return {
+      held: this.#held.size === 0 ? 0 : holding.filter((it) => this.#held.has(it)).length,
+      offered: offer?.slot.isolation,
+      expected: this.next,
+      waiting: this.#waiting.size === 0 ? undefined : [...this.#waiting],
+    };
+  }
+
+  /** Gives an attempt the slot that a request has offered, unless another has got it. */
+  assign(token: string, { number }: SyncRequest): SuspectSlot | undefined {
+    const offer = this.#offer;
+    if (!offer?.requests.has(number)) return undefined;
+    this.#offer = undefined;
+    this.#held.set(token, offer.slot);
+    return offer.slot;
+  }
+
+  /** Resolves once the queue has stored whether an attempt waits for other work. */
+  recordWaiting(token: string, isWaiting: boolean): Promise<void> {
+    if (isWaiting) this.#waiting.add(token);
+    else this.#waiting.delete(token);
+    this.#changed();
+    return new Promise((confirm) => this.#unconfirmed.add({ after: this.#latestRequest, confirm }));
+  }
+
+  /** The queue has stored all that a request said. */
+  confirmed({ number, outcomes }: SyncRequest): void {
+    for (const [token] of outcomes) {
+      this.#held.get(token)?.[Symbol.dispose]();
+      this.#held.delete(token);
+      this.#waiting.delete(token);
+    }
+    for (const change of this.#unconfirmed) {
+      if (change.after >= number) continue;
+      this.#unconfirmed.delete(change);
+      change.confirm();
+    }
+  }
+
+  /** A request was answered or has failed, and its jobs have got their slots. */
+  ended({ number }: SyncRequest): void {
+    const offer = this.#offer;
+    if (!offer?.requests.delete(number)) return;
+    offer.isDeclined = true;
+    if (offer.requests.size === 0) this.#withdraw();
+  }
+
+  [Symbol.dispose](): void {
+    this.#stopAcquiring();
+    this.#withdraw();
+    for (const slot of this.#held.values()) slot[Symbol.dispose]();
+    for (const change of this.#unconfirmed) change.confirm();
+  }
+
+  #acquire(isolation: Isolation): void {
+    const { signal } = this.#acquiring = new AbortController();
+    this.#suspects.acquire(isolation, signal).then((slot) => {
+      if (signal.aborted) return slot[Symbol.dispose]();
+      this.#acquiring = undefined;
+      this.#offer = { slot, requests: new Set(), isDeclined: false };
+      this.#changed();
+    }, () => {});
+  }
+
+  #stopAcquiring(): void {
+    this.#acquiring?.abort();
+    this.#acquiring = undefined;
+  }
+
+  #withdraw(): void {
+    this.#offer?.slot[Symbol.dispose]();
+    this.#offer = undefined;
+  }
+}

@@ -1,0 +1,100 @@
+/** Works through many runs, with a page of each shard at a time. A failover repeats no page. */
+import {
+  type BulkRunOptions,
+  CallError,
+  invalidOption,
+  oneOf,
+  option,
+  type RunState,
+  type SessionCallOptions,
+  validateStrictly,
+} from "../../../../core/mod.ts";
+import type { BulkCounts } from "../../../shared/http/bulk_routes.ts";
+import { eachPage, validDate } from "../../../shared/shards/paging.ts";
+import {
+  type BulkAction,
+  bulkFormat,
+  type BulkRequest,
+  bulkStates,
+} from "../requests/bulk_wire.ts";
+import type { Connection } from "../requests/connection.ts";
+import { wholeShardKeyOf } from "../state/shard_keys.ts";
+
+/** The pause after a page of a busy shard, in ms. */
+const busyMs = 250;
+
+/** How far the walk through one shard is. */
+interface ShardCursor extends Pick<BulkRequest, "after" | "bound"> {
+  readonly shard: number;
+}
+
+/** Applies an action to the selected runs, and returns how many it has changed. */
+export async function changeRuns(
+  connection: Connection,
+  name: string,
+  action: BulkAction,
+  options: BulkRunOptions<RunState>,
+): Promise<number> {
+  const method = `${action}Many`;
+  const states = oneOf(bulkStates[action]);
+  if (!states.accepts(options?.state)) {
+    throw invalidOption(method, `state must be ${states.expected}`);
+  }
+  validateStrictly(method, options, {
+    state: states,
+    version: option.count,
+    since: validDate,
+    until: validDate,
+    signal: option.signal,
+    onProgress: option.function,
+  });
+  const { state, version, since, until, signal, onProgress } = options;
+  const selection = { action, state, version, since: since?.getTime(), until: until?.getTime() };
+  const changePage = (after: string) =>
+    changeNextRuns(connection, name, { ...selection, after }, { signal });
+  let changed = 0;
+  for await (const page of eachPage(changePage)) {
+    changed += page.changed;
+    onProgress?.(changed);
+  }
+  return changed;
+}
+
+/** Handles the next page of each shard. `after` is the previous `next`, or the empty string. */
+export async function changeNextRuns(
+  connection: Connection,
+  name: string,
+  request: Omit<BulkRequest, "bound">,
+  options: SessionCallOptions,
+): Promise<BulkCounts> {
+  await connection.requireFormat({ format: bulkFormat, feature: "Changing runs in bulk" });
+  const shards = await connection.shardsOf(name, options);
+  const cursors = request.after === ""
+    ? (await connection.bounds(name, options)).map((bound, shard) => ({ shard, bound, after: "" }))
+    : parseCursors(request.after, shards);
+  const pages = await Promise.all(cursors.map(({ shard, after, bound }) => {
+    const id = wholeShardKeyOf(shard, shards);
+    return connection.ask({ name, id }, "bulk", { ...request, after, bound }, options);
+  }));
+  const unfinished = pages.flatMap(({ next }, at) =>
+    next === undefined ? [] : [{ ...cursors[at], after: next }]
+  );
+  if (pages.some((it) => it.isBusy)) await connection.host.sleep(busyMs, connection.signal);
+  return {
+    matched: pages.reduce((sum, it) => sum + it.matched, 0),
+    changed: pages.reduce((sum, it) => sum + it.changed, 0),
+    next: unfinished.length === 0 ? undefined : formatCursors(unfinished),
+  };
+}
+
+function formatCursors(cursors: readonly ShardCursor[]): string {
+  return cursors.map(({ shard, bound, after }) => `${shard}.${bound}.${after}`).join("_");
+}
+
+function parseCursors(text: string, shards: number): ShardCursor[] {
+  return text.split("_").map((part) => {
+    const [, shard, bound, after] = /^(\d+)\.(\d+)\.(\w+)$/.exec(part) ?? [];
+    if (Number(shard) < shards) return { shard: Number(shard), bound: Number(bound), after };
+    throw new CallError("invalid_argument", "after: must be the `next` of the previous answer");
+  });
+}

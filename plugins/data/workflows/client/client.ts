@@ -1,0 +1,276 @@
+/** The clients of one run, and of all runs of a workflow. */
+import { decode } from "@mycnet/protocols/codec";
+import {
+  CallError,
+  currentCall,
+  integerIn,
+  invalidOption,
+  MycnetError,
+  oneOf,
+  option,
+  parseDuration,
+  type RunClient,
+  type RunCollection,
+  type RunInfo,
+  type SessionCallOptions,
+  shortLived,
+  validateStrictly,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
+import { awaitOtherWork } from "../../../shared/calls/suspects.ts";
+import { eachPage } from "../../../shared/shards/paging.ts";
+import { changeRuns } from "./bulk.ts";
+import { bulkFormat, isInProgress } from "../requests/bulk_wire.ts";
+import type { Connection } from "../requests/connection.ts";
+import { outlastMove } from "./newer_host.ts";
+import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
+import { requestMs } from "../../shards/requests/engine_client.ts";
+import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
+import { longPoll } from "./long_poll.ts";
+import { restoredError, startRule } from "../state/values.ts";
+import { infoOf, summaryOf } from "../requests/views.ts";
+import { interactionsFormat, type Requests, type SignalRequest } from "../requests/wire.ts";
+
+type Answer = ReturnType<Requests["wait"]>;
+type WaitOptions = NonNullable<Parameters<RunClient["result"]>[0]>;
+
+const pageRuns = 200;
+const waitRules = { timeout: option.duration, signal: option.signal };
+const signalRules = { idempotencyKey: option.string, start: startRule };
+const requestRules = { ...signalRules, timeout: option.duration, signal: option.signal };
+const subscribeRules = { after: integerIn(0, Number.MAX_SAFE_INTEGER), signal: option.signal };
+
+function needs(feature: string): RequiredFormat {
+  return { format: interactionsFormat, feature };
+}
+
+/** Returns the client of one run. */
+export function runClient(
+  connection: Connection,
+  definition: WorkflowDefinition,
+  id: string,
+): RunClient {
+  const { name, workflow: { version } } = definition;
+  const run = { name, id };
+  const client: RunClient = shortLived<RunClient>({
+    id,
+    async start(input) {
+      const { duplicate } = await outlastMove(
+        connection.host.id(),
+        (options) => connection.ask(run, "start", { input, version }, options),
+      );
+      return { ...client, duplicate };
+    },
+    async result(options = {}) {
+      validateStrictly("result", options, waitRules);
+      const answer = waitForEnd(connection, run, timeoutMsOf(options), options.signal);
+      return resultOf(run, await awaitOtherWork(answer));
+    },
+    async execute(input, options = {}) {
+      validateStrictly("execute", options, waitRules);
+      const answer = startAndWait(connection, run, { input, version }, options);
+      return resultOf(run, await awaitOtherWork(answer));
+    },
+    async signal(name, value, options = {}) {
+      validateStrictly("signal", options, signalRules);
+      const { start, idempotencyKey } = options;
+      await outlastMove<unknown>(
+        idempotencyKey,
+        (options) =>
+          start === undefined
+            ? connection.ask(run, "signal", { name, value }, options)
+            : signalOrStart(
+              connection,
+              run,
+              { name, value, start: { ...start, version } },
+              options,
+            ),
+      );
+    },
+    async request(name, value, options = {}) {
+      validateStrictly("request", options, requestRules);
+      const start = options.start && { ...options.start, version };
+      return await awaitOtherWork(sendRequest(connection, run, { name, value, start }, options));
+    },
+    async getStatus() {
+      await connection.requireFormat(needs("The status of a run"));
+      return (await connection.ask(run, "getStatus", null)).status;
+    },
+    async *subscribe(options = {}) {
+      validateStrictly("subscribe", options, subscribeRules);
+      await connection.requireFormat(needs("Following a run"));
+      yield* connection.subscribe(run, options.after ?? 0, options.signal) as ReturnType<
+        RunClient["subscribe"]
+      >;
+    },
+    get: () => readRun(connection, run),
+    async cancel(options = {}) {
+      validateStrictly("cancel", options, { force: option.boolean });
+      return await connection.ask(run, "cancel", options.force ?? false);
+    },
+    retry: () => connection.ask(run, "retry", null),
+    skip: () => connection.ask(run, "skip", null),
+    async delete() {
+      await connection.requireFormat({ format: bulkFormat, feature: "Deleting a run" });
+      return await connection.ask(run, "delete", null);
+    },
+  });
+  return client;
+}
+
+/** Returns all runs of a workflow. */
+export function runCollection(connection: Connection, name: string): RunCollection {
+  return {
+    async *list(state) {
+      const rule = oneOf(runStates);
+      if (!rule.accepts(state)) throw invalidOption("list", `state must be ${rule.expected}`);
+      const bounds = isInProgress(state) ? undefined : await connection.bounds(name);
+      const readPage = (after: string) =>
+        connection.list(name, { state, after, limit: pageRuns }, {}, bounds);
+      for await (const { runs } of eachPage(readPage)) yield* runs.map(summaryOf);
+    },
+    status: () => connection.status(name),
+    retryMany: (options) => changeRuns(connection, name, "retry", options),
+    cancelMany: (options) => changeRuns(connection, name, "cancel", options),
+    deleteMany: (options) => changeRuns(connection, name, "delete", options),
+  };
+}
+
+async function readRun(connection: Connection, target: Target): Promise<RunInfo | undefined> {
+  const steps: StepRecord[] = [];
+  for (let number: number | undefined;;) {
+    const page = await connection.ask(target, "get", steps.length);
+    if (page === null) return undefined;
+    // It has continued as a new run between two pages.
+    if (page.run.number !== (number ??= page.run.number)) return readRun(connection, target);
+    steps.push(...page.steps);
+    if (page.next === undefined) return infoOf(page.run, steps, decode, page.status);
+  }
+}
+
+async function signalOrStart(
+  connection: Connection,
+  run: Target,
+  request: SignalRequest,
+  options: SessionCallOptions,
+): Promise<{ ticket: string }> {
+  await connection.requireFormat(needs("A signal that starts its run"));
+  return await connection.ask(run, "signalOrStart", request, options);
+}
+
+/** Sends a signal, and returns its reply. */
+async function sendRequest(
+  connection: Connection,
+  run: Target,
+  { name, value, start }: SignalRequest,
+  { idempotencyKey, timeout = requestMs, signal }: SessionCallOptions,
+): Promise<unknown> {
+  const untilMs = connection.host.now() + parseDuration(timeout);
+  const options = { idempotencyKey, timeout, signal };
+  await connection.requireFormat(needs("A signal with a reply"));
+  const { ticket } = start === undefined
+    ? await connection.ask(run, "request", { name, value }, options)
+    : await signalOrStart(connection, run, { name, value, start, wantsReply: true }, options);
+  const answer = await longPoll(
+    connection,
+    untilMs - connection.host.now(),
+    signal,
+    async (options) => {
+      const answer = await connection.ask(run, "reply", { ticket }, options);
+      return answer.state === "pending" ? undefined : answer;
+    },
+  );
+  const label = runLabel(run.name, run.id);
+  switch (answer?.state) {
+    case "replied":
+      return answer.value;
+    case "refused":
+      throw new CallError("signal_refused", `${label} has refused "${name}": ${answer.reason}`, {
+        details: { reason: answer.reason },
+        mayHaveRun: true,
+      });
+    case "unanswered":
+      throw new CallError("conflict", `${label} has ended without a reply to "${name}"`, {
+        remedy: "Have the body call reply or refuse for each such signal.",
+        mayHaveRun: true,
+      });
+    default:
+      throw new CallError("deadline_exceeded", `${label} has not replied to "${name}" in time`, {
+        remedy: "The signal is stored. Repeat the request with its idempotencyKey to wait again.",
+        mayHaveRun: true,
+      });
+  }
+}
+
+function timeoutMsOf({ timeout }: WaitOptions): number {
+  return timeout === undefined ? Infinity : parseDuration(timeout);
+}
+
+function hasRested(answer: Answer): boolean {
+  return isFinished(answer) || answer.state === "stuck";
+}
+
+/** Starts a run unless it exists, and waits as `waitForEnd`. */
+async function startAndWait(
+  connection: Connection,
+  run: Target,
+  start: { readonly input: unknown; readonly version: number },
+  options: WaitOptions,
+): Promise<Answer> {
+  const { signal } = options;
+  const timeoutMs = timeoutMsOf(options);
+  const sinceMs = connection.host.now();
+  await connection.requireFormat(needs("Starting a run with `execute`"));
+  const leftMs = (): number => Math.max(1, timeoutMs - (connection.host.now() - sinceMs));
+  // The run's id makes a repeat harmless, so the host need not compare idempotency keys.
+  const answer = await outlastMove(
+    run.id,
+    ({ timeout }) =>
+      connection.ask(run, "execute", start, {
+        timeout: Math.min(Number(timeout), leftMs()),
+        signal,
+      }),
+  );
+  if (hasRested(answer)) return answer;
+  return await waitForEnd(connection, run, timeoutMs, signal, sinceMs);
+}
+
+/**
+ * Waits through any outage until the run has finished or is stuck.
+ * @param sinceMs when the timeout has begun. Default: now.
+ */
+async function waitForEnd(
+  connection: Connection,
+  run: Target,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+  sinceMs?: number,
+): Promise<Answer> {
+  const spentMs = sinceMs === undefined ? 0 : connection.host.now() - sinceMs;
+  const limitMs = Math.min(timeoutMs, spentMs + (currentCall()?.deadline() ?? Infinity));
+  const answer = await longPoll(connection, limitMs - spentMs, signal, async (options) => {
+    const answer = await connection.ask(run, "wait", null, options);
+    return hasRested(answer) ? answer : undefined;
+  });
+  if (answer !== undefined) return answer;
+  const message = `${runLabel(run.name, run.id)} has not finished within ${Math.ceil(limitMs)} ms`;
+  throw new MycnetError("deadline_exceeded", message, {
+    remedy: "It is not cancelled. Wait again, or see its state with `mycnet workflows show`.",
+  });
+}
+
+/** Returns the error of a run that has not completed. */
+export function runError({ name, id }: Target, { state, reason, error }: Answer): MycnetError {
+  const run = runLabel(name, id);
+  if (state === "stuck") return new MycnetError("run_stuck", `${run} is stuck: ${reason}`);
+  if (state === "cancelled") {
+    return new MycnetError("cancelled", `${run} was cancelled`, { remedy: "`retry` resumes it." });
+  }
+  const cause = restoredError(error!);
+  return new MycnetError("run_failed", `${run} has failed: ${reason ?? cause.message}`, { cause });
+}
+
+function resultOf(run: Target, answer: Answer): unknown {
+  if (answer.state !== "completed") throw runError(run, answer);
+  return answer.value && decode(answer.value);
+}

@@ -1,0 +1,135 @@
+/** Takes the starts and signals that sessions' handlers and transactions send. */
+import { decode } from "@mycnet/protocols/codec";
+import { shardOfKey } from "@mycnet/protocols/replication/keys";
+import {
+  type AnySchema,
+  CallError,
+  checkWorkflow,
+  currentRequestId,
+  requestFields,
+  validateStrictly,
+  type WorkflowDefinition,
+} from "../../../../core/mod.ts";
+import { formatTraceparent, type Tracing } from "../../../shared/calls/tracing.ts";
+import type { BatchLimit, Destination } from "../../shards/outbox/receiver.ts";
+import { keyInShard } from "../../../shared/shards/placement.ts";
+import {
+  type RunBatch,
+  type RunMessage,
+  type RunReceiver,
+  runReceiverName,
+} from "../../shared/run_messages.ts";
+import type { Connection } from "../requests/connection.ts";
+import { defaultShards, stagedKeyOf, wholeShardKeyOf } from "../state/shard_keys.ts";
+import { checkRunId, encodeParsed, encodeValue, signalSchema, startRule } from "../state/values.ts";
+import { batchLimits, interactionsFormat } from "../requests/wire.ts";
+
+/** Starts the key of a destination, which is one lane of a workflow. */
+const keyPrefix = "@runs";
+/**
+ * A handler cannot wait to learn a workflow's number of shards, and its messages may outlast that
+ * number in a backup. So it always sorts them into this many lanes, which are split on delivery.
+ */
+const lanes = defaultShards;
+
+/** Returns the receiver of all workflows. */
+export function runReceiver(connection: Connection, tracing: Tracing): RunReceiver {
+  const required = {
+    format: interactionsFormat,
+    feature: "Starting or signalling a run with a commit",
+  };
+  return {
+    type: runReceiverName,
+    accepts: ({ key }) => key.startsWith(keyPrefix),
+    requires: () => required,
+    newLimit: newBatchLimit,
+    merge: (batches) => ({ messages: batches.flatMap((it) => it.messages) }),
+    deliver: (destination, batch, signal) => deliver(connection, destination, batch, signal),
+    sender(definition, id, send) {
+      checkWorkflow("workflow", definition);
+      checkRunId(id);
+      const destination = destinationOf(definition, id);
+      return {
+        start: (input) => send(destination, { id, start: startOf(definition, input, tracing) }),
+        signal(name, value, options: { start?: { input: unknown } } = {}) {
+          validateStrictly("signal", options, { start: startRule });
+          const start = options.start && startOf(definition, options.start.input, tracing);
+          const bytes = encodeValid(signalSchema(definition, name), value, `the signal "${name}"`);
+          return send(destination, { id, start, signal: { name, value: bytes } });
+        },
+      };
+    },
+    async stage({ type }, message, tx) {
+      await connection.requireFormat(required);
+      const shards = await connection.shardsOf(type);
+      const staged = stagedKeyOf(shardOfKey(message.id, shards), shards, tx.id);
+      await tx.session(connection.typeOf(type), staged).stage(message);
+    },
+  };
+}
+
+/** Sends each shard its part of a lane's batch. A repeat has the same parts. */
+async function deliver(
+  connection: Connection,
+  { type: name, key }: Destination,
+  batch: RunBatch,
+  signal: AbortSignal,
+): Promise<void> {
+  const shards = await connection.shardsOf(name, { signal });
+  const [sender, sequence] = batch.from!;
+  // A shard may serve several lanes, whose batches overtake each other.
+  const lane = shards === lanes ? "" : shardOfKey(key, lanes).toString(16).padStart(2, "0");
+  const from = [sender + lane, sequence] as const;
+  const parts = Map.groupBy(batch.messages, ({ id }) => shardOfKey(id, shards));
+  await Promise.all(Array.from(parts, ([shard, messages]) => {
+    const id = wholeShardKeyOf(shard, shards);
+    return connection.ask({ name, id }, "deliver", { messages, from }, { signal });
+  }));
+}
+
+/** Counts messages against the size of one log entry. */
+export function newBatchLimit(): BatchLimit<RunBatch> {
+  let count = 0;
+  let bytes = 0;
+  const tryAdd = ({ messages }: RunBatch): boolean => {
+    const total = messages.reduce((sum, it) => sum + sizeOf(it), bytes);
+    if (count + messages.length > batchLimits.messages || total > batchLimits.bytes) return false;
+    count += messages.length;
+    bytes = total;
+    return true;
+  };
+  const add = (batch: RunBatch): void => {
+    if (tryAdd(batch)) return;
+    const message = `one commit can send at most ${batchLimits.messages} starts and signals, ` +
+      `with ${batchLimits.bytes} bytes`;
+    throw new CallError("too_large", message, { remedy: "Send them in several steps." });
+  };
+  return { tryAdd, add };
+}
+
+/** An id counts several times, because it is in several rows and their keys. */
+function sizeOf({ id, start, signal }: RunMessage): number {
+  return 3 * JSON.stringify(id).length + (start?.input.length ?? 0) + (signal?.value.length ?? 0);
+}
+
+function destinationOf({ name }: WorkflowDefinition, id: string): Destination {
+  return { type: name, key: keyInShard(keyPrefix, shardOfKey(id, lanes), lanes) };
+}
+
+function startOf(
+  { workflow }: WorkflowDefinition,
+  value: unknown,
+  tracing: Tracing,
+): RunMessage["start"] {
+  const trace = tracing.outgoing();
+  const input = encodeValid(workflow.input, value, "the input");
+  const request = requestFields(currentRequestId());
+  return { input, version: workflow.version, trace: trace && formatTraceparent(trace), ...request };
+}
+
+/** Checks a value as its host will see it. The schema's transforms apply there. */
+function encodeValid(schema: AnySchema, value: unknown, what: string): Uint8Array {
+  const bytes = encodeValue(value, () => what);
+  encodeParsed(schema, decode(bytes), () => what);
+  return bytes;
+}

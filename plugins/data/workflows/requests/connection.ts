@@ -1,0 +1,181 @@
+/** Sends requests to the hosts of workflows. */
+import {
+  type Host,
+  parseDuration,
+  type ReplicationLog,
+  type RunState,
+  type SessionCallOptions,
+  type SessionEvent,
+  type Sessions,
+  withoutCallContext,
+  type WorkflowStatus,
+} from "../../../../core/mod.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
+import {
+  EngineClient,
+  type RequestAnswer,
+  type RequestInput,
+  requestMs,
+} from "../../shards/requests/engine_client.ts";
+import type { Upgrade } from "../../../shared/node/cluster_format.ts";
+import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
+import type { PlacedType } from "../../../shared/shards/placement.ts";
+import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
+import { numberAt } from "./bulk_wire.ts";
+import { defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
+import { type Requests, type RunHeader, workflowType } from "./wire.ts";
+
+/** Returns what the sessions plugin provides. @throws `plugin_missing`. */
+export function fromSessions<T>(provided: T | undefined): T {
+  if (provided !== undefined) return provided;
+  throw missingPlugin("sessions", "workflows need the sessions plugin");
+}
+
+/** Adds up counts by their names. */
+export function sumCounts<K extends string>(all: readonly Record<K, number>[]): Record<K, number> {
+  const sum: Record<string, number> = {};
+  for (const [name, count] of all.flatMap((it) => Object.entries<number>(it))) {
+    sum[name] = (sum[name] ?? 0) + count;
+  }
+  return sum;
+}
+
+/** The plugins that requests go through. */
+export interface Providers {
+  readonly sessions: Sessions | undefined;
+  readonly upgrades: Iterable<Upgrade>;
+  readonly logs: Iterable<ReplicationLog>;
+}
+
+/** This node's access to all workflows. */
+export class Connection {
+  readonly host: Host;
+  /** Aborts when the plugin stops. */
+  readonly signal: AbortSignal;
+  readonly #sessions: Sessions | undefined;
+  readonly #upgrades: Iterable<Upgrade>;
+  readonly #logs: Iterable<ReplicationLog>;
+  /** The format that the cluster is known to have. */
+  #format = 0;
+  readonly #admission: QueryAdmission;
+  readonly #clients = new Map<string, EngineClient<Requests>>();
+
+  constructor(host: Host, { sessions, upgrades, logs }: Providers, signal: AbortSignal) {
+    this.#upgrades = upgrades;
+    this.#logs = logs;
+    this.host = host;
+    this.#admission = new QueryAdmission(host);
+    this.signal = signal;
+    this.#sessions = sessions;
+  }
+
+  /** False if this node keeps no copies of the workflows that it hosts. */
+  get storesShards(): boolean {
+    const [log] = this.#logs;
+    return log?.isPersistent !== false;
+  }
+
+  typeOf(workflow: string): PlacedType {
+    return this.#clientOf(workflow).type;
+  }
+
+  /** Sends a request about a run, again after each failover. */
+  async ask<K extends keyof Requests>(
+    { name, id }: { readonly name: string; readonly id: string },
+    request: K,
+    input: RequestInput<Requests[K]>,
+    options?: SessionCallOptions,
+  ): Promise<RequestAnswer<Requests[K]>> {
+    return await this.#clientOf(name).ask(id, request, input, options);
+  }
+
+  /** Returns the number of shards that a workflow is stored with. @throws as a request. */
+  async shardsOf(name: string, options?: SessionCallOptions): Promise<number> {
+    const known = (): number | undefined => {
+      const [log] = this.#logs;
+      return log?.routes(name).shards;
+    };
+    // A request waits until this node knows the shards, or says why it does not.
+    if (known() === undefined) await this.ask({ name, id: "@any" }, "status", null, options);
+    return known() ?? defaultShards;
+  }
+
+  /** @throws `not_finalized`; the coordination engine's errors. */
+  async requireFormat({ format, feature }: RequiredFormat): Promise<void> {
+    if (this.#format >= format) return;
+    const [upgrade] = this.#upgrades;
+    await withoutCallContext(() => upgrade?.require(format, feature));
+    this.#format = Math.max(this.#format, format);
+  }
+
+  /** See `EngineClient.subscribe`. */
+  subscribe(
+    { name, id }: { readonly name: string; readonly id: string },
+    after: number,
+    signal?: AbortSignal,
+  ): AsyncIterableIterator<SessionEvent<unknown>> {
+    return this.#clientOf(name).subscribe(id, after, signal);
+  }
+
+  async status(name: string, options?: SessionCallOptions): Promise<WorkflowStatus> {
+    const all = await this.#askAll(name, "status", null, options);
+    const counts = sumCounts(all.map((it) => it.counts));
+    return { name, counts, versions: sumCounts(all.map((it) => it.versions)) };
+  }
+
+  /** Returns the last number that each shard has given to a run or an index entry. */
+  async bounds(name: string, options?: SessionCallOptions): Promise<number[]> {
+    const all = await this.#askAll(name, "status", null, options);
+    return all.map((it) => it.bound ?? Number.MAX_SAFE_INTEGER);
+  }
+
+  /**
+   * Returns a page of runs, in the order in which they entered their state or will wake.
+   * @param bounds leaves out the runs that have entered the state since `bounds` returned these.
+   */
+  async list(
+    name: string,
+    query: { state: RunState; after: string; limit: number },
+    options?: SessionCallOptions,
+    bounds?: readonly number[],
+  ): Promise<{ runs: RunHeader[]; next: string | undefined }> {
+    const page =
+      (await this.#askAll(name, "list", query, options, bounds !== undefined || query.after !== ""))
+        .flat()
+        .sort((a, b) => a[0] < b[0] ? -1 : 1).slice(0, query.limit);
+    const selected = page.filter(([position]) => {
+      const number = numberAt(position);
+      return bounds === undefined || number <= bounds[number % bounds.length];
+    });
+    return { runs: selected.map((it) => it[1]), next: page[query.limit - 1]?.[0] };
+  }
+
+  /**
+   * Asks every shard, and returns the answers in the order of the shards.
+   * @param isContinued see `ownQuery`.
+   */
+  async #askAll<K extends "status" | "list">(
+    name: string,
+    request: K,
+    input: RequestInput<Requests[K]>,
+    options: SessionCallOptions | undefined,
+    isContinued = false,
+  ): Promise<RequestAnswer<Requests[K]>[]> {
+    const shards = await this.shardsOf(name, options);
+    const ids = Array.from({ length: shards }, (_, shard) => wholeShardKeyOf(shard, shards));
+    const timeoutMs = parseDuration(options?.timeout ?? requestMs);
+    const query = ownQuery(`listings of ${name}`, timeoutMs, options?.signal, isContinued);
+    return await this.#admission.run(query, ({ leftMs }) => {
+      const limited = { ...options, timeout: leftMs };
+      return Promise.all(ids.map((id) => this.ask({ name, id }, request, input, limited)));
+    });
+  }
+
+  #clientOf(workflow: string): EngineClient<Requests> {
+    return this.#clients.getOrInsertComputed(workflow, () =>
+      new EngineClient(
+        workflowType(workflow),
+        (type, key) => fromSessions(this.#sessions).session(type, key),
+      ));
+  }
+}

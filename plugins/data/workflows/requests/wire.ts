@@ -1,0 +1,204 @@
+/** The session type of a workflow. It has the workflow's name, and a call's key is a run's id. */
+import { z } from "zod";
+import {
+  CallError,
+  defineSession,
+  type RunState,
+  serviceName,
+  workflowLimits,
+  type WorkflowStatus,
+} from "../../../../core/mod.ts";
+import type { PlacedType } from "../../../shared/shards/placement.ts";
+import type { RunBatch } from "../../shared/run_messages.ts";
+import { type BulkPage, type BulkRequest, bulkRequest } from "./bulk_wire.ts";
+import {
+  type Outcome,
+  type Parent,
+  runLabel,
+  type RunRecord,
+  runStates,
+  type StepRecord,
+} from "../state/records.ts";
+import { defaultShards } from "../state/shard_keys.ts";
+
+/** The longest time for which a host holds a request for a result, in ms. */
+export const longPollMs = 20_000;
+/** The first format that has statuses, events, replies, and messages from commits. */
+export const interactionsFormat = 5;
+/** The most starts and signals of one commit or delivery, and their size. */
+export const batchLimits = { messages: 500, bytes: 512 * 1024 } as const;
+
+/** A signal, as the host handles it. */
+export interface SignalRequest {
+  readonly name: string;
+  readonly value?: unknown;
+  /** Starts the run if it does not exist. */
+  readonly start?: { readonly input?: unknown; readonly version: number } | undefined;
+  readonly wantsReply?: boolean | undefined;
+}
+
+/** How far a signal's reply is. An `unanswered` one's run has ended or continued as new. */
+export interface ReplyAnswer {
+  readonly state: "pending" | "replied" | "refused" | "unanswered";
+  readonly value?: unknown;
+  readonly reason?: string;
+}
+
+/** A run without its values. */
+export type RunHeader = Pick<
+  RunRecord,
+  "id" | "version" | "state" | "startedAt" | "changedAt" | "wakesAt" | "reason"
+>;
+
+/** The requests, with their answers. See host/gateway_methods.ts for those of gateways. */
+export interface Requests {
+  start(request: { input?: unknown; version?: number }): { duplicate: boolean };
+  signal(request: { name: string; value?: unknown }): null;
+  /** Like `wait`, but without the reason of a failure, which may be confidential. */
+  result(request: unknown): { state: RunState; result?: unknown };
+  /** Like `signal`, for a sender that fetches the reply with the ticket. */
+  request(request: { name: string; value?: unknown }): { ticket: string };
+  /** Answers when the signal has its reply or will get none, or after a while. */
+  reply(request: { ticket: string }): ReplyAnswer;
+  getStatus(request: unknown): { status?: unknown };
+  signalOrStart(request: SignalRequest): { ticket: string };
+  deliver(batch: RunBatch): null;
+  /** Answers when the run has finished or is stuck, or after a while. */
+  wait(request: null): Outcome & Pick<RunRecord, "state" | "reason">;
+  /** Like `start` followed by a `wait`. */
+  execute(
+    request: { input?: unknown; version: number },
+  ): ReturnType<Requests["wait"]>;
+  /** Returns the run with a page of its steps. */
+  get(
+    from: number,
+  ): {
+    run: RunRecord;
+    steps: StepRecord[];
+    status?: Uint8Array | undefined;
+    next?: number | undefined;
+  } | null;
+  cancel(force: boolean): boolean;
+  retry(request: null): boolean;
+  skip(request: null): boolean;
+  delete(request: null): boolean;
+  startChild(
+    request: {
+      input?: unknown;
+      version: number;
+      parent: Parent;
+      isCancelled: boolean;
+      requestId?: string;
+    },
+  ): null;
+  childEnded(request: { parent: Parent; outcome: Outcome }): null;
+  /** These three are about the key's whole shard. A run comes with its position in the listing. */
+  list(request: { state: RunState; after: string; limit: number }): [string, RunHeader][];
+  /** Release 4 sends no `bound`. See `BulkRequest`. */
+  status(request: null): Omit<WorkflowStatus, "name"> & { bound?: number };
+  bulk(request: BulkRequest): BulkPage;
+}
+
+/** Returns a workflow's type. It is the same for all versions, so the host checks the values. */
+export function workflowType(name: string): PlacedType {
+  const version = z.int().min(1);
+  const value = z.unknown().optional();
+  const signal = z.strictObject({ name: z.string().max(63), value });
+  const ticket = z.strictObject({ ticket: z.string().max(64) });
+  const longPoll = { readOnly: true, timeout: longPollMs + 5000 };
+  const type = defineSession(name, {
+    version: 1,
+    shards: defaultShards,
+    state: z.unknown(),
+    events: z.unknown(),
+    methods: {
+      start: {
+        input: z.strictObject({ input: value, version: version.optional() }),
+        output: z.object({ duplicate: z.boolean() }),
+      },
+      signal: { input: signal, output: z.null() },
+      result: {
+        ...longPoll,
+        input: z.unknown(),
+        output: z.object({ state: z.enum(runStates), result: value }),
+      },
+      request: { input: signal, output: ticket },
+      reply: {
+        ...longPoll,
+        input: ticket,
+        output: z.object({
+          state: z.enum(["pending", "replied", "refused", "unanswered"]),
+          value,
+          reason: z.string().optional(),
+        }),
+      },
+      getStatus: { input: z.unknown(), output: z.object({ status: value }), readOnly: true },
+    },
+  });
+  const methods = { ...type.methods, ...internalMethods() };
+  const workflowMethods = Object.keys(type.methods);
+  // An id may contain slashes.
+  return { ...type, methods, workflowMethods, placement: "key" } as PlacedType;
+}
+
+/** Returns the methods that only nodes call. */
+function internalMethods(): PlacedType["methods"] {
+  const count = z.int().min(0);
+  const version = z.int().min(1);
+  const value = z.unknown().optional();
+  const state = z.enum(runStates);
+  const text = z.string().max(2000);
+  const someBytes = z.instanceof(Uint8Array).refine((it) => it.length <= workflowLimits.valueBytes);
+  const bytes = someBytes.optional();
+  const cause = z.lazy(() => error);
+  const error: z.ZodType = z.object({ name: text, message: text, fields: bytes, cause }).optional();
+  const outcome = z.object({ value: bytes, error, isUncertain: z.boolean().optional() });
+  const workflow = z.string().regex(serviceName);
+  const parent = z.object({ name: workflow, id: text, key: text, step: count, retries: count });
+  const signalName = z.string().max(63);
+  const trace = z.string().max(64).optional();
+  const requestId = z.string().max(64).optional();
+  const message = z.object({
+    id: z.string().min(1).max(200),
+    start: z.object({ input: someBytes, version, trace, requestId }).optional(),
+    signal: z.object({ name: signalName, value: someBytes }).optional(),
+  });
+  const write = (input: z.ZodType) => ({ input, output: z.unknown() });
+  // These wait behind no other call, and may run twice.
+  const read = (input: z.ZodType) => ({ ...write(input), readOnly: true, idempotent: true });
+  return {
+    wait: read(z.null()),
+    execute: read(z.object({ input: value, version })),
+    get: read(count),
+    cancel: write(z.boolean()),
+    retry: write(z.null()),
+    skip: write(z.null()),
+    delete: write(z.null()),
+    bulk: write(bulkRequest()),
+    signalOrStart: write(z.object({
+      name: signalName,
+      value,
+      start: z.object({ input: value, version }),
+      wantsReply: z.boolean().optional(),
+    })),
+    deliver: read(z.object({
+      messages: z.array(message).max(batchLimits.messages),
+      from: z.tuple([z.hex().max(64), count]),
+    })),
+    startChild: read(
+      z.object({ input: value, version, parent, isCancelled: z.boolean(), requestId }),
+    ),
+    childEnded: read(z.object({ parent, outcome })),
+    list: read(z.object({ state, after: text, limit: count.min(1).max(1000) })),
+    status: read(z.null()),
+    commit: write(z.object({ token: text, row: value })),
+    stage: write(message),
+  };
+}
+
+/** Returns the error for an unknown id. */
+export function noSuchRun(workflow: string, id: string): CallError {
+  return new CallError("not_found", `${runLabel(workflow, id)} does not exist`, {
+    remedy: "Start it first. Finished runs are deleted as `keep` in defineWorkflow says.",
+  });
+}

@@ -1,0 +1,79 @@
+/** The stored fields of runs and steps. A new field takes the next bit. */
+import type { Bundling } from "../../shards/engines/engine.ts";
+import { RowLayout } from "../../shards/engines/row_layout.ts";
+import type { RunRecord, StepRecord } from "./records.ts";
+
+export const runLayout: RowLayout<RunRecord> = new RowLayout<RunRecord>("run/", {
+  id: 0,
+  number: 1,
+  seed: 2,
+  version: 3,
+  input: 4,
+  startedAt: 5,
+  startedBy: 6,
+  state: 7,
+  changedAt: 8,
+  entry: 9,
+  ending: 10,
+  wakesAt: 11,
+  trace: 12,
+  parent: 13,
+  reason: 14,
+  inbox: 15,
+  signalKeys: 16,
+  retriedAfter: 17,
+  losses: 18,
+  mayRepeat: 20,
+  hasLostSteps: 19,
+  hasEvents: 22,
+  publishedTurn: 23,
+  redoneTurns: 24,
+  emittingSteps: 25,
+  requestId: 26,
+});
+
+export const stepLayout: RowLayout<StepRecord> = new RowLayout<StepRecord>("step/", {
+  name: 0,
+  kind: 1,
+  index: 2,
+  startedAt: 3,
+  after: 4,
+  attempts: 5,
+  node: 6,
+  endedAt: 7,
+  order: 8,
+  value: 9,
+  literals: 10,
+  hasUndo: 11,
+  dueAt: 12,
+  error: 13,
+  failures: 14,
+  isUncertain: 15,
+  isStuck: 16,
+  isLate: 17,
+  undo: 18,
+  round: 19,
+  retries: 20,
+  target: 21,
+  inputSum: 22,
+  sent: 23,
+  reply: 24,
+  losses: 25,
+  watchEpoch: 29,
+  ticket: 30,
+  isWaiting: 26,
+  isLost: 27,
+  change: 28,
+});
+
+/**
+ * Bundles ten steps of a run, the entries of the runs that began to run in the same 1.3 s, and those
+ * of the runs that completed in the same 36 ms. Each new member rewrites its bundle, and the entries
+ * of completed runs stay.
+ */
+export const runBundling: Bundling = {
+  stem: /^\d+\/(?:step\/\d+\.\d*(?=.$)|running\/\w{9}|completed\/\w{10})/,
+  first: /\/step\/.*0$/,
+};
+
+export const layouts: readonly RowLayout<unknown>[] = [stepLayout, runLayout];

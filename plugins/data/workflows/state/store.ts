@@ -1,0 +1,409 @@
+/**
+ * The runs of one shard, as rows. The changes of one turn of the event loop are appended together.
+ *
+ * | row                        | value                                           |
+ * |----------------------------|-------------------------------------------------|
+ * | `meta`                     | the format and the counts                       |
+ * | `run/<id>`                 | a `RunRecord`                                   |
+ * | `step/<number>.<index>`    | a `StepRecord`                                  |
+ * | `commit/<number>.<index>.` | the result that a transaction step has committed |
+ * | `signal/<number>`          | the value of a signal in an inbox               |
+ * | `status/<id>`              | the status that a body has set                  |
+ * | `events/<id>`              | nothing; a run's subscribers follow its events  |
+ * | `reply/<ticket>`           | a `Reply`, with an index under `replies/`       |
+ * | `queue/<name>`             | a `WatchedQueue`                                |
+ * | `staged/<transaction>`     | committed messages that are about to be applied |
+ * | `from/<sender>`            | the last batch of an outbox                     |
+ * | `<state>/<time><number>`   | a run's id. The `waiting` ones are the timers   |
+ * | `trash/<number>`           | the first step of a run that is still to delete |
+ *
+ * Small steps and the entries under `running/` and `completed/` are stored in bundles (layouts.ts).
+ */
+import type { Host, RunState, SessionCallContext } from "../../../../core/mod.ts";
+import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import type { CallResult, EngineShard } from "../../shards/engines/engine.ts";
+import { ordered, Table } from "../../shards/engines/table.ts";
+import {
+  type InboxEntry,
+  isFinished,
+  type Progress,
+  type RunRecord,
+  runStates,
+  type StepRecord,
+} from "./records.ts";
+import { commitKeyOf, defaultShards, rowGroupOf } from "./shard_keys.ts";
+import { layouts } from "./layouts.ts";
+import type { RunBatch } from "../../shared/run_messages.ts";
+import { Replies } from "./replies.ts";
+import { RunPrefetcher, timeOfEntry } from "./run_prefetcher.ts";
+import { WriteBacklog } from "./write_backlog.ts";
+
+/** Changes are appended early when they reach this size, so that they fit in a log entry. */
+const checkpointBytes = 512 * 1024;
+/** The most that an error or a failed attempt takes. */
+const errorBytes = 25_000;
+/** The number of steps that are deleted at a time. */
+const trashSteps = 50;
+const never = Number.MAX_SAFE_INTEGER;
+
+/** The row `meta`. */
+export interface Meta {
+  readonly format: number;
+  /** The workflow's number of shards, unless that is the default. */
+  readonly shards?: number;
+  /** The last number that a run, signal or index entry got. No two shards use the same. */
+  number: number;
+  /** The time of the last entry in the index of blocked runs. */
+  blockedAt: number;
+  readonly counts: Record<RunState, number>;
+  /** The unfinished runs by version. */
+  readonly versions: Record<string, number>;
+  /** True from the start of a primary's graceful stop until the next primary takes over. */
+  isStopping?: true | undefined;
+  /** When a primary last took over after a crash. */
+  crashedAt?: number | undefined;
+  /** True once a transaction has sent a message to the shard. */
+  hasStaged?: true | undefined;
+  /** True once an outbox has. */
+  hasSenders?: true | undefined;
+  /** True once a run has waited for a job as a row. */
+  hasQueues?: true | undefined;
+  /** True until all waiting runs are checked for jobs of an earlier epoch. */
+  mustSweep?: true | undefined;
+}
+
+/** The messages of a transaction. */
+export interface StagedBatch extends RunBatch {
+  /** Orders it after the transactions that had committed when it was staged. */
+  readonly number: number;
+}
+
+/** A queue whose jobs report to a shard. See host/job_outcomes.ts. */
+export interface WatchedQueue {
+  readonly epoch: string;
+  /** The histories of both shards in that epoch, once the queue has answered. */
+  readonly history?: string | undefined;
+}
+
+/** Returns the row `meta` of a shard without runs. */
+export function newMeta(shard: number, shards: number): Meta {
+  // Release 4 reads only version 1, and would look for the runs in other shards.
+  const layout = shards === defaultShards
+    ? { format: 1 }
+    : { format: formatVersions["workflow runs"], shards };
+  return {
+    ...layout,
+    number: shard,
+    blockedAt: 0,
+    counts: Object.fromEntries(runStates.map((it) => [it, 0])) as Meta["counts"],
+    versions: {},
+  };
+}
+
+/** Reads throw if the copy is damaged, so read before you change anything. Writes never throw. */
+export class RunStore {
+  readonly meta: Meta;
+  readonly replies: Replies;
+  readonly prefetcher: RunPrefetcher;
+  readonly #host: Host;
+  readonly #shard: EngineShard;
+  readonly #shardCount: number;
+  readonly #prefix: string;
+  readonly #backlog: WriteBacklog;
+  readonly #table: Table;
+  #flushing: Promise<void> | undefined;
+  /** The commit of `flushing`, once somebody waits for it. */
+  #committing: Promise<void> | undefined;
+  #isAtomic = false;
+  /** True if the buffered writes delete a row with events, which nothing may follow in one flush. */
+  #mustFlush = false;
+
+  constructor(host: Host, shard: EngineShard, shardCount: number) {
+    this.#host = host;
+    this.#shard = shard;
+    this.#shardCount = shardCount;
+    this.#prefix = rowGroupOf(shard.number, shardCount);
+    this.#backlog = new WriteBacklog(host, shard);
+    this.#table = new Table(this.#backlog, this.#prefix, layouts);
+    const time = () => this.time;
+    this.replies = new Replies(this.#table, time, () => this.#changed());
+    this.prefetcher = new RunPrefetcher(this.#table);
+    this.meta = this.#table.get<Meta>("meta") ?? newMeta(shard.number, shardCount);
+    checkFormat("workflow runs", `shard ${shard.number}`, this.meta.format);
+  }
+
+  /** The wall-clock time, in whole milliseconds. */
+  get time(): number {
+    return Math.floor(this.#host.wallTime());
+  }
+
+  /** The error with which the shard refuses changes, while it does. */
+  get refusal(): unknown {
+    return this.#backlog.refusal;
+  }
+
+  run(id: string): RunRecord | undefined {
+    return this.#table.get(`run/${id}`);
+  }
+
+  step({ number }: Pick<RunRecord, "number">, index: number): StepRecord | undefined {
+    return this.#table.get(`step/${number}.${index}`);
+  }
+
+  *steps(run: Pick<RunRecord, "number">, from = 0): Generator<StepRecord> {
+    for (let step; (step = this.step(run, from++));) yield step;
+  }
+
+  /** Returns the key of a transaction step's session. Calls to it reach this shard. */
+  commitKey({ number }: Pick<RunRecord, "number">, index: number): string {
+    return commitKeyOf(this.#shard.number, this.#shardCount, number, index);
+  }
+
+  /** Returns the first run of a state, and when it entered that state or will wake. */
+  first(state: RunState): { readonly id: string; readonly at: number } | undefined {
+    const [key, id] = this.#table.first<string>(`${state}/`) ?? [];
+    const at = key === undefined ? never : timeOfEntry(key);
+    return at === never ? undefined : { id: id!, at };
+  }
+
+  /** Returns the positions and ids of a state's runs. */
+  list(state: RunState, after: string, limit: number): [position: string, id: string][] {
+    return this.#table.scan<string>(`${state}/`, `${state}/${after}`, limit)
+      .map(([key, id]) => [key.slice(state.length + 1), id]);
+  }
+
+  nextNumber(): number {
+    this.#table.set("meta", this.meta);
+    return this.meta.number += this.#shardCount;
+  }
+
+  saveMeta(change: Partial<Meta>): void {
+    this.#table.set("meta", Object.assign(this.meta, change));
+    this.#changed();
+  }
+
+  /** Stores a run in a state. */
+  move(run: RunRecord, state: RunState, fields: Partial<RunRecord> = {}): void {
+    const { meta, time } = this;
+    if (run.entry !== undefined) this.#unlist(run);
+    run.state = state;
+    run.changedAt = time;
+    run.wakesAt = undefined;
+    run.reason = undefined;
+    Object.assign(run, fields);
+    let at = state === "waiting" ? run.wakesAt ?? never : time;
+    // Blocked runs are tried in turn, so one that is blocked again must come last on any clock.
+    if (state === "blocked") at = meta.blockedAt = Math.max(meta.blockedAt, time);
+    this.#table.insert(run.entry = `${state}/${ordered(at)}${ordered(this.nextNumber())}`, run.id);
+    this.#count(run, 1);
+    this.save(run);
+  }
+
+  save(run: RunRecord): void {
+    const { id, input, ending, inbox, signalKeys } = run;
+    const bytes = 12 * id.length + input.length + (ending ? sizeOf(ending) : 0) +
+      100 * (inbox?.length ?? 0) + 40 * (signalKeys?.length ?? 0);
+    this.#table.set(`run/${id}`, run, bytes);
+    this.#changed();
+  }
+
+  /** Stores the step that follows a run's last one. */
+  addStep({ number }: RunRecord, step: StepRecord): void {
+    this.#table.create(`step/${number}.${step.index}`, step, stepBytes(step));
+    this.#changed();
+  }
+
+  saveStep({ number }: RunRecord, step: StepRecord): void {
+    this.#table.set(`step/${number}.${step.index}`, step, stepBytes(step));
+    this.#changed();
+  }
+
+  addSignal(run: RunRecord, name: string, value: Uint8Array, ticket?: string): void {
+    const row = this.nextNumber();
+    this.#table.set(`signal/${row}`, value, value.length);
+    const { time } = this;
+    (run.inbox ??= []).push(ticket === undefined ? [name, row, time] : [name, row, time, ticket]);
+    this.save(run);
+  }
+
+  /** Removes a signal from an inbox, and returns its value. */
+  takeSignal(run: RunRecord, entry: InboxEntry): Uint8Array {
+    const [, row, , ticket] = entry;
+    const key = `signal/${row}`;
+    const value = this.#table.get<Uint8Array>(key)!;
+    if (ticket !== undefined) this.replies.update(ticket, { receivedBy: run.number });
+    this.#table.set(key, undefined);
+    run.inbox!.splice(run.inbox!.indexOf(entry), 1);
+    this.save(run);
+    return value;
+  }
+
+  status({ id, hasEvents }: RunRecord): Uint8Array | undefined {
+    return hasEvents && this.#table.get(`status/${id}`);
+  }
+
+  /** Its event must follow at once. */
+  saveStatus({ id }: RunRecord, status: Uint8Array): void {
+    this.#table.set(`status/${id}`, status, status.length);
+  }
+
+  addEvents(run: RunRecord, events: readonly Uint8Array[]): void {
+    this.#table.setWithEvents(`events/${run.id}`, true, events);
+    if (run.hasEvents) return this.#changed();
+    run.hasEvents = true;
+    this.save(run);
+  }
+
+  /** Returns the key of the row that a run's subscribers follow. */
+  eventsKey(id: string): string {
+    return `${this.#prefix}/events/${id}`;
+  }
+
+  watchedQueues(): Map<string, WatchedQueue> {
+    const rows = this.meta.hasQueues ? this.#table.stored<WatchedQueue>("queue/", 1) : [];
+    return new Map(Array.from(rows, ([key, queue]) => [key.slice("queue/".length), queue]));
+  }
+
+  saveWatchedQueue(name: string, queue: WatchedQueue): void {
+    this.#table.set(`queue/${name}`, queue);
+    this.saveMeta({ hasQueues: true });
+  }
+
+  /** Returns the whole keys of the rows in which transactions have committed messages, oldest first. */
+  stagedKeys(): string[] {
+    const rows = [...this.#table.stored<StagedBatch>("staged/", 1)];
+    rows.sort(([, a], [, b]) => a.number - b.number);
+    return rows.map(([key]) => `${this.#prefix}/${key}`);
+  }
+
+  staged(key: string): RunBatch | undefined {
+    return this.#table.get(key.slice(this.#prefix.length + 1));
+  }
+
+  deleteStaged(key: string): void {
+    this.#table.set(key.slice(this.#prefix.length + 1), undefined);
+    this.#changed();
+  }
+
+  /** Returns the number of an outbox's last batch. */
+  deliveredBy(sender: string): number {
+    return this.#table.get(`from/${sender}`) ?? 0;
+  }
+
+  saveDelivered(sender: string, sequence: number): void {
+    this.#table.set(`from/${sender}`, sequence);
+    this.saveMeta({ hasSenders: true });
+  }
+
+  /** Has a run's steps deleted in the background. Its `move` or deletion must follow at once. */
+  discardSteps({ number }: RunRecord): void {
+    this.#table.insert(`trash/${ordered(number)}`, [number, 0]);
+  }
+
+  delete(run: RunRecord): void {
+    this.discardSteps(run);
+    this.#unlist(run);
+    for (const [, row] of run.inbox ?? []) this.#table.set(`signal/${row}`, undefined);
+    this.#table.set(`run/${run.id}`, undefined);
+    if (run.hasEvents) {
+      this.#table.set(`status/${run.id}`, undefined);
+      this.#table.setWithEvents(`events/${run.id}`, undefined, []);
+      this.#mustFlush = true;
+    }
+    this.#changed();
+  }
+
+  /** Deletes some discarded steps. Returns false if there are none. */
+  emptyTrash(): boolean {
+    const entry = this.#table.first<[number, number]>("trash/");
+    if (entry === undefined) return false;
+    const [key, [number, from]] = entry;
+    const steps = [...this.steps({ number }, from).take(trashSteps)];
+    for (const { index, kind } of steps) {
+      this.#table.set(`step/${number}.${index}`, undefined);
+      if (kind !== "transaction") continue;
+      this.#table.set(this.commitKey({ number }, index).slice(this.#prefix.length + 1), undefined);
+    }
+    this.#table.remove(key);
+    if (steps.length === trashSteps) this.#table.insert(key, [number, from + trashSteps]);
+    this.#changed();
+    return true;
+  }
+
+  /** Stores the changes of `change` together. @param context a call that must not run twice. */
+  atomically<T>(change: () => T, context?: SessionCallContext): T {
+    let result: T;
+    const wasAtomic = this.#isAtomic;
+    this.#isAtomic = true;
+    try {
+      result = change();
+    } finally {
+      this.#isAtomic = wasAtomic;
+    }
+    if (context === undefined) this.#changed();
+    else this.#flush({ context, result });
+    return result;
+  }
+
+  /** Settles when the log has all changes so far. */
+  appended(): Promise<void> | undefined {
+    return this.#flushing ?? this.#backlog.written;
+  }
+
+  /** Resolves when all changes so far are on the disks of all copies. */
+  committed(): Promise<unknown> {
+    if (this.#flushing === undefined) return this.#commitOf(this.#backlog.written);
+    this.#committing ??= this.#commitOf(this.#flushing);
+    return this.#committing;
+  }
+
+  async #commitOf(appended: Promise<void> | undefined): Promise<void> {
+    await appended;
+    await this.#shard.committed();
+  }
+
+  #unlist(run: RunRecord): void {
+    this.#table.remove(run.entry!);
+    this.#count(run, -1);
+  }
+
+  #count(run: RunRecord, change: number): void {
+    const { counts, versions } = this.meta;
+    this.#table.set("meta", this.meta);
+    counts[run.state] += change;
+    if (isFinished(run)) return;
+    versions[run.version] = (versions[run.version] ?? 0) + change;
+    if (versions[run.version] === 0) delete versions[run.version];
+  }
+
+  #changed(): void {
+    const isDue = this.#mustFlush || this.#table.bufferedBytes >= checkpointBytes;
+    if (isDue && !this.#isAtomic) this.#flush();
+    if (this.#flushing === undefined) this.#flushSoon();
+  }
+
+  #flushSoon(): void {
+    this.#flushing = this.#host.barrier().then(() => {
+      this.#flushing = undefined;
+      this.#committing = undefined;
+      this.#flush();
+      return this.#backlog.written;
+    });
+    this.#flushing.catch(() => {});
+  }
+
+  #flush(call?: CallResult): void {
+    this.#mustFlush = false;
+    if (call !== undefined || this.#table.bufferedBytes > 0) this.#table.flush(call);
+  }
+}
+
+/** Returns an upper estimate of a step's values and errors, in bytes. */
+export function stepBytes(step: StepRecord): number {
+  const { undo, reply } = step;
+  return sizeOf(step) + (undo ? sizeOf(undo) : 0) + (reply ? sizeOf(reply) : 0);
+}
+
+function sizeOf({ value, error, failures }: Partial<Progress>): number {
+  return (value?.length ?? 0) + errorBytes * ((error ? 1 : 0) + (failures ? 1 : 0));
+}
