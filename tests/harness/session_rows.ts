@@ -4,7 +4,7 @@ import type { Sealer } from "../../core/contracts/store.ts";
 import type { StoredWrite } from "../../plugins/data/shards/store/database/checksums.ts";
 import { openOnDisk } from "../../plugins/data/shards/store/database/database.ts";
 import { RowCursor } from "../../plugins/data/shards/store/lsm/block.ts";
-import { StoredRows } from "../../plugins/data/shards/store/database/stored_rows.ts";
+import { StoredRows } from "../../plugins/data/shards/store/stored/stored_rows.ts";
 
 export interface RowName {
   readonly type: string;

@@ -20,7 +20,8 @@ import {
   textOf,
 } from "../../../core/mod.ts";
 import { transactionsTable } from "../../shared/backup/records.ts";
-import type { Cut, TypeShards } from "../shards/requests/requests.ts";
+import type { Cut } from "../shards/store/cuts/cut.ts";
+import type { TypeShards } from "../shards/requests/requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
 import { backedUpTables } from "./tables.ts";
 import { checkTerms, type CutPlan, planCut } from "./memory_cut.ts";

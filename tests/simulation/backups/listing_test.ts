@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { defineSession } from "../../../mod.ts";
-import { ShardCopy } from "../../../plugins/data/shards/store/shard_copy.ts";
+import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { scenario } from "../harness.ts";
 import { account, accountParts, Bank, numbered, once, patient } from "./fixture.ts";
 

@@ -1,8 +1,8 @@
 // Small changes of large states, which a host applies many at a time after a restart.
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
-import { defaultBudgetBytes } from "../../../plugins/data/shards/store/memory/row_budget.ts";
-import { ShardCopy } from "../../../plugins/data/shards/store/shard_copy.ts";
+import { defaultBudgetBytes } from "../../../plugins/data/shards/store/database/database.ts";
+import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";

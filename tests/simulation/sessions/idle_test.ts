@@ -1,7 +1,7 @@
 // The work of session hosts that have nothing to do.
 import assert from "node:assert/strict";
 import { ShardPlacer } from "../../../plugins/data/replication_log/placement/placer.ts";
-import { ShardCopy } from "../../../plugins/data/shards/store/shard_copy.ts";
+import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { scenario } from "../harness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";
 

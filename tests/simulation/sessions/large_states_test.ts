@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { defineSession } from "../../../mod.ts";
 import { hasDifferences } from "../../../plugins/data/shards/store/replication/differences.ts";
-import { ShardCopy } from "../../../plugins/data/shards/store/shard_copy.ts";
+import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";

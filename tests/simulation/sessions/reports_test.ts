@@ -1,7 +1,7 @@
 // Faults that were reported for similar systems, replayed against sessions and transactions.
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
-import { ShardCopy } from "../../../plugins/data/shards/store/shard_copy.ts";
+import { ShardCopy } from "../../../plugins/data/shards/store/copy/shard_copy.ts";
 import { scenario } from "../harness.ts";
 import { list, listParts, once, patient, SessionWorld } from "./fixture.ts";
 

@@ -1,7 +1,7 @@
 // Calls that wait for a database that has fallen behind.
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
-import { DecryptedRows } from "../../../plugins/data/shards/store/database/decrypted_rows.ts";
+import { DecryptedRows } from "../../../plugins/data/shards/store/stored/decrypted_rows.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { listParts, once, patient, SessionWorld } from "./fixture.ts";

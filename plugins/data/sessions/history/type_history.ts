@@ -8,7 +8,7 @@ import {
 import type { OpenShards } from "../../shards/requests/requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { type ConsumerStatus, historyFormat } from "./requests.ts";
-import type { ShardCopy } from "../../shards/store/shard_copy.ts";
+import type { ShardCopy } from "../../shards/store/copy/shard_copy.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { joinProblems } from "./problems.ts";
 import { changeRows } from "./rows.ts";

@@ -4,7 +4,7 @@ import { inCleanContext, raceTimeout } from "../../../../core/mod.ts";
 import type { ListedSession, PageQuery, ResultOf } from "../../shards/requests/requests.ts";
 import { byOrder, type LiveRow, recordRows, sortable } from "../../shards/rows/row_order.ts";
 import type { Primary } from "../../shards/hosting/hosted_shard.ts";
-import type { ShardCopy } from "../../shards/store/shard_copy.ts";
+import type { ShardCopy } from "../../shards/store/copy/shard_copy.ts";
 import { keyOrder, rowPrefix } from "../../shards/rows/row_keys.ts";
 import { isParked } from "../handlers/timer_rules.ts";
 import { imageOf } from "../../shards/backups/images.ts";

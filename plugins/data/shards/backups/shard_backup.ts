@@ -7,7 +7,7 @@ import {
   type ResultImage,
   type SessionImage,
 } from "../../../shared/backup/blocks.ts";
-import type { Cut } from "../requests/requests.ts";
+import type { Cut } from "../store/cuts/cut.ts";
 import type { CutRows } from "../store/cuts/cut_rows.ts";
 import { MemoryCut } from "../store/cuts/memory_cut.ts";
 import { recordRows } from "../rows/row_order.ts";

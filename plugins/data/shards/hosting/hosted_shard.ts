@@ -5,7 +5,7 @@ import type { QueryScheduler } from "../queries/query_scheduler.ts";
 import { CutRows } from "../store/cuts/cut_rows.ts";
 import { bulkBlockOf } from "../store/replication/bulk_entry.ts";
 import type { PendingChange } from "../store/replication/change_batch.ts";
-import type { ShardCopy } from "../store/shard_copy.ts";
+import type { ShardCopy } from "../store/copy/shard_copy.ts";
 import { ShardConsumers } from "../../sessions/history/shard_consumers.ts";
 import { ShardHistory } from "../../sessions/history/shard_history.ts";
 import { Trimmer } from "../../sessions/history/trimmer.ts";

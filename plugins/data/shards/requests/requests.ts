@@ -4,6 +4,7 @@ import type { WriteBatch, WriteResult } from "../../sessions/bulk/requests.ts";
 import type { HistoryRequests } from "../../sessions/history/requests.ts";
 import type { MigrationCounts } from "../../../shared/views/migration_views.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
+import type { Cut } from "../store/cuts/cut.ts";
 
 /** The lock that a backup or restore holds. Its fencing token is the id of that run. */
 export const backupLock = "mycnet.backups";
@@ -12,12 +13,6 @@ export const backupLock = "mycnet.backups";
 export async function isRunning(engine: Coordination, run: number): Promise<boolean> {
   const { entries } = await engine.read(`lock/${backupLock}`, { limit: 1 });
   return entries[0]?.created === run;
-}
-
-/** One attempt of a backup to fix its point in time. */
-export interface Cut {
-  readonly run: number;
-  readonly attempt: number;
 }
 
 /** The part of a listing that one shard is asked for. */

@@ -2,12 +2,12 @@ import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { Random } from "../../../../simulator/random.ts";
 import { sessionsIn } from "../../../../tests/harness/session_rows.ts";
-import { compact } from "./database/compaction.ts";
+import { compact } from "./files/compaction.ts";
 import type { ShardDatabase } from "./database/database.ts";
-import { DecryptedRows } from "./database/decrypted_rows.ts";
-import { StoredRows } from "./database/stored_rows.ts";
+import { DecryptedRows } from "./stored/decrypted_rows.ts";
+import { StoredRows } from "./stored/stored_rows.ts";
 import { RowBudget } from "./memory/row_budget.ts";
-import { ShardCopy } from "./shard_copy.ts";
+import { ShardCopy } from "./copy/shard_copy.ts";
 
 const host = { now: () => 0, sleep: () => Promise.resolve() } as never;
 const keys = Array.from({ length: 600 }, (_, at) => `${at % 7 === 0 ? "e" : ""}"${at}"`);

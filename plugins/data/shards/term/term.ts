@@ -34,8 +34,8 @@ import {
 } from "../store/replication/change_batch.ts";
 import { differencesFormat, encodeWithDifferences } from "../store/replication/differences.ts";
 import { type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
-import type { ShardCopy } from "../store/shard_copy.ts";
-import { WriteHooks } from "../store/write_hooks.ts";
+import type { ShardCopy } from "../store/copy/shard_copy.ts";
+import { WriteHooks } from "../store/copy/write_hooks.ts";
 import type { Cause } from "../../sessions/handlers/causes.ts";
 import { KeyLocks } from "./key_locks.ts";
 import { RunningHandlers } from "./running_handlers.ts";

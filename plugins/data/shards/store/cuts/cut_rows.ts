@@ -8,7 +8,7 @@ import { hashText } from "@mycnet/protocols/balancing";
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { type Host, MycnetError, withoutCallContext } from "../../../../../core/mod.ts";
-import type { Cut } from "../../requests/requests.ts";
+import type { Cut } from "./cut.ts";
 import { baseFormat } from "../../../../shared/node/cluster_format.ts";
 import { type LiveRow, overlay, type RowRange } from "../../rows/row_order.ts";
 import type { MemoryCut } from "./memory_cut.ts";

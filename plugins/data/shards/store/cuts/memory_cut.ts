@@ -6,7 +6,7 @@
  */
 import type { Row } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../../core/mod.ts";
-import type { Cut } from "../../requests/requests.ts";
+import type { Cut } from "./cut.ts";
 import { type LiveRow, overlay, type RowRange, sortedKeys } from "../../rows/row_order.ts";
 import type { PrimaryTerm } from "./primary_term.ts";
 

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { openInMemory } from "../database/database.ts";
-import { DecryptedRows } from "../database/decrypted_rows.ts";
+import { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { RowBudget } from "../memory/row_budget.ts";
 import { recordRows } from "../../rows/row_order.ts";
-import { ShardCopy } from "../shard_copy.ts";
+import { ShardCopy } from "../copy/shard_copy.ts";
 import { MemoryCut } from "./memory_cut.ts";
 
 Deno.test("a cut keeps the old rows, and no more memory than they take", async () => {

@@ -2,8 +2,8 @@
 import type { Change, ReadRow } from "@mycnet/protocols/sessions";
 import type { ShardPrimary } from "../../../../../core/mod.ts";
 import type { RowRange } from "../../rows/row_order.ts";
-import type { ShardCopy } from "../shard_copy.ts";
-import type { WriteHooks } from "../write_hooks.ts";
+import type { ShardCopy } from "../copy/shard_copy.ts";
+import type { WriteHooks } from "../copy/write_hooks.ts";
 
 /** This node's term as a shard's primary. */
 export interface PrimaryTerm {

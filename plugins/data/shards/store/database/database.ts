@@ -19,11 +19,13 @@ import {
 import { checkFormat, formatVersions } from "../../../../shared/storage/formats.ts";
 import type { Shrinkable } from "../../../../shared/storage/shrinkable.ts";
 import { remedyFor, showsDamage } from "../../../../shared/storage/sqlite_errors.ts";
-import { defaultBudgetBytes } from "../memory/row_budget.ts";
 import { checksumSchema } from "./checksums.ts";
 
 /** The name of the database on disk. */
 export const fileName = "sessions.db";
+
+/** The memory budget of a host without a memory limit, in bytes. */
+export const defaultBudgetBytes: number = 24 * 1024 * 1024;
 
 /** Version 1. A shard's `key_id` names the state key of all its rows, or is empty. */
 const schema = `

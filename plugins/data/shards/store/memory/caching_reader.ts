@@ -1,7 +1,7 @@
 /** One shard's part of the host's row cache. It holds rows as they are stored, not as they will be. */
 import { ChurnMap } from "@mycnet/protocols/churn-map";
 import type { Row } from "@mycnet/protocols/sessions";
-import type { DecryptedRows } from "../database/decrypted_rows.ts";
+import type { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { archivedRowsMark } from "../../rows/row_order.ts";
 import type { RowCache } from "./row_cache.ts";
 

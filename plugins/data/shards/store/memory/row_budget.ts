@@ -5,6 +5,7 @@
  * released first, since one large write costs less than several small ones. The cache has a limit of
  * its own.
  */
+import { defaultBudgetBytes } from "../database/database.ts";
 import { ExpandedRows } from "./expanded_rows.ts";
 import { RowCache } from "./row_cache.ts";
 
@@ -15,8 +16,6 @@ export interface RowBuffer {
   release(): void;
 }
 
-/** The budget of a host without a memory limit, in bytes. */
-export const defaultBudgetBytes: number = 24 * 1024 * 1024;
 const defaultCacheBytes = 60 * 1024 * 1024;
 /** The part of a memory limit that the buffers get, and the cache too. */
 const limitShare = 1 / 32;

@@ -9,8 +9,8 @@
 import { encode } from "@mycnet/protocols/codec";
 import type { StoredRow } from "../database/checksums.ts";
 import { isDamage, type ShardDatabase, unlessDamaged } from "../database/database.ts";
-import { blockStoreOf, StoredRows } from "../database/stored_rows.ts";
-import type { PlainTable } from "../older_layouts/plain_table.ts";
+import { blockStoreOf, StoredRows } from "../stored/stored_rows.ts";
+import type { PlainTable } from "../stored/plain_table.ts";
 import { groupRows } from "../../rows/row_order.ts";
 import { unnamedRows, unreadableNote } from "./loss_rows.ts";
 import { salvageTree } from "./salvaged_tree.ts";

@@ -6,7 +6,7 @@ import type { Row } from "@mycnet/protocols/sessions";
 import { Random } from "../../../../../simulator/random.ts";
 import { tempFolder } from "../../../../../tests/harness/processes.ts";
 import { isDamage, openInMemory, openOnDisk, type ShardDatabase } from "../database/database.ts";
-import { DecryptedRows } from "../database/decrypted_rows.ts";
+import { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { salvage } from "./salvage.ts";
 import { scrub } from "./scrub.ts";
 

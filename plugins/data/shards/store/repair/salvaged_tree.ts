@@ -10,7 +10,7 @@ import { decodeUtf8 } from "@mycnet/protocols/utf8";
 import type { StoredWrite } from "../database/checksums.ts";
 import { unlessDamaged } from "../database/database.ts";
 import type { ShardName } from "../database/shard_sql.ts";
-import type { StoredRows } from "../database/stored_rows.ts";
+import type { StoredRows } from "../stored/stored_rows.ts";
 import { RowCursor } from "../lsm/block.ts";
 import { filterStartOf, mayContain } from "../lsm/block_index.ts";
 import type { BlockStore } from "../lsm/block_store.ts";
@@ -53,9 +53,9 @@ export async function salvageTree(
     signal.throwIfAborted();
     const remains = remainsOf(store, source);
     if (!remains.isNamed) lost.add(unnamedRows);
-    const suspects = remains.isNamed ? [] : replacedKeys(source.sstable, target, outdated);
+    const replaced = remains.isNamed ? [] : replacedKeys(source.sstable, target, outdated);
     const writes = new Map<string, StoredWrite>();
-    for (const key of [...suspects, ...remains.lost]) {
+    for (const key of [...replaced, ...remains.lost]) {
       lost.add(key);
       writes.set(key, { key, value: undefined, due: 0, sealed: 0 });
     }

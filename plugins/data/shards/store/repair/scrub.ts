@@ -1,7 +1,7 @@
 /** Reads the whole database in the background, to find damage while other copies exist. */
 import type { Host } from "../../../../../core/mod.ts";
 import type { ShardDatabase } from "../database/database.ts";
-import { StoredRows } from "../database/stored_rows.ts";
+import { StoredRows } from "../stored/stored_rows.ts";
 
 /** It pauses after each step for as long as this rate takes, in bytes a millisecond. */
 const bytesPerMs = 12 * 1024;

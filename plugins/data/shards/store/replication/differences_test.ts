@@ -3,9 +3,9 @@ import { encode } from "@mycnet/protocols/codec";
 import { encodeChange, recordRow, writeRecord } from "@mycnet/protocols/sessions";
 import { Random } from "../../../../../simulator/random.ts";
 import { openInMemory, type ShardDatabase } from "../database/database.ts";
-import { DecryptedRows } from "../database/decrypted_rows.ts";
+import { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { RowBudget } from "../memory/row_budget.ts";
-import { ShardCopy } from "../shard_copy.ts";
+import { ShardCopy } from "../copy/shard_copy.ts";
 import { decodeWithDifferences, encodeWithDifferences, hasDifferences } from "./differences.ts";
 
 const key = recordRow("k");

@@ -8,7 +8,7 @@
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
 import { type Host, MycnetError } from "../../../../../core/mod.ts";
-import type { DecryptedRows } from "../database/decrypted_rows.ts";
+import type { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { PackedRows } from "../memory/packed_rows.ts";
 import { groupRows, sizeOfRow, sortable } from "../../rows/row_order.ts";
 import { WriteThrottle } from "./write_throttle.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { DatabaseSync } from "node:sqlite";
 import { sessionsIn } from "../../../../../tests/harness/session_rows.ts";
-import { StoredRows } from "../database/stored_rows.ts";
+import { StoredRows } from "../stored/stored_rows.ts";
 import { Conversion } from "./conversion.ts";
 
 const row = { key: "k", due: 9, sealed: 0, value: Uint8Array.of(0x90) };

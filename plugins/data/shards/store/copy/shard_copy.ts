@@ -15,15 +15,15 @@ import {
   ReceiptTable,
   type Row,
 } from "@mycnet/protocols/sessions";
-import { type Host, MycnetError, textOf } from "../../../../core/mod.ts";
-import type { Checkpoint, DecryptedRows } from "./database/decrypted_rows.ts";
-import { CachingReader } from "./memory/caching_reader.ts";
-import { Memtable, rowsOf } from "./memory/memtable.ts";
-import type { RowBudget, RowBuffer } from "./memory/row_budget.ts";
-import { bulkBlockOf } from "./replication/bulk_entry.ts";
-import { decodeWithDifferences, hasDifferences } from "./replication/differences.ts";
-import { chunkKinds, Snapshot } from "./replication/snapshot.ts";
-import { type LiveRow, recordRows, type RowRange } from "../rows/row_order.ts";
+import { type Host, MycnetError, textOf } from "../../../../../core/mod.ts";
+import type { Checkpoint, DecryptedRows } from "../stored/decrypted_rows.ts";
+import { CachingReader } from "../memory/caching_reader.ts";
+import { Memtable, rowsOf } from "../memory/memtable.ts";
+import type { RowBudget, RowBuffer } from "../memory/row_budget.ts";
+import { bulkBlockOf } from "../replication/bulk_entry.ts";
+import { decodeWithDifferences, hasDifferences } from "../replication/differences.ts";
+import { chunkKinds, Snapshot } from "../replication/snapshot.ts";
+import { type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
 
 const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */

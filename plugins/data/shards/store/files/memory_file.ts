@@ -1,5 +1,5 @@
 /** The database of a memory-only type, which starts again empty if a copy has diverged. */
-import { openInMemory, type ShardDatabase } from "./database.ts";
+import { openInMemory, type ShardDatabase } from "../database/database.ts";
 
 /** An in-memory database that is replaced when it is damaged. */
 export class MemoryFile implements AsyncDisposable {

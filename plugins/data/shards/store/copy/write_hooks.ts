@@ -1,5 +1,5 @@
 /** The one place where rows are derived from the changes of a shard's primary. */
-import type { PendingChange } from "./replication/change_batch.ts";
+import type { PendingChange } from "../replication/change_batch.ts";
 
 /**
  * Returns a change together with the rows that follow from it, so that both commit in one entry.

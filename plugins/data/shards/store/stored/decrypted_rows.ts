@@ -4,8 +4,8 @@ import type { Row } from "@mycnet/protocols/sessions";
 import { copyOf, MycnetError } from "../../../../../core/mod.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
 import type { LiveRow, RowRange } from "../../rows/row_order.ts";
-import type { StoredRow, StoredWrite } from "./checksums.ts";
-import type { ShardDatabase } from "./database.ts";
+import type { StoredRow, StoredWrite } from "../database/checksums.ts";
+import type { ShardDatabase } from "../database/database.ts";
 import { StoredRows } from "./stored_rows.ts";
 
 /** The data that a checkpoint stores besides the rows. */

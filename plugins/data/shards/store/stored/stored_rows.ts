@@ -9,12 +9,12 @@ import { SerialQueue, type SqlBatch } from "../../../../../core/mod.ts";
 import { BlockStore } from "../lsm/block_store.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
 import { type RowPage, StoredTree } from "../lsm/stored_tree.ts";
-import { PlainTable } from "../older_layouts/plain_table.ts";
+import { PlainTable } from "./plain_table.ts";
 import { groupRows, type RowRange, type RowTotal, sortable } from "../../rows/row_order.ts";
-import { CheckpointTable } from "./checkpoint_table.ts";
-import type { StoredRow, StoredWrite } from "./checksums.ts";
-import type { ShardDatabase } from "./database.ts";
-import { type ShardName, ShardSql, storedShardsOf } from "./shard_sql.ts";
+import { CheckpointTable } from "../database/checkpoint_table.ts";
+import type { StoredRow, StoredWrite } from "../database/checksums.ts";
+import type { ShardDatabase } from "../database/database.ts";
+import { type ShardName, ShardSql, storedShardsOf } from "../database/shard_sql.ts";
 
 /** The rows that are read from the plain table at once, which blocks the event loop, in bytes. */
 const pageBytes = 512 * 1024;

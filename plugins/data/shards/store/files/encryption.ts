@@ -2,8 +2,8 @@
 import { hashText } from "@mycnet/protocols/balancing";
 import { errorFields, type Logger } from "../../../../../core/mod.ts";
 import { eraseOldData } from "../../../../shared/storage/erase_old_data.ts";
-import type { ShardDatabase } from "./database.ts";
-import { DecryptedRows } from "./decrypted_rows.ts";
+import type { ShardDatabase } from "../database/database.ts";
+import { DecryptedRows } from "../stored/decrypted_rows.ts";
 
 const started = new WeakMap<ShardDatabase, Promise<void>>();
 

@@ -8,10 +8,10 @@ import {
   withoutCallContext,
 } from "../../../../../core/mod.ts";
 import { damagedPrefix } from "../../../../shared/storage/damaged_files.ts";
-import { Conversion, type ConversionDependencies } from "../older_layouts/conversion.ts";
+import { Conversion, type ConversionDependencies } from "./conversion.ts";
 import { salvage } from "../repair/salvage.ts";
 import { scrub } from "../repair/scrub.ts";
-import { fileName, isDamage, openOnDisk, type ShardDatabase } from "./database.ts";
+import { fileName, isDamage, openOnDisk, type ShardDatabase } from "../database/database.ts";
 
 const damagedName = damagedPrefix + fileName;
 const rebuiltName = `${fileName}.new`;

@@ -15,8 +15,8 @@ import {
 } from "../../../../shared/storage/disk_reserve.ts";
 import { treesFormat } from "../../../../shared/storage/formats.ts";
 import type { ShardDatabase } from "../database/database.ts";
-import { encryptAll } from "../database/encryption.ts";
-import { StoredRows } from "../database/stored_rows.ts";
+import { encryptAll } from "./encryption.ts";
+import { StoredRows } from "../stored/stored_rows.ts";
 
 /** How often an idle host looks whether the upgrade has been finalized, in ms. */
 const checkEveryMs = 5000;

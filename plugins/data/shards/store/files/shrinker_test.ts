@@ -4,8 +4,8 @@ import { DatabaseSync } from "node:sqlite";
 import { tempFolder } from "../../../../../tests/harness/processes.ts";
 import { scenario } from "../../../../../tests/simulation/harness.ts";
 import { WorkerDatabase } from "../../../../cluster/storage/worker_database.ts";
-import { openOnDisk } from "./database.ts";
-import { DecryptedRows } from "./decrypted_rows.ts";
+import { openOnDisk } from "../database/database.ts";
+import { DecryptedRows } from "../stored/decrypted_rows.ts";
 import { Shrinker } from "./shrinker.ts";
 
 const checkpoint = { sequence: 1, receipts: [] };

@@ -5,7 +5,7 @@ import { rotRows, sessionsIn } from "../../../../../tests/harness/session_rows.t
 import { salvage } from "../repair/salvage.ts";
 import { scrub } from "../repair/scrub.ts";
 import { groupLength, inKeyOrder, sortable } from "../../rows/row_order.ts";
-import { isDamage, openInMemory } from "./database.ts";
+import { isDamage, openInMemory } from "../database/database.ts";
 import { StoredRows } from "./stored_rows.ts";
 
 const host = { sleep: () => Promise.resolve() } as never;

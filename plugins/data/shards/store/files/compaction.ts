@@ -5,8 +5,8 @@
  * So they miss a few large rows among many small ones. Partitions that may hide some are read here.
  */
 import type { Host } from "../../../../../core/mod.ts";
-import type { ShardDatabase } from "./database.ts";
-import { StoredRows } from "./stored_rows.ts";
+import type { ShardDatabase } from "../database/database.ts";
+import { StoredRows } from "../stored/stored_rows.ts";
 
 /** A pass ends once it has read this many partitions that needed no merge. */
 const maxMisses = { busy: 2, idle: 64 } as const;

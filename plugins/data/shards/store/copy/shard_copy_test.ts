@@ -4,19 +4,24 @@ import { DatabaseSync } from "node:sqlite";
 import { setImmediate } from "node:timers/promises";
 import { encode } from "@mycnet/protocols/codec";
 import { encodeChange, type Row } from "@mycnet/protocols/sessions";
-import type { Databases, Sealer } from "../../../../core/contracts/store.ts";
-import { Random } from "../../../../simulator/random.ts";
-import { tempFolder } from "../../../../tests/harness/processes.ts";
-import { sessionsIn, storedRows } from "../../../../tests/harness/session_rows.ts";
-import { testSettings } from "../../../../tests/harness/settings.ts";
-import { startPlugin } from "../../../../tests/harness/start_plugin.ts";
-import databasesPlugin from "../../../cluster/storage/databases.ts";
-import { openInMemory, openOnDisk, ShardDatabase } from "./database/database.ts";
-import { DecryptedRows } from "./database/decrypted_rows.ts";
-import { encryptAll } from "./database/encryption.ts";
-import { defaultBudgetBytes, RowBudget } from "./memory/row_budget.ts";
-import { encodeBulk } from "./replication/bulk_entry.ts";
-import { inKeyOrder } from "../rows/row_order.ts";
+import type { Databases, Sealer } from "../../../../../core/contracts/store.ts";
+import { Random } from "../../../../../simulator/random.ts";
+import { tempFolder } from "../../../../../tests/harness/processes.ts";
+import { sessionsIn, storedRows } from "../../../../../tests/harness/session_rows.ts";
+import { testSettings } from "../../../../../tests/harness/settings.ts";
+import { startPlugin } from "../../../../../tests/harness/start_plugin.ts";
+import databasesPlugin from "../../../../cluster/storage/databases.ts";
+import {
+  defaultBudgetBytes,
+  openInMemory,
+  openOnDisk,
+  ShardDatabase,
+} from "../database/database.ts";
+import { DecryptedRows } from "../stored/decrypted_rows.ts";
+import { encryptAll } from "../files/encryption.ts";
+import { RowBudget } from "../memory/row_budget.ts";
+import { encodeBulk } from "../replication/bulk_entry.ts";
+import { inKeyOrder } from "../../rows/row_order.ts";
 import { ShardCopy } from "./shard_copy.ts";
 
 const timers = new Set<() => void>();
