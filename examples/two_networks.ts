@@ -6,7 +6,6 @@
  * The networks are the loopback addresses 127.0.0.2 and 127.0.0.3, which Linux has by default.
  */
 import { createNode, defineService } from "@mycnet/runtime";
-import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { temporaryKeys } from "./temporary_keys.ts";
 
@@ -54,32 +53,24 @@ async function cut(host: string): Promise<void> {
   if (!response.ok) throw new Error(await response.text());
 }
 
-const paths = () => till.members().find(({ id }) => id === "shop")?.paths ?? [];
-
-/** The network whose path to the shop is in this state. */
-function networkThatIs(state: "active" | "standby"): string | undefined {
-  const path = paths().find((it) => it.state === state);
-  return networks.find((it) => path?.remoteAddress.includes(it));
+/** The network that carries the calls, once the till has a choice. */
+function activeNetwork(): string | undefined {
+  const paths = till.members().find(({ id }) => id === "shop")?.paths;
+  const active = paths?.find(({ state }) => state === "active");
+  return networks.find((it) => active?.remoteAddress.includes(it));
 }
 
 let placed = 0;
-async function placeOrdersUntil(isDone: () => boolean): Promise<void> {
-  do {
-    await till.client(orders).place(undefined, { timeout: "30s" });
-    placed++;
-    await sleep(20);
-  } while (!isDone());
+async function placeOrder(): Promise<void> {
+  await till.client(orders).place(undefined, { timeout: "30s" });
+  placed++;
 }
 
-// A link is protected once it has regular traffic, and both of its paths have been measured.
-const measuredPaths = () => paths().filter((it) => it.roundTripMs !== undefined);
-await placeOrdersUntil(() => measuredPaths().length === 2);
-const first = networkThatIs("active")!;
-const second = networkThatIs("standby")!;
-console.log(`calls use ${first}, and ${second} is on standby`);
+await placeOrder();
+console.log(`calls use ${networks[0]}`);
 
-await cut(first);
-console.log(`${first} is cut`);
-await placeOrdersUntil(() => networkThatIs("active") === second);
-console.log(`calls use ${second}`);
+await cut(networks[0]);
+console.log(`${networks[0]} is cut`);
+await placeOrder();
+console.log(`calls use ${activeNetwork()}`);
 console.log(`${placed} orders placed, ${handled} handled`);

@@ -60,6 +60,11 @@ export class PathMonitor {
   failed = false;
   /** Consecutive missed checks. */
   misses = 0;
+  /**
+   * True while a link on this path has missed a ping of its own. Until the path's first echo, that
+   * is the only sign of a failure, because its channel may just be slow to connect.
+   */
+  hasSilentLink = false;
   /** The number of echoes received. */
   echoes = 0;
   /** The median round trip of the last period, in ms. */
@@ -198,7 +203,8 @@ export class PathMonitor {
     const overdue = this.#connected
       ? waitedMs > Math.max(checkInterval / 4, 1.5 * (this.latencyMs ?? connectGraceMs))
       : nowMs >= this.#graceUntilMs;
-    const missed = peerAnswers && overdue && !this.#heard;
+    const silent = overdue || this.echoes === 0 && this.hasSilentLink;
+    const missed = peerAnswers && silent && !this.#heard;
     this.#heard = false;
     if (peerAnswers && !this.failed && !this.#saturated) {
       this.#checks.made++;

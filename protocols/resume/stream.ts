@@ -1,5 +1,6 @@
 /** The byte counts and the replay buffer of one end of a resumable stream. */
 
+/** The size of the smallest replay buffer, which is all that `keepLatest` uses. */
 const initialCapacity = 16 * 1024;
 const empty: Uint8Array = new Uint8Array(0);
 
@@ -61,7 +62,19 @@ export class ResumableStream {
   /** Counts bytes that are written without a copy, and empties the buffer. Requires `caughtUp`. */
   bypass(length: number): void {
     this.#oldest = this.#cursor = this.#sent += length;
-    this.#ring = empty;
+    if (this.#ring.length > initialCapacity) this.#ring = empty;
+  }
+
+  /**
+   * Counts bytes that the caller writes, and keeps at most the latest 16 KiB. That lets a stream
+   * resume if its connection fails before acknowledgements have started. Requires `caughtUp`.
+   */
+  keepLatest(bytes: Uint8Array): void {
+    if (bytes.length > initialCapacity) return this.bypass(bytes.length);
+    // Frees a large buffer that is no longer needed.
+    if (this.#ring.length > initialCapacity) this.bypass(0);
+    this.#oldest = Math.max(this.#oldest, this.#sent + bytes.length - initialCapacity);
+    this.append(bytes, true);
   }
 
   /**
@@ -73,7 +86,8 @@ export class ResumableStream {
     const needed = this.buffered + bytes.length;
     if (needed > this.#ring.length) {
       const held = this.#read(this.#oldest, this.buffered);
-      this.#ring = new Uint8Array(Math.max(initialCapacity, Math.ceil(1.5 * needed)));
+      const capacity = needed <= initialCapacity ? initialCapacity : Math.ceil(1.5 * needed);
+      this.#ring = new Uint8Array(capacity);
       this.#store(this.#oldest, held);
     }
     this.#store(this.#sent, bytes);
@@ -108,7 +122,7 @@ export class ResumableStream {
     return bytes;
   }
 
-  /** Dialler: starts a move. Do not call `bypass` until the move has ended. */
+  /** Dialler: starts a move. Do not call `bypass` or `keepLatest` until it has ended. */
   request(): ResumeRequest {
     return { epoch: ++this.#epoch, received: this.#received, oldest: this.#oldest };
   }

@@ -93,6 +93,22 @@ Deno.test("a move is rejected if the missing bytes were not buffered", () => {
   }
 });
 
+Deno.test("without acknowledgements, the latest 16 KiB can be sent again", () => {
+  const random = seeded(1);
+  const stream = new ResumableStream();
+  stream.append(new Uint8Array(100_000), true);
+  for (let write = 0; write < 50; write++) {
+    const length = Math.floor(random() * 16_000);
+    stream.keepLatest(Uint8Array.from({ length }, (_, i) => byteAt(stream.sent + i)));
+  }
+  const received = stream.sent - 16_384;
+  const tooOld = stream.accept({ epoch: 1, received: received - 1, oldest: 0 });
+  assert.match(String(tooOld), /not buffered/);
+  stream.accept({ epoch: 2, received, oldest: 0 });
+  const expected = Uint8Array.from({ length: 16_384 }, (_, i) => byteAt(received + i));
+  assert.deepEqual(stream.replay(Infinity), expected);
+});
+
 Deno.test("counts of bytes that were never sent are rejected", () => {
   const stream = new ResumableStream();
   assert.equal(stream.acknowledge(1), false);

@@ -94,11 +94,11 @@ clusterTest("calls move to the second network when the first is cut", async () =
   await using child = startExample("two_networks.ts");
   const [before, cut, after, totals] = await outputOf(child);
   assert.deepEqual([before, cut, after], [
-    "calls use 127.0.0.2, and 127.0.0.3 is on standby",
+    "calls use 127.0.0.2",
     "127.0.0.2 is cut",
     "calls use 127.0.0.3",
   ]);
-  assert.match(totals, /^(\d+) orders placed, \1 handled$/);
+  assert.equal(totals, "2 orders placed, 2 handled");
 });
 
 clusterTest("a seed file joins nodes, and only latent spores work without a quorum", async () => {

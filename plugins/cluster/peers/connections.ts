@@ -399,6 +399,7 @@ export class Connections {
         if (tookMs === undefined) this.checks.failed++;
         events.checked(link, tookMs);
         paths.checked(link);
+        if (tookMs === undefined) paths.missedPing(link);
       },
       heard: (link) => paths.checked(link),
       ack: events.ack,

@@ -6,6 +6,11 @@ import type { SwitchableConnection } from "./switchable_connection.ts";
 /** A peer that leaves this much unread loses the channel. */
 const maxQueuedBytes = 512 * 1024;
 
+/** Makes a text fit the `reason` of a channel message: one line of at most 512 characters. */
+export function reasonLine(text: string): string {
+  return text.replace(/\p{Cc}/gu, " ").slice(0, 512);
+}
+
 /** Callbacks of a channel. */
 export interface ChannelEvents {
   /** Handles a message. If it throws, the channel closes with the error as its reason. */
@@ -47,7 +52,7 @@ export class Channel {
     const { carrier } = this;
     this.events = { ...this.events, message: () => {} };
     carrier.user = { ...carrier.user, drained: () => carrier.connection.close() };
-    this.send({ type: "refuse", reason: reason.replace(/\p{Cc}/gu, " ").slice(0, 512) });
+    this.send({ type: "refuse", reason: reasonLine(reason) });
   }
 
   /** Handles bytes from the carrier. */

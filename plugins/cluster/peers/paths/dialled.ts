@@ -9,11 +9,12 @@ import {
   type Timer,
   withTimeout,
 } from "../../../../core/mod.ts";
+import { reasonLine } from "./channel.ts";
 import type { PathsContext } from "./context.ts";
 import { LinkGroup, type ResumableLink, type RouteChange } from "./group.ts";
 import { moveLink } from "./move.ts";
 import { networksOf, pathKeyOf } from "./networks.ts";
-import { Path } from "./path.ts";
+import { endsOf, Path } from "./path.ts";
 import { RelayTrials } from "./relays.ts";
 
 /** The time between searches for new networks, and between reports to the acceptor. */
@@ -26,6 +27,8 @@ interface Placement {
   path: string;
   move?: { readonly to: Path; readonly cancel: AbortController } | undefined;
   failures: number;
+  /** The target and the error of the latest move, if it has failed. */
+  failedMove?: { readonly to: string; readonly reason: string } | undefined;
   retryAtMs: number;
   /** The link's byte count at the last report. */
   bytes: number;
@@ -111,8 +114,7 @@ export class DialledPaths implements Disposable {
       const carried = members.find((it) => this.#placement(it).path === path.monitor.key);
       const connection = carried?.connection ?? path.connection;
       if (connection === undefined) return [];
-      const { transport, localAddress, remoteAddress, via } = connection;
-      const info = { transport, localAddress, remoteAddress, via, ...this.#report(path) };
+      const info = { ...endsOf(connection), ...this.#report(path) };
       // The selector does not fail a path while all are silent, because the peer may be paused.
       return this.group.answering
         ? info
@@ -202,11 +204,19 @@ export class DialledPaths implements Disposable {
       if (this.#probed) path.probe(nowMs);
     }
     if (this.#probed) return;
+    this.#markSilentLinks();
     const optimized = this.#selector.check(nowMs);
     this.group.review();
     this.#place();
     if (optimized) this.#endRelayTrial(nowMs);
     if (nowMs - this.#reportedAtMs >= reportMs) this.#everySecond(nowMs);
+  }
+
+  #markSilentLinks(): void {
+    const silent = [...this.group.links.values()].filter(({ link }) => link.health !== "healthy");
+    for (const [key, { monitor }] of this.#paths) {
+      monitor.hasSilentLink = silent.some((it) => this.#placement(it).path === key);
+    }
   }
 
   #everySecond(nowMs: number): void {
@@ -252,9 +262,16 @@ export class DialledPaths implements Disposable {
   }
 
   #report({ monitor }: Path): PathReport {
-    const { length } = [...this.group.links.values()]
-      .filter((it) => this.#placement(it).path === monitor.key);
-    return this.#selector.report(monitor, length, this.#context.host.now());
+    const placements = [...this.group.links.values()].map((it) => this.#placement(it));
+    const { length } = placements.filter(({ path }) => path === monitor.key);
+    const report = this.#selector.report(monitor, length, this.#context.host.now());
+    // A standby is not ready for a link that is stuck on a failed path.
+    const stuck = placements.find((it) =>
+      it.failedMove?.to === monitor.key && this.hasFailed(it.path)
+    );
+    if (report.state !== "standby" || stuck?.failedMove === undefined) return report;
+    const reason = reasonLine(`a link failed to move here: ${stuck.failedMove.reason}`);
+    return { ...report, reason };
   }
 
   #placement(member: ResumableLink): Placement {
@@ -302,7 +319,8 @@ export class DialledPaths implements Disposable {
     if (active === undefined) return;
     const to = this.#paths.get(key)!;
     const { cancel } = placement.move = { to, cancel: new AbortController() };
-    const from = member.connection.remoteAddress;
+    const ends = endsOf(member.connection);
+    const from = ends.remoteAddress;
     const limit = { host, ms, what: key, signal: AbortSignal.any([active, cancel.signal]) };
     try {
       await withTimeout(limit, async (signal) => {
@@ -310,9 +328,13 @@ export class DialledPaths implements Disposable {
         const channel = standby ?? await to.dial(signal);
         await moveLink(this.group, member, channel, { cause, reason }, signal);
       });
-      Object.assign(placement, { path: key, failures: 0, retryAtMs: 0 });
+      // The path has worked for this link, even if it failed before its own channel connected.
+      const previous = this.#paths.get(placement.path);
+      if (previous !== undefined) previous.connection ??= ends;
+      Object.assign(placement, { path: key, failures: 0, retryAtMs: 0, failedMove: undefined });
       this.#changed({ peer: this.#id, from, to: member.connection.remoteAddress, cause, reason });
     } catch (error) {
+      placement.failedMove = { to: key, reason: textOf(error) };
       placement.retryAtMs = host.now() + backoffMs(retry, placement.failures++, host.random());
       host.log.debug("Failed to move a link to another path.", {
         node: this.#id,

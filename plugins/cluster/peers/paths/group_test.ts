@@ -18,10 +18,10 @@ Deno.test("written bytes are kept for a while after the last path channel is los
   const channel = new Channel(carrier, { message: () => {}, closed: () => {} });
   group.joined(channel, 0);
   group.left(channel, false);
-  for (const [ms, buffered] of [[5000, 10], [5000, 20], [6000, 0]] as const) {
+  for (const [ms, buffered] of [[5000, 20_000], [5000, 40_000], [6000, 0]] as const) {
     await host.advance(ms);
     group.review();
-    connection.write(new Uint8Array(10), () => {});
+    connection.write(new Uint8Array(20_000), () => {});
     assert.equal(connection.stream.buffered, buffered);
   }
 });

@@ -13,13 +13,21 @@ const deadEnd = { initial: 2000, factor: 4, cap: 120_000, least: 0.5 };
 /** A failed path's channel is replaced after this silence: TCP's own retries grow too rare. */
 const staleMs = 3000;
 
+/** The ends of a connection. */
+export type Ends = Pick<Connection, "transport" | "localAddress" | "remoteAddress" | "via">;
+
+/** Returns a copy of a connection's ends. Those of a link change when it moves. */
+export function endsOf({ transport, localAddress, remoteAddress, via }: Ends): Ends {
+  return { transport, localAddress, remoteAddress, via };
+}
+
 /** Keeps a channel open on one path, and probes it. */
 export class Path {
   readonly monitor: PathMonitor;
   /** The addresses on this network, the preferred transport first. */
   addresses: readonly string[];
-  /** The connection of the latest channel. Undefined if the path has never connected. */
-  connection: Connection | undefined;
+  /** The ends of the latest connection on this path. Undefined if it has never had one. */
+  connection: Ends | undefined;
   /** The number of consecutive dials that have failed. */
   failures = 0;
   readonly #context: PathsContext;

@@ -2,7 +2,8 @@
  * Multi-homing: keeps standby connections to peers with traffic, and moves links between paths.
  *
  * The node that dialled a link manages its paths, because the acceptor may be unable to dial. Until
- * a link has regular traffic and a second path, it costs two byte counters.
+ * a link has regular traffic and a second path, it costs two byte counters and a copy of the latest
+ * 16 KiB that it has written.
  */
 import { Buffer } from "node:buffer";
 import type { Hello } from "@mycnet/protocols/negotiation";
@@ -106,6 +107,16 @@ export class Paths implements Disposable {
     paths[Symbol.dispose]();
     this.#dialled.delete(member.groupKey);
     this.#accepted.delete(member.groupKey);
+  }
+
+  /**
+   * Looks for another path when a link with recent traffic misses a ping. Its network may have
+   * failed before the traffic counted as regular.
+   */
+  missedPing(link: Link): void {
+    const member = link.direction === "dialled" ? this.#links.get(link) : undefined;
+    if (member === undefined || member.messages === 0) return;
+    if (this.#context.host.now() - member.checkedAtMs < regular.fadeMs) this.#protect(member);
   }
 
   /** Checks for traffic at each of a link's health checks, so that no extra timer is needed. */

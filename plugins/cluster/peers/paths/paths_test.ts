@@ -31,6 +31,53 @@ for (const direction of ["both", "to b", "to a"] as const) {
   });
 }
 
+/** Links two nodes over networks with this one-way delay, and sends nothing yet. */
+async function justLinked(delayMs: number): Promise<TwoNetworks> {
+  const pair = new TwoNetworks();
+  pair.net.delayMs = delayMs;
+  await pair.net.settled(pair.a.peers.connect("b"));
+  await pair.net.host.until(() => pair.b.linked("a"));
+  return pair;
+}
+
+for (const delayMs of [1, 15]) {
+  Deno.test(`a link survives a cut at any time after its first traffic (${delayMs} ms delay)`, async () => {
+    const late: number[] = [];
+    for (let cutAtMs = 20; cutAtMs <= 600; cutAtMs += 20) {
+      const pair = await justLinked(delayMs);
+      await pair.traffic(cutAtMs);
+      pair.cut("b");
+      await pair.traffic(1400);
+      if (pair.states.join() === "b failed,b2 active") await pair.checkDelivery();
+      else late.push(cutAtMs);
+      await pair.stop();
+    }
+    assert.deepEqual(late, [], "the cuts at these times caused no failover");
+  });
+}
+
+Deno.test("a single message that is lost in a cut arrives over the other network", async () => {
+  for (const quietMs of [0, 3000, 60_000]) {
+    const pair = await justLinked(1);
+    await pair.net.host.advance(quietMs);
+    pair.cut("b");
+    await pair.traffic(20);
+    await pair.checkDelivery(/link down|refused/);
+    assert.deepEqual(pair.changes, ["failover b2"], `after ${quietMs} ms without traffic`);
+    await pair.stop();
+  }
+});
+
+Deno.test("a standby that cannot take over a link says why", async () => {
+  const pair = await justLinked(1);
+  pair.cut("b");
+  await pair.traffic(20, 30_000);
+  await pair.net.host.advance(2000);
+  const standby = pair.paths.find(({ state }) => state === "standby");
+  assert.equal(standby?.reason, "a link failed to move here: the missing bytes are not buffered");
+  await pair.stop();
+});
+
 Deno.test("random cuts and resets lose, repeat and reorder nothing", async () => {
   for (let seed = 1; seed <= 12; seed++) {
     const random = seeded(seed);

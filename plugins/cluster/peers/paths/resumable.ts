@@ -22,7 +22,7 @@ export interface ConnectionSupervisor {
 }
 
 /**
- * A connection whose carrier can be replaced. Without a guardian it only counts bytes.
+ * A connection whose carrier can be replaced. Without a guardian it keeps only its latest bytes.
  *
  * The addresses, the transport and the authentication are those of the current carrier.
  */
@@ -123,7 +123,7 @@ export class ResumableConnection implements Connection {
     this.#written = written;
     const keeps = guardian?.protecting === true &&
       (guardian.answering || stream.buffered < guardian.bufferBytes);
-    if (direct && !keeps && !this.#moving) stream.bypass(bytes.length);
+    if (direct && !keeps && !this.#moving) stream.keepLatest(bytes);
     else stream.append(bytes, direct);
     if (direct) carrier.write(bytes);
   }
