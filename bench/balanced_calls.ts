@@ -14,7 +14,7 @@ import { cpuUs } from "./lib/cpu.ts";
 import { load } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 const balancers = ["adaptive", "least_connections", "mycnet.learned", "round_robin"];
@@ -64,7 +64,7 @@ export async function benchBalancedCalls({ seconds, rounds }: BenchOptions): Pro
     rows: balancers.map((balancer) => ({
       balancer,
       perSecond: Math.round(median(rates(balancer))),
-      ratio: medianRatio(rates(balancer), rates("round_robin")),
+      ratio: ratioOfMedians(rates(balancer), rates("round_robin")),
       cpu: median(results[balancer].map((it) => it.cpu)),
     })),
   };

@@ -8,7 +8,7 @@ import { benchBalancerOverhead } from "./balancer_overhead.ts";
 import { coresOf, onCore, placed } from "./lib/cores.ts";
 import { type BenchOptions, defaultOptions, parseOptions, transports } from "./lib/options.ts";
 import { documentOf, renderDocument, renderReport, type Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { benchDiscovery } from "./discovery.ts";
 import { benchHandshakes } from "./handshakes.ts";
 import { benchMemory } from "./memory.ts";
@@ -206,11 +206,11 @@ Deno.test("sides take turns, and every round begins with another one", async () 
   assert.deepEqual(results, { ours: [1, 4], bare: [2, 3] });
 });
 
-Deno.test("medians are the middle, and ratios are taken round by round", () => {
+Deno.test("medians are the middle, and a ratio is that of two medians", () => {
   assert.equal(median([3, 1, 2]), 2);
   assert.equal(median([4, 1, 2, 3]), 2.5);
-  // The second round met a machine half as fast, and both sides with it.
-  assert.equal(medianRatio([50, 25, 60], [100, 50, 100]), 0.5);
+  // The median of the rounds' own ratios would be 1.2, beside the figures 50 and 100.
+  assert.equal(ratioOfMedians([50, 30, 120], [200, 25, 100]), 0.5);
 });
 
 Deno.test("options are read from arguments, and a wrong one is named", () => {

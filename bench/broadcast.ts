@@ -17,7 +17,7 @@ import { cpuOf } from "./lib/cpu.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Protocol } from "./programs/broadcast_receiver.ts";
 
@@ -109,7 +109,7 @@ export async function benchBroadcast(
         server: titles[name],
         burst,
         perSecond: Math.round(median(of(name, "perSecond"))),
-        ratio: medianRatio(of(name, "perSecond"), of("bare", "perSecond")),
+        ratio: ratioOfMedians(of(name, "perSecond"), of("bare", "perSecond")),
         target: name === "mycnet" ? 0.5 : undefined,
         us: median(of(name, "us")),
       });

@@ -25,7 +25,7 @@ import {
   trafficProgram,
 } from "./lib/pair.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Mixed, MixedOptions } from "./programs/traffic.ts";
 
@@ -77,8 +77,8 @@ async function measure(
   const results = await alternate(rounds, sides(seconds * 1000 / rounds));
   return {
     transport,
-    ratio: medianRatio(results.ours, results.bare),
-    floor: medianRatio(results.floor, results.bare),
+    ratio: ratioOfMedians(results.ours, results.bare),
+    floor: ratioOfMedians(results.floor, results.bare),
     target,
     rate: median(results.ours) / 1e6,
     bareRate: median(results.bare) / 1e6,

@@ -28,7 +28,7 @@ import type { BenchOptions, BenchTransport } from "./lib/options.ts";
 import { rowsOver, socketOf, startPair } from "./lib/pair.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 /** What is compared with the bare echo, by the names of the columns. */
@@ -99,13 +99,13 @@ async function measure(
         transport,
         inFlight,
         what,
-        ratio: medianRatio(of(key, "perSecond"), of("bare", "perSecond")),
+        ratio: ratioOfMedians(of(key, "perSecond"), of("bare", "perSecond")),
         perSecond: Math.round(median(of(key, "perSecond"))),
         barePerSecond: Math.round(median(of("bare", "perSecond"))),
         cpu: median(of(key, "cpuNs")),
         bareCpu: median(bareCpu),
-        cpuRatio: medianRatio(of(key, "cpuNs"), bareCpu),
-        ...(key !== "coded" && { floor: medianRatio(of(`${key}Floor`, "cpuNs"), bareCpu) }),
+        cpuRatio: ratioOfMedians(of(key, "cpuNs"), bareCpu),
+        ...(key !== "coded" && { floor: ratioOfMedians(of(`${key}Floor`, "cpuNs"), bareCpu) }),
         p50: median(of(key, "p50Us")),
         bareP50: median(of("bare", "p50Us")),
         p99: median(of(key, "p99Us")),

@@ -16,7 +16,7 @@ import { makeCluster } from "./lib/cluster.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 const programPath = "bench/programs/first_call.ts";
@@ -55,7 +55,7 @@ async function run(
 }
 
 function row(what: string, ours: number[], before: number[]): Report["rows"][number] {
-  return { what, ours: median(ours), before: median(before), times: medianRatio(ours, before) };
+  return { what, ours: median(ours), before: median(before), times: ratioOfMedians(ours, before) };
 }
 
 /** Measures a client's start. */

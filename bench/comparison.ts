@@ -19,7 +19,7 @@ import { startPair } from "./lib/pair.ts";
 import { PeerMissing, startPeer } from "./lib/comparison.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 /** One row: which of ours is set beside which of theirs. */
@@ -105,7 +105,7 @@ async function measure(
       peer,
       what: ours === "typed" ? "typed call" : "request",
       inFlight,
-      ratio: medianRatio(of("ours", "perSecond"), of("theirs", "perSecond")),
+      ratio: ratioOfMedians(of("ours", "perSecond"), of("theirs", "perSecond")),
       target: inFlight === targetInFlight ? target : undefined,
       perSecond: Math.round(median(of("ours", "perSecond"))),
       theirPerSecond: Math.round(median(of("theirs", "perSecond"))),

@@ -28,7 +28,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";
+import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { GroupNode, Settled } from "./programs/coordination.ts";
 
@@ -102,7 +102,7 @@ async function rates(ours: Group, etcd: Group | undefined, options: BenchOptions
     const sides = { ours: side(ours), etcd: side(etcd) };
     await alternate(Math.ceil(rounds / 2), sides); // Warms up both.
     const got = await alternate(rounds, sides);
-    const beside = etcd && { etcd: median(got.etcd), times: medianRatio(got.ours, got.etcd) };
+    const beside = etcd && { etcd: median(got.etcd), times: ratioOfMedians(got.ours, got.etcd) };
     rows.push({ what: title, ours: median(got.ours), ...beside, target });
   }
   return rows;

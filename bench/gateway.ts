@@ -21,7 +21,7 @@ import { order } from "./lib/order.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program, programArgument, serveCommands } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { sampleOrder } from "./lib/sample.ts";
 
@@ -85,7 +85,7 @@ export async function benchGateway({ seconds, rounds }: BenchOptions): Promise<R
       bare: Math.round(median(bare.map((it) => it.perSecond))),
       us: median(us),
       bareUs: median(bareUs),
-      ratio: medianRatio(us, bareUs),
+      ratio: ratioOfMedians(us, bareUs),
     });
   }
   return {

@@ -13,7 +13,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { makePairCluster } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type {
   HandshakeKind,
@@ -83,7 +83,7 @@ export async function benchHandshakes({ seconds, rounds }: BenchOptions): Promis
         dialler: median(of("dialler")),
         ...(name === "certificate" ? {} : { acceptor: median(of("acceptor")) }),
         ...(name === "connection"
-          ? { ratio: medianRatio(of("perSecond"), results.bare.map((it) => it.perSecond)) }
+          ? { ratio: ratioOfMedians(of("perSecond"), results.bare.map((it) => it.perSecond)) }
           : {}),
       };
     }),

@@ -18,7 +18,7 @@ import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { newTicket, type Sizes } from "./programs/indexes.ts";
 import { startPeer } from "./sessions.ts";
@@ -46,7 +46,7 @@ function row(
   target = "",
 ): Row {
   const compared = baseline.length > 0 &&
-    { baseline: median(baseline), times: medianRatio(ours, baseline) };
+    { baseline: median(baseline), times: ratioOfMedians(ours, baseline) };
   return { what, ours: median(ours), ...compared, target };
 }
 

@@ -18,7 +18,7 @@ import { makeCluster } from "./lib/cluster.ts";
 import { run } from "./lib/loopback.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 const idleMs = 40_000;
@@ -116,7 +116,7 @@ export async function benchInstalled({ starts }: BenchOptions): Promise<Report> 
     rows: names.map((what, at) => ({
       what,
       ms: median(times[what]),
-      ratio: medianRatio(times[what], times[names[0]]),
+      ratio: ratioOfMedians(times[what], times[names[0]]),
       memoryRatio: memory[at].resident / memory[0].resident,
       ...memory[at],
     })),

@@ -17,7 +17,7 @@ import { testSettings } from "../tests/harness/settings.ts";
 import { startPlugin } from "../tests/harness/start_plugin.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";
+import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 const recordBytes = 256;
@@ -56,7 +56,7 @@ export async function benchJournal({ seconds, rounds, inFlight }: BenchOptions):
       writers,
       perSecond: median(rate(ours)),
       raw: median(rate(disk)),
-      ofRaw: medianRatio(rate(ours), rate(disk)),
+      ofRaw: ratioOfMedians(rate(ours), rate(disk)),
       p50: median(ours.map((it) => it.p50Us)),
       p99: median(ours.map((it) => it.p99Us)),
     });

@@ -19,7 +19,7 @@ import type { BenchNode } from "./lib/nodes.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { measureStalls } from "./lib/stall.ts";
 import type { BareArgument } from "./programs/baseline.ts";
@@ -85,13 +85,13 @@ export async function benchMemory(options: BenchOptions): Promise<Report> {
       {
         what: "a node, idle",
         resident: mebibytes(ours, "idle"),
-        ratio: medianRatio(idle(ours), idle(empty)),
+        ratio: ratioOfMedians(idle(ours), idle(empty)),
       },
       { what: `a bare server, ${links} connections`, ...linked(bare) },
       {
         what: `a node, ${links} links`,
         ...linked(ours),
-        ratio: medianRatio(perLink(ours, "resident"), perLink(bare, "resident")),
+        ratio: ratioOfMedians(perLink(ours, "resident"), perLink(bare, "resident")),
       },
       ...stalls,
     ],

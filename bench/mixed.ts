@@ -20,7 +20,7 @@ import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { startPeer } from "./sessions.ts";
 
@@ -105,9 +105,9 @@ export async function benchMixed(options: BenchOptions): Promise<Report> {
         "tuned": median(rates("tuned")),
         "default": median(rates("default")),
         "PostgreSQL": median(rates("postgres")),
-        "tuned to it": medianRatio(rates("tuned"), rates("postgres")),
-        "default to it": medianRatio(rates("default"), rates("postgres")),
-        "default to previous": medianRatio(rates("default"), rates("previous")),
+        "tuned to it": ratioOfMedians(rates("tuned"), rates("postgres")),
+        "default to it": ratioOfMedians(rates("default"), rates("postgres")),
+        "default to previous": ratioOfMedians(rates("default"), rates("previous")),
         "tuned ms": latencyMs("tuned"),
         "default ms": latencyMs("default"),
         "PostgreSQL ms": latencyMs("postgres"),

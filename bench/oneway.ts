@@ -23,7 +23,7 @@ import {
   trafficProgram,
 } from "./lib/pair.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { FloodOptions, Promised } from "./programs/traffic.ts";
 
@@ -76,7 +76,7 @@ async function measure(
       promised,
       perSecond: Math.round(median(results.ours)),
       target,
-      ratio: medianRatio(results.ours, results.bare),
+      ratio: ratioOfMedians(results.ours, results.bare),
       barePerSecond: Math.round(median(results.bare)),
     });
   }

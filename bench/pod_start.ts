@@ -21,7 +21,7 @@ import { waitFor } from "../tests/harness/wait.ts";
 import { accounts, JoinLab } from "../tests/deployment/kubernetes/join_fixture.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { serviceOf } from "./programs/pod_app.ts";
 
@@ -79,7 +79,7 @@ export async function benchPodStart({ starts }: BenchOptions): Promise<Report> {
       what: subjects[subject as Subject],
       ms: median(took),
       least: Math.min(...took),
-      ratio: medianRatio(took, results.keys),
+      ratio: ratioOfMedians(took, results.keys),
     })),
   };
 }

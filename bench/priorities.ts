@@ -21,7 +21,7 @@ import {
   trafficProgram,
 } from "./lib/pair.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Mixed, MixedOptions } from "./programs/traffic.ts";
 
@@ -80,7 +80,7 @@ async function measure(
     rows.push({
       transport,
       calls: name,
-      kept: medianRatio(rate(both), rate(stream)),
+      kept: ratioOfMedians(rate(both), rate(stream)),
       p50: of(both, "p50Us"),
       p99: of(both, "p99Us"),
       rate: median(rate(both)) / 1e6,

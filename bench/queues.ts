@@ -14,7 +14,7 @@ import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { startPeer } from "./sessions.ts";
 
@@ -83,7 +83,7 @@ async function compare(
     const { ours, theirs } = await alternate(Math.ceil(options.rounds / 3), sides);
     return {
       ...rowOf(`${what}, to ${name}`, median(ours), median(theirs)),
-      times: medianRatio(ours, theirs),
+      times: ratioOfMedians(ours, theirs),
     };
   };
   const latency = server === "redis"

@@ -22,7 +22,7 @@ import { makePairCluster } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
 import { dialRoundTrips } from "./lib/quic_round_trips.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";
+import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { QuicNode, StreamResult } from "./programs/quic.ts";
 
@@ -79,7 +79,7 @@ export async function benchQuic(options: BenchOptions): Promise<Report> {
 }
 
 function compare(what: string, quic: readonly number[], tls: readonly number[]): Row {
-  return { what, quic: median(quic), tls: median(tls), ratio: medianRatio(quic, tls) };
+  return { what, quic: median(quic), tls: median(tls), ratio: ratioOfMedians(quic, tls) };
 }
 
 /** Runs the pairs in turns, and returns a row for each figure. */

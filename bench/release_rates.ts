@@ -14,7 +14,7 @@ import type { Round } from "./lib/load.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 const programPath = "bench/programs/release_rates.ts";
@@ -53,7 +53,7 @@ export async function benchReleaseRates({ seconds, rounds }: BenchOptions): Prom
     what,
     ours: median(ours),
     before: median(before),
-    times: medianRatio(ours, before),
+    times: ratioOfMedians(ours, before),
   }));
   return {
     bench: "release_rates",

@@ -23,7 +23,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { socketsAmong, type SocketTransport } from "./lib/pair.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { Filled, ReplicationArgument } from "./programs/replication.ts";
 
@@ -35,7 +35,7 @@ const sized = (mebibytes: number, { seconds }: BenchOptions) =>
   Math.max(8, Math.round(mebibytes * Math.min(1, seconds / 3))) << 20;
 
 function row(what: string, ours: number[], beside: string, theirs: number[], target: string): Rows {
-  const ratio = medianRatio(ours, theirs);
+  const ratio = ratioOfMedians(ours, theirs);
   if (Number.isNaN(ratio)) return [];
   return [{ what, ours: median(ours), beside, theirs: median(theirs), ratio, target }];
 }

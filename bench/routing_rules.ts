@@ -20,7 +20,7 @@ import { orders, serveEchoes } from "./lib/nodes.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program, programArgument, serveCommands } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { sampleOrder } from "./lib/sample.ts";
 
@@ -89,8 +89,8 @@ async function cpuRows({ seconds, rounds, placement }: BenchOptions): Promise<Re
   return names.map((rules) => ({
     rules,
     us: median(of(rules, "both")),
-    ratio: medianRatio(of(rules, "both"), of("no rule", "both")),
-    callerRatio: medianRatio(of(rules, "caller"), of("no rule", "caller")),
+    ratio: ratioOfMedians(of(rules, "both"), of("no rule", "both")),
+    callerRatio: ratioOfMedians(of(rules, "caller"), of("no rule", "caller")),
   }));
 }
 

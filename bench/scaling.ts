@@ -15,7 +15,7 @@ import { makeCluster } from "./lib/cluster.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import type { ScalingNode, ScalingRound, Subject } from "./programs/scaling.ts";
 
@@ -74,7 +74,7 @@ async function measure(engine: Engine, { seconds, rounds }: BenchOptions): Promi
     } ${unit}`;
     for (const [key, name] of [["cpuMs", "CPU time"], ["ms", "latency"]] as const) {
       const [few, many] = [got.small, got.large].map((costs) => costs.map((it) => it[key]));
-      const figures = { small: median(few), large: median(many), times: medianRatio(many, few) };
+      const figures = { small: median(few), large: median(many), times: ratioOfMedians(many, few) };
       rows.push({ engine, what: `${title}, ${name}`, sizes, ...figures, target: "1.5 times" });
     }
   }

@@ -20,7 +20,7 @@ import type { BenchOptions } from "./lib/options.ts";
 import { need, peerCommand, PeerMissing } from "./lib/comparison.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";
+import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 type Row = Report["rows"][number];
@@ -93,7 +93,7 @@ async function compare(
   const sides = { ours: side(client, subject), theirs: side(other, baseline) };
   await alternate(roundsOf(options), sides); // Warms up both.
   const { ours, theirs } = await alternate(roundsOf(options), sides);
-  const beside = other && { baseline: median(theirs), times: medianRatio(ours, theirs) };
+  const beside = other && { baseline: median(theirs), times: ratioOfMedians(ours, theirs) };
   return { ours: median(ours), ...beside };
 }
 

@@ -30,7 +30,7 @@ import type { BenchNode } from "./lib/nodes.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 
 /** What is started, by the names of the columns. */
@@ -102,7 +102,7 @@ export async function benchStart({ starts }: BenchOptions): Promise<Report> {
       const setups = all.flatMap((it) => it.setupMs ?? []);
       const ours = name === "empty" ? undefined : {
         added: median(took.map((ms, i) => ms - empty[i])),
-        ratio: medianRatio(took, empty),
+        ratio: ratioOfMedians(took, empty),
         ...setups.length > 0 && { setupMs: median(setups) },
       };
       return { what, ms: median(took), least: Math.min(...took), ...ours };
@@ -163,7 +163,7 @@ async function benchTypes({ starts }: BenchOptions): Promise<Report> {
       { key: "ratio", title: "ours/zod" },
     ],
     rows: Object.entries(results).map(([what, took]) => (
-      { what, ms: median(took), ratio: medianRatio(took, results.zod) }
+      { what, ms: median(took), ratio: ratioOfMedians(took, results.zod) }
     )),
   };
 }

@@ -17,7 +17,7 @@ import { orders, serveEchoes } from "./lib/nodes.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program, programArgument, serveCommands } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { sampleOrder } from "./lib/sample.ts";
 
@@ -73,7 +73,7 @@ export async function benchTracing(options: BenchOptions): Promise<Report> {
       rows.push({
         inFlight,
         side,
-        ratio: medianRatio(rates(side), rates("absent")),
+        ratio: ratioOfMedians(rates(side), rates("absent")),
         perSecond: Math.round(median(rates(side))),
         // What one call costs more, in the time of whichever end is slower.
         costUs: side === "absent"

@@ -14,7 +14,7 @@ import { delay } from "./lib/delay.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import type { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio } from "./lib/rounds.ts";
+import { alternate, median, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { machineTimes, type WorkCounts } from "./lib/work_counts.ts";
 import { jobPeers, startJobPeer } from "./queues.ts";
@@ -194,7 +194,7 @@ function rowsOf(unit: string, { ours, ...peers }: Record<string, Sample[]>): Row
     what,
     ours: median(ours.map(of)),
     baseline: median(theirs.map(of)),
-    times: medianRatio(ours.map(of), theirs.map(of)),
+    times: ratioOfMedians(ours.map(of), theirs.map(of)),
   });
   const comparisons = Object.entries(peers).flatMap(([name, theirs]) => [
     compare(`${unit}s/s, to ${name}`, theirs, (it) => it.rate),

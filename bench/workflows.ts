@@ -14,7 +14,7 @@ import type { Memory } from "./lib/memory.ts";
 import type { BenchOptions } from "./lib/options.ts";
 import { Program } from "./lib/program.ts";
 import type { Report } from "./lib/report.ts";
-import { alternate, median, medianRatio, quantile } from "./lib/rounds.ts";
+import { alternate, median, quantile, ratioOfMedians } from "./lib/rounds.ts";
 import { runBenches } from "./lib/run.ts";
 import { startPeer } from "./sessions.ts";
 
@@ -38,7 +38,12 @@ export async function benchWorkflows(options: BenchOptions): Promise<Report> {
 }
 
 function rowOf(what: string, ours: number[], theirs: number[]): Row {
-  return { what, ours: median(ours), baseline: median(theirs), times: medianRatio(ours, theirs) };
+  return {
+    what,
+    ours: median(ours),
+    baseline: median(theirs),
+    times: ratioOfMedians(ours, theirs),
+  };
 }
 
 async function startDbos(

@@ -1,7 +1,7 @@
 /**
  * Rounds: the sides of a comparison take turns, so that whatever else the
- * machine does meets both. Medians are of the rounds; a ratio is the median of
- * the rounds' ratios, each of two neighbours in time.
+ * machine does meets both. A figure is the median of its rounds, and a ratio is
+ * that of two such figures, so that a reader can check it.
  */
 
 /** The middle of some numbers; of an even count, the mean of the two in the middle. NaN of none. */
@@ -17,9 +17,9 @@ export function quantile(values: readonly number[], share: number): number {
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? NaN;
 }
 
-/** The median of the ratios of two series, pair by pair. */
-export function medianRatio(ours: readonly number[], theirs: readonly number[]): number {
-  return median(ours.map((value, i) => value / theirs[i]));
+/** The median of one series divided by that of another: the ratio of the two printed figures. */
+export function ratioOfMedians(ours: readonly number[], theirs: readonly number[]): number {
+  return median(ours) / median(theirs);
 }
 
 /** Runs every side once a round; each round begins with another one. */
