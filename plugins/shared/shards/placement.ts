@@ -11,9 +11,14 @@ import type { SessionDefinition } from "../../../core/mod.ts";
 /** Whether a whole key selects its shard, or only its group. */
 export type Placement = "key" | "group";
 
+/** Names a call at the start of its error's message. */
+export type CallLabel = (key: string, method: string, input: unknown) => string;
+
 /** A session type that declares the placement of its calls. */
 export interface PlacedType extends SessionDefinition {
   readonly placement: Placement;
+  /** For a type that users do not know as one. Default: the route and the key. @internal */
+  readonly labelCall?: CallLabel;
 }
 
 /** Returns the placement of a type's calls. */

@@ -211,4 +211,7 @@ scenario("errors name the operation and the queue", once, async (sim) => {
   });
   sim.crash("a");
   await assert.rejects(queue.resume(), { message: /^resume\(\) of the queue "jobs"/ });
+  await assert.rejects(queue.retryMany({ state: "failed" }), {
+    message: /^retryMany\(\) of the queue "jobs" timed out/,
+  });
 });

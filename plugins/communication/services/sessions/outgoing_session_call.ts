@@ -652,12 +652,12 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   /** Fails the call. */
   protected reject(failure: Failure, cause?: unknown): void {
     if (this.over) return;
-    const { route, service, method } = this.plan.target;
+    const { route, service, method, session } = this.plan.target;
     const node = this.#node;
-    const key = JSON.stringify(this.args.session!.key);
-    const message = `${route} of ${key}${
-      node === undefined ? "" : ` on ${node}`
-    }: ${failure.message}`;
+    const { key } = this.args.session!;
+    const label = session!.labelCall?.(key, method, this.args.input) ??
+      `${route} of ${JSON.stringify(key)}`;
+    const message = `${label}${node === undefined ? "" : ` on ${node}`}: ${failure.message}`;
     const error = callErrorOf(
       { ...failure, message, mayHaveRun: this.#mayHaveRun || failure.mayHaveRun },
       { service, method, node, attempts: this.#attempts, ...(cause !== undefined && { cause }) },

@@ -4,14 +4,19 @@ import {
   describeMethod,
   type MethodDescription,
   type ServiceDefinition,
-  type SessionDefinition,
 } from "../../../../core/mod.ts";
-import { type Placement, placementOf } from "../../../shared/shards/placement.ts";
+import {
+  type CallLabel,
+  type PlacedType,
+  type Placement,
+  placementOf,
+} from "../../../shared/shards/placement.ts";
 import type { MethodSchemas } from "./session_versions.ts";
 
 /** A session's method as it is called. */
 export interface SessionTarget {
   readonly placement: Placement;
+  readonly labelCall?: CallLabel | undefined;
   readonly mayStartEmpty: boolean;
   readonly readOnly: boolean;
   /** False for the runtime's own requests, such as long polls, which only witness crashes. */
@@ -26,10 +31,11 @@ export interface SessionTarget {
 
 /** Returns the target of a typed client's method. */
 export function sessionTarget(definition: ServiceDefinition, name: string): SessionTarget {
-  const { methods, session, version } = definition as SessionDefinition;
+  const { methods, session, version, labelCall } = definition as PlacedType;
   let schemas: MethodSchemas | undefined;
   return {
     placement: placementOf(definition),
+    labelCall: name === controlMethod ? undefined : labelCall,
     mayStartEmpty: session?.ifLost === "empty",
     readOnly: methods[name].readOnly === true,
     runsUserCode: "workflowMethods" in definition

@@ -1,7 +1,7 @@
 /** Takes the jobs that sessions' handlers and transactions add. */
 import { queuesTypeName } from "../../../shared/shards/internal_types.ts";
 import { BatchSize, formatOfJobs, type JobReceiver, newJob } from "../../shared/jobs.ts";
-import { type Connection, nameOperation } from "../requests/connection.ts";
+import type { Connection } from "../requests/connection.ts";
 import { queuesType } from "../requests/wire.ts";
 import { currentRequestId } from "../../../../core/mod.ts";
 
@@ -24,9 +24,8 @@ export function jobReceiver(connection: Connection): JobReceiver {
       return job.id === undefined ? { ...job, randomId: connection.host.id() } : job;
     },
     async stage(queue, batch, tx) {
-      await connection.enable(formatOfJobs(batch.jobs));
-      return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch)
-        .catch((error) => Promise.reject(nameOperation(error, queue, "add")));
+      await connection.format.require(formatOfJobs(batch.jobs));
+      return await tx.session(queuesType(), `${queue}/staged/${tx.id}`).stage(batch);
     },
   };
 }

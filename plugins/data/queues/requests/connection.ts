@@ -26,24 +26,13 @@ import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
 import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
 import {
   EngineClient,
+  KnownFormat,
   type RequestAnswer,
   type RequestInput,
   requestMs,
 } from "../../shards/requests/engine_client.ts";
-import type { BulkRequest } from "../state/bulk.ts";
-import { queuesType, type Requests } from "./wire.ts";
+import { labelRequest, queuesType, type Requests } from "./wire.ts";
 
-/** The start of the message of a failed call: its route and key. */
-const routePrefix = /^mycnet\.queues\/\w+ of "[^"]*"/;
-/** The public methods behind the requests that have another name. */
-const operations: Readonly<Record<string, string>> = {
-  deliver: "add",
-  submit: "add",
-  sync: "work",
-  wait: "result",
-  withdraw: "cancel",
-  outcomes: "result",
-};
 const anyQueue: RequiredFormat = { format: queuesFormat, feature: "A queue" };
 const enableRetries = { initial: 50, cap: 1000, least: 0.5 };
 
@@ -61,12 +50,11 @@ export class Connection implements Disposable {
   readonly signal: AbortSignal;
   readonly tracing: Tracing = new Tracing();
   readonly deadlines: Deadlines;
+  /** It has no format until the full nodes are known to host the queues. */
+  readonly format: KnownFormat = new KnownFormat((required) => this.#enable(required));
   readonly #providers: Providers;
   /** The work that a drain waits for. */
   readonly #unfinished = new Set<Promise<void>>();
-  readonly #enabling = new Map<number, Promise<void>>();
-  /** The format that the cluster is known to have, or 0 until queues are known to be hosted. */
-  #format = 0;
   #isDraining = false;
   #engineClient: EngineClient<Requests> | undefined;
 
@@ -83,28 +71,6 @@ export class Connection implements Disposable {
     return context && formatTraceparent(context);
   }
 
-  /** Has the full nodes host the queues. @throws `not_finalized`; the coordination engine's errors. */
-  enable({ format, feature }: RequiredFormat = anyQueue): Promise<void> {
-    const enable = async (): Promise<void> => {
-      const hasMarker = await this.#hasMarker();
-      if (!hasMarker || format > queuesFormat) {
-        await this.#first(this.#providers.upgrades, "mycnet.upgrade").require(format, feature);
-      }
-      if (!hasMarker) {
-        await this.#engine.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
-      }
-      this.#format = Math.max(this.#format, format);
-    };
-    return this.#enabling.getOrInsertComputed(
-      format,
-      () =>
-        withoutCallContext(enable).catch((error) => {
-          this.#enabling.delete(format);
-          throw error;
-        }),
-    );
-  }
-
   /** Sends a request, again after each failover. It may serve many callers, so it inherits nothing. */
   async ask<K extends keyof Requests>(
     queue: string,
@@ -112,24 +78,20 @@ export class Connection implements Disposable {
     input: RequestInput<Requests[K]>,
     options: SessionCallOptions = {},
   ): Promise<RequestAnswer<Requests[K]>> {
-    try {
-      const required = requiredFormat(request, input);
-      if (this.#format < required.format) {
-        const label = `${queuesType().name}/${request} of "${queue}"`;
-        options = await this.#enableInTime(required, label, options);
-      }
-      return await withoutCallContext(() => this.#client.ask(queue, request, input, options));
-    } catch (error) {
-      throw nameOperation(error, queue, operationOf(request, input));
+    const required = requiredFormat(request, input);
+    if (!this.format.has(required)) {
+      options = await this.#enableInTime(required, labelRequest(queue, request, input), options);
     }
+    return await withoutCallContext(() => this.#client.ask(queue, request, input, options));
   }
 
   /** Returns all queues, without starting their shards if there are none. */
   async queues(options: SessionCallOptions): Promise<QueueStatus[]> {
-    if (this.#format === 0 && !await this.#hasMarker()) return [];
-    if (this.#format === 0) await orAborted(this.enable(), options.signal ?? this.signal);
-    const all = await withoutCallContext(() => this.#client.askAll("queues", null, options))
-      .catch((error) => Promise.reject(nameOperation(error, "", "queues")));
+    if (!this.format.has(anyQueue)) {
+      if (!await this.#hasMarker()) return [];
+      await orAborted(this.format.require(anyQueue), options.signal ?? this.signal);
+    }
+    const all = await withoutCallContext(() => this.#client.askAll("queues", null, options));
     return all.flat().sort((a, b) => a.name < b.name ? -1 : 1);
   }
 
@@ -158,7 +120,18 @@ export class Connection implements Disposable {
     this.deadlines[Symbol.dispose]();
   }
 
-  /** Tries `enable` until a request's timeout. Returns its options with the time that is left. */
+  /** Has the full nodes host the queues. @throws `not_finalized`; the coordination engine's errors. */
+  async #enable({ format, feature }: RequiredFormat): Promise<void> {
+    const hasMarker = await this.#hasMarker();
+    if (!hasMarker || format > queuesFormat) {
+      await this.#first(this.#providers.upgrades, "mycnet.upgrade").require(format, feature);
+    }
+    if (!hasMarker) {
+      await this.#engine.commit({ then: [{ ...queuesEnabled, value: new Uint8Array() }] });
+    }
+  }
+
+  /** Tries `#enable` until a request's timeout. Returns its options with the time that is left. */
   async #enableInTime(
     required: RequiredFormat,
     label: string,
@@ -173,7 +146,7 @@ export class Connection implements Disposable {
     let problem = "the coordination store does not answer";
     for (let failures = 0; !signal.aborted; failures++) {
       try {
-        await orAborted(this.enable(required), signal);
+        await orAborted(this.format.require(required), signal);
         return { ...options, timeout: Math.max(1, Math.ceil(untilMs - host.now())) };
       } catch (error) {
         if (signal.aborted) break;
@@ -232,24 +205,6 @@ function requiredFormat(request: keyof Requests, input: unknown): RequiredFormat
     default:
       return anyQueue;
   }
-}
-
-/** Returns the public name of a request that depends on its input. */
-function operationOf(request: keyof Requests, input: unknown): string {
-  if (request === "pause" && !input) return "resume";
-  return request === "bulk" ? `${(input as BulkRequest).action}Many` : request;
-}
-
-/** Replaces the internal route in an error's message with the operation and the queue. */
-export function nameOperation(error: unknown, queue: string, request: string): unknown {
-  if (!(error instanceof Error) || !routePrefix.test(error.message)) return error;
-  const { message, stack } = error;
-  const operation = request === "queues"
-    ? "listing the queues"
-    : `${operations[request] ?? request}() of the queue "${queue}"`;
-  error.message = message.replace(routePrefix, () => operation);
-  error.stack = stack?.replace(message, () => error.message);
-  return error;
 }
 
 function stopping(): CallError {

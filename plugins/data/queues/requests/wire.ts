@@ -21,7 +21,7 @@ import {
 } from "../../shared/jobs.ts";
 import type { Isolation } from "../../../shared/calls/suspects.ts";
 import type { OutcomePage, OutcomeRequest } from "../../shared/watched_jobs.ts";
-import type { PlacedType } from "../../../shared/shards/placement.ts";
+import { groupOf, type PlacedType } from "../../../shared/shards/placement.ts";
 import type { BulkAction, BulkPage, BulkRequest, DestroyPage } from "../state/bulk.ts";
 import type { Job, WorkerRef } from "../state/jobs.ts";
 import type { Outcome } from "../state/outcome.ts";
@@ -157,6 +157,17 @@ export interface Requests {
   queues(input: null): QueueStatus[];
 }
 
+/** The public methods behind the requests that have another name. */
+const operations: Readonly<Record<string, string>> = {
+  deliver: "add",
+  stage: "add",
+  submit: "add",
+  sync: "work",
+  wait: "result",
+  withdraw: "cancel",
+  outcomes: "result",
+};
+
 let defined: PlacedType | undefined;
 
 /** Returns the type. Its schemas are built on first use, because most nodes have no queue. */
@@ -233,7 +244,20 @@ function define(): PlacedType {
     methods,
   });
   // All rows and transactions of a queue are in its shard.
-  return { ...type, placement: "group" };
+  return { ...type, placement: "group", labelCall: labelRequest };
+}
+
+/** Names a request in an error, by the public method behind it. */
+export function labelRequest(key: string, request: string, input: unknown): string {
+  if (request === "queues") return "listing the queues";
+  const queue = request === "stage" ? groupOf(key) : key;
+  return `${operationOf(request, input)}() of the queue "${queue}"`;
+}
+
+function operationOf(request: string, input: unknown): string {
+  if (request === "pause" && !input) return "resume";
+  if (request === "bulk") return `${(input as BulkRequest).action}Many`;
+  return operations[request] ?? request;
 }
 
 function settingsSchema(): z.ZodType {

@@ -1,11 +1,13 @@
 /** Sends requests to the engines of one type. */
-import type {
-  SessionCallOptions,
-  SessionEvent,
-  Sessions,
-  SubscribeInput,
+import {
+  type SessionCallOptions,
+  type SessionEvent,
+  type Sessions,
+  type SubscribeInput,
+  withoutCallContext,
 } from "../../../../core/mod.ts";
 import { keyInShard, type PlacedType } from "../../../shared/shards/placement.ts";
+import type { RequiredFormat } from "../outbox/receiver.ts";
 
 /** How long a request is tried by default, in ms. */
 export const requestMs = 30_000;
@@ -18,7 +20,7 @@ export type RequestAnswer<Method> = Method extends (input: never) => infer Answe
 /** Returns the client of a session, for one of a type's keys. */
 export type OpenSession = Sessions["session"];
 
-/** A request is sent again after each failover, until its timeout. */
+/** A request is sent again after each failover, until its timeout. `type.labelCall` names it in errors. */
 export class EngineClient<Requests> {
   readonly type: PlacedType;
   readonly #openSession: OpenSession;
@@ -57,14 +59,16 @@ export class EngineClient<Requests> {
     return subscribe({ after }, { signal }) as AsyncIterableIterator<SessionEvent<unknown>>;
   }
 
-  /** Asks every shard, and returns the answers in the order of the shards. */
+  /**
+   * Asks every shard, and returns the answers in the order of the shards.
+   * @param keys one of each shard, for a type whose definition may have another number of them.
+   */
   async askAll<Name extends keyof Requests & string>(
     request: Name,
     input: RequestInput<Requests[Name]>,
     options?: SessionCallOptions,
+    keys: readonly string[] = keyOfEachShard(this.type.session.shards!),
   ): Promise<RequestAnswer<Requests[Name]>[]> {
-    const count = this.type.session.shards!;
-    const keys = Array.from({ length: count }, (_, shard) => keyInShard("@shard", shard, count));
     return await Promise.all(keys.map((key) => this.ask(key, request, input, options)));
   }
 
@@ -74,5 +78,42 @@ export class EngineClient<Requests> {
       request,
       () => ({ ...type, methods: { [request]: type.methods[request] } }),
     );
+  }
+}
+
+function keyOfEachShard(count: number): string[] {
+  return Array.from({ length: count }, (_, shard) => keyInShard("@shard", shard, count));
+}
+
+/** Remembers the cluster's format, which never falls. The clients of one plugin's types share it. */
+export class KnownFormat {
+  readonly #check: (required: RequiredFormat) => Promise<void> | undefined;
+  /** The checks in flight, by feature, because their errors name it. */
+  readonly #checks = new Map<string, Promise<void>>();
+  #format = 0;
+
+  /** @param check rejects unless the cluster has a format, as `Upgrade.require` does. */
+  constructor(check: (required: RequiredFormat) => Promise<void> | undefined) {
+    this.#check = check;
+  }
+
+  /** True if `require` has nothing to check. */
+  has({ format }: RequiredFormat): boolean {
+    return this.#format >= format;
+  }
+
+  /** @throws `not_finalized`; the coordination engine's errors. */
+  async require(required: RequiredFormat): Promise<void> {
+    if (this.has(required)) return;
+    const key = `${required.format} ${required.feature}`;
+    await this.#checks.getOrInsertComputed(
+      key,
+      () => this.#learn(required).finally(() => this.#checks.delete(key)),
+    );
+  }
+
+  async #learn(required: RequiredFormat): Promise<void> {
+    await withoutCallContext(() => this.#check(required));
+    this.#format = Math.max(this.#format, required.format);
   }
 }

@@ -67,7 +67,7 @@ export async function changeNextRuns(
   request: Omit<BulkRequest, "bound">,
   options: SessionCallOptions,
 ): Promise<BulkCounts> {
-  await connection.requireFormat({ format: bulkFormat, feature: "Changing runs in bulk" });
+  await connection.format.require({ format: bulkFormat, feature: "Changing runs in bulk" });
   const shards = await connection.shardsOf(name, options);
   const cursors = request.after === ""
     ? (await connection.bounds(name, options)).map((bound, shard) => ({ shard, bound, after: "" }))

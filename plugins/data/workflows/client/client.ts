@@ -93,15 +93,15 @@ export function runClient(
       return await awaitOtherWork(sendRequest(connection, run, { name, value, start }, options));
     },
     async getStatus() {
-      await connection.requireFormat(needs("The status of a run"));
+      await connection.format.require(needs("The status of a run"));
       return (await connection.ask(run, "getStatus", null)).status;
     },
     async *subscribe(options = {}) {
       validateStrictly("subscribe", options, subscribeRules);
-      await connection.requireFormat(needs("Following a run"));
-      yield* connection.subscribe(run, options.after ?? 0, options.signal) as ReturnType<
-        RunClient["subscribe"]
-      >;
+      await connection.format.require(needs("Following a run"));
+      const { after = 0, signal } = options;
+      const events = connection.clientOf(run.name).subscribe(run.id, after, signal);
+      yield* events as ReturnType<RunClient["subscribe"]>;
     },
     get: () => readRun(connection, run),
     async cancel(options = {}) {
@@ -111,7 +111,7 @@ export function runClient(
     retry: () => connection.ask(run, "retry", null),
     skip: () => connection.ask(run, "skip", null),
     async delete() {
-      await connection.requireFormat({ format: bulkFormat, feature: "Deleting a run" });
+      await connection.format.require({ format: bulkFormat, feature: "Deleting a run" });
       return await connection.ask(run, "delete", null);
     },
   });
@@ -154,7 +154,7 @@ async function signalOrStart(
   request: SignalRequest,
   options: SessionCallOptions,
 ): Promise<{ ticket: string }> {
-  await connection.requireFormat(needs("A signal that starts its run"));
+  await connection.format.require(needs("A signal that starts its run"));
   return await connection.ask(run, "signalOrStart", request, options);
 }
 
@@ -167,7 +167,7 @@ async function sendRequest(
 ): Promise<unknown> {
   const untilMs = connection.host.now() + parseDuration(timeout);
   const options = { idempotencyKey, timeout, signal };
-  await connection.requireFormat(needs("A signal with a reply"));
+  await connection.format.require(needs("A signal with a reply"));
   const { ticket } = start === undefined
     ? await connection.ask(run, "request", { name, value }, options)
     : await signalOrStart(connection, run, { name, value, start, wantsReply: true }, options);
@@ -220,7 +220,7 @@ async function startAndWait(
   const { signal } = options;
   const timeoutMs = timeoutMsOf(options);
   const sinceMs = connection.host.now();
-  await connection.requireFormat(needs("Starting a run with `execute`"));
+  await connection.format.require(needs("Starting a run with `execute`"));
   const leftMs = (): number => Math.max(1, timeoutMs - (connection.host.now() - sinceMs));
   // The run's id makes a repeat harmless, so the host need not compare idempotency keys.
   const answer = await outlastMove(

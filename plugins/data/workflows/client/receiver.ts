@@ -60,10 +60,10 @@ export function runReceiver(connection: Connection, tracing: Tracing): RunReceiv
       };
     },
     async stage({ type }, message, tx) {
-      await connection.requireFormat(required);
+      await connection.format.require(required);
       const shards = await connection.shardsOf(type);
       const staged = stagedKeyOf(shardOfKey(message.id, shards), shards, tx.id);
-      await tx.session(connection.typeOf(type), staged).stage(message);
+      await tx.session(connection.clientOf(type).type, staged).stage(message);
     },
   };
 }

@@ -46,7 +46,7 @@ export class DeferredHosting implements Hosting {
     while (!signal.aborted) {
       let isAllowed = false;
       try {
-        await connection.requireFormat(required);
+        await connection.format.require(required);
         isAllowed = true;
         if (!signal.aborted) this.#hosted = host();
         this.refusal = undefined;

@@ -187,7 +187,7 @@ export class HostedWorkflow implements WorkflowContext {
   get #type(): PlacedType {
     const definitions = Array.from(this.versions.values(), (it) => it.definition);
     const workflowMethods = gatewayMethods(definitions);
-    const type = this.parts.connection.typeOf(this.name);
+    const type = this.parts.connection.clientOf(this.name).type;
     const session = { ...type.session, shards: this.shardCount };
     return { ...type, session, workflowMethods } as PlacedType;
   }

@@ -5,21 +5,18 @@ import {
   type ReplicationLog,
   type RunState,
   type SessionCallOptions,
-  type SessionEvent,
   type Sessions,
-  withoutCallContext,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import {
   EngineClient,
+  KnownFormat,
   type RequestAnswer,
   type RequestInput,
   requestMs,
 } from "../../shards/requests/engine_client.ts";
 import type { Upgrade } from "../../../shared/node/cluster_format.ts";
-import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
-import type { PlacedType } from "../../../shared/shards/placement.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
 import { numberAt } from "./bulk_wire.ts";
 import { defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
@@ -52,31 +49,34 @@ export class Connection {
   readonly host: Host;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
-  readonly #sessions: Sessions | undefined;
-  readonly #upgrades: Iterable<Upgrade>;
-  readonly #logs: Iterable<ReplicationLog>;
-  /** The format that the cluster is known to have. */
-  #format = 0;
+  readonly format: KnownFormat;
+  readonly #providers: Providers;
   readonly #admission: QueryAdmission;
   readonly #clients = new Map<string, EngineClient<Requests>>();
 
-  constructor(host: Host, { sessions, upgrades, logs }: Providers, signal: AbortSignal) {
-    this.#upgrades = upgrades;
-    this.#logs = logs;
+  constructor(host: Host, providers: Providers, signal: AbortSignal) {
+    this.format = new KnownFormat(({ format, feature }) => {
+      const [upgrade] = providers.upgrades;
+      return upgrade?.require(format, feature);
+    });
     this.host = host;
     this.#admission = new QueryAdmission(host);
     this.signal = signal;
-    this.#sessions = sessions;
+    this.#providers = providers;
   }
 
   /** False if this node keeps no copies of the workflows that it hosts. */
   get storesShards(): boolean {
-    const [log] = this.#logs;
+    const [log] = this.#providers.logs;
     return log?.isPersistent !== false;
   }
 
-  typeOf(workflow: string): PlacedType {
-    return this.#clientOf(workflow).type;
+  clientOf(workflow: string): EngineClient<Requests> {
+    return this.#clients.getOrInsertComputed(workflow, () =>
+      new EngineClient(
+        workflowType(workflow),
+        (type, key) => fromSessions(this.#providers.sessions).session(type, key),
+      ));
   }
 
   /** Sends a request about a run, again after each failover. */
@@ -86,35 +86,18 @@ export class Connection {
     input: RequestInput<Requests[K]>,
     options?: SessionCallOptions,
   ): Promise<RequestAnswer<Requests[K]>> {
-    return await this.#clientOf(name).ask(id, request, input, options);
+    return await this.clientOf(name).ask(id, request, input, options);
   }
 
   /** Returns the number of shards that a workflow is stored with. @throws as a request. */
   async shardsOf(name: string, options?: SessionCallOptions): Promise<number> {
     const known = (): number | undefined => {
-      const [log] = this.#logs;
+      const [log] = this.#providers.logs;
       return log?.routes(name).shards;
     };
     // A request waits until this node knows the shards, or says why it does not.
     if (known() === undefined) await this.ask({ name, id: "@any" }, "status", null, options);
     return known() ?? defaultShards;
-  }
-
-  /** @throws `not_finalized`; the coordination engine's errors. */
-  async requireFormat({ format, feature }: RequiredFormat): Promise<void> {
-    if (this.#format >= format) return;
-    const [upgrade] = this.#upgrades;
-    await withoutCallContext(() => upgrade?.require(format, feature));
-    this.#format = Math.max(this.#format, format);
-  }
-
-  /** See `EngineClient.subscribe`. */
-  subscribe(
-    { name, id }: { readonly name: string; readonly id: string },
-    after: number,
-    signal?: AbortSignal,
-  ): AsyncIterableIterator<SessionEvent<unknown>> {
-    return this.#clientOf(name).subscribe(id, after, signal);
   }
 
   async status(name: string, options?: SessionCallOptions): Promise<WorkflowStatus> {
@@ -165,17 +148,10 @@ export class Connection {
     const ids = Array.from({ length: shards }, (_, shard) => wholeShardKeyOf(shard, shards));
     const timeoutMs = parseDuration(options?.timeout ?? requestMs);
     const query = ownQuery(`listings of ${name}`, timeoutMs, options?.signal, isContinued);
-    return await this.#admission.run(query, ({ leftMs }) => {
-      const limited = { ...options, timeout: leftMs };
-      return Promise.all(ids.map((id) => this.ask({ name, id }, request, input, limited)));
-    });
-  }
-
-  #clientOf(workflow: string): EngineClient<Requests> {
-    return this.#clients.getOrInsertComputed(workflow, () =>
-      new EngineClient(
-        workflowType(workflow),
-        (type, key) => fromSessions(this.#sessions).session(type, key),
-      ));
+    return await this.#admission.run(
+      query,
+      ({ leftMs }) =>
+        this.clientOf(name).askAll(request, input, { ...options, timeout: leftMs }, ids),
+    );
   }
 }

@@ -59,7 +59,7 @@ export async function runTransaction(
   let storeError: unknown;
   const body = async (tx: TransactionBodyContext): Promise<CommitRow> => {
     const { commit } = tx.session(
-      connection.typeOf(name),
+      connection.clientOf(name).type,
       owner.store.commitKey(owner.record, step.index),
     );
     const earlier = await commit({ token }) as CommitRow | null;
