@@ -1,11 +1,33 @@
 /** Reads listings that come in pages. */
-import type { OptionRule } from "../../../core/mod.ts";
+import {
+  invalidOption,
+  oneOf,
+  option,
+  type OptionRule,
+  validateStrictly,
+} from "../../../core/mod.ts";
 
 /** The rule of a time that bounds a selection. */
-export const validDate: OptionRule = {
+const validDate: OptionRule = {
   expected: "a valid Date",
   accepts: (it) => it instanceof Date && !Number.isNaN(it.getTime()),
 };
+
+/** Checks the options of a method such as `retryMany`. @throws `invalid_argument`. */
+export function checkBulkOptions(
+  method: string,
+  options: { readonly state: string },
+  states: readonly string[],
+  filters: Record<string, OptionRule>,
+): void {
+  const state = oneOf(states);
+  if (!state.accepts(options?.state)) {
+    throw invalidOption(method, `state must be ${state.expected}`);
+  }
+  const times = { since: validDate, until: validDate };
+  const rules = { state, ...filters, ...times, signal: option.signal, onProgress: option.function };
+  validateStrictly(method, options, rules);
+}
 
 /** Yields pages, each of which says where the next one starts. */
 export async function* eachPage<Page extends { readonly next?: string | undefined }>(

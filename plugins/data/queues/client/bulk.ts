@@ -2,14 +2,12 @@
 import {
   abortedError,
   type BulkJobOptions,
-  invalidOption,
   type JobState,
-  oneOf,
   option,
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { jobName } from "../../shared/jobs.ts";
-import { eachPage, validDate } from "../../../shared/shards/paging.ts";
+import { checkBulkOptions, eachPage } from "../../../shared/shards/paging.ts";
 import type { Connection } from "../requests/connection.ts";
 import type { BulkAction } from "../state/bulk.ts";
 import { bulkStates } from "../requests/wire.ts";
@@ -24,19 +22,7 @@ export async function changeJobs(
   action: BulkAction,
   options: BulkJobOptions<JobState>,
 ): Promise<number> {
-  const method = `${action}Many`;
-  const states = oneOf(bulkStates[action]);
-  if (!states.accepts(options?.state)) {
-    throw invalidOption(method, `state must be ${states.expected}`);
-  }
-  validateStrictly(method, options, {
-    state: states,
-    key: jobName,
-    since: validDate,
-    until: validDate,
-    signal: option.signal,
-    onProgress: option.function,
-  });
+  checkBulkOptions(`${action}Many`, options, bulkStates[action], { key: jobName });
   const { state, key, since, until, signal, onProgress } = options;
   const selection = { action, state, key, since: since?.getTime(), until: until?.getTime() };
   const changePage = (after: string) =>

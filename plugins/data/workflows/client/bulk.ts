@@ -2,15 +2,12 @@
 import {
   type BulkRunOptions,
   CallError,
-  invalidOption,
-  oneOf,
   option,
   type RunState,
   type SessionCallOptions,
-  validateStrictly,
 } from "../../../../core/mod.ts";
 import type { BulkCounts } from "../../../shared/http/bulk_routes.ts";
-import { eachPage, validDate } from "../../../shared/shards/paging.ts";
+import { checkBulkOptions, eachPage } from "../../../shared/shards/paging.ts";
 import {
   type BulkAction,
   bulkFormat,
@@ -35,19 +32,7 @@ export async function changeRuns(
   action: BulkAction,
   options: BulkRunOptions<RunState>,
 ): Promise<number> {
-  const method = `${action}Many`;
-  const states = oneOf(bulkStates[action]);
-  if (!states.accepts(options?.state)) {
-    throw invalidOption(method, `state must be ${states.expected}`);
-  }
-  validateStrictly(method, options, {
-    state: states,
-    version: option.count,
-    since: validDate,
-    until: validDate,
-    signal: option.signal,
-    onProgress: option.function,
-  });
+  checkBulkOptions(`${action}Many`, options, bulkStates[action], { version: option.count });
   const { state, version, since, until, signal, onProgress } = options;
   const selection = { action, state, version, since: since?.getTime(), until: until?.getTime() };
   const changePage = (after: string) =>
