@@ -4,7 +4,7 @@ import { replicationLog } from "../../core/contracts/replication_log.ts";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
 import { defineSession, type Node } from "../../mod.ts";
 import { BlockStore } from "../../plugins/data/shards/store/lsm/block_store.ts";
-import { SessionHost } from "../../plugins/data/shards/hosting/shard_host.ts";
+import { ShardHost } from "../../plugins/data/shards/hosting/shard_host.ts";
 import { cpuUs } from "../lib/cpu.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { peakMemory } from "../lib/memory.ts";
@@ -42,9 +42,9 @@ export function newState({ stateBytes }: Layout): { balance: number; notes: stri
 
 function hostCommands(node: Node): Commands {
   let blockReads = 0;
-  let sessions: SessionHost | undefined;
+  let sessions: ShardHost | undefined;
   onCall(BlockStore.prototype, "fetch", () => blockReads++);
-  onCall(SessionHost.prototype, "host", (it) => sessions = it);
+  onCall(ShardHost.prototype, "host", (it) => sessions = it);
   return {
     blockReads: () => blockReads,
     inMemory: () => sessions!.statistics().reduce((sum, it) => sum + it.sessionsInMemory, 0),

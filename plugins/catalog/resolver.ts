@@ -2,7 +2,8 @@
  * Decides which plugins a node runs, and why.
  *
  * It starts with the required plugins, the defaults and the declared ones. Then it adds what they
- * need or bring, until nothing is missing. A plugin that is switched off is never added.
+ * need or bring, until nothing is missing. A plugin that is switched off is never added, and nothing
+ * is brought along that needs one.
  */
 import type { NodeType } from "@mycnet/protocols/identity";
 import {
@@ -70,6 +71,9 @@ export class Resolver {
       for (const name of this.#wantedBy(entry, entries)) {
         if (!this.#mayAdd(name, config, entries)) continue;
         const [added] = await this.#load(withDefaultConfig([name]), options);
+        const isOptional = !this.#lackedBy(entry, entries).includes(name);
+        const cannotRun = this.#lackedBy(added, entries).some((it) => declared[it] === false);
+        if (isOptional && cannotRun) continue;
         const reason: PluginReason = { kind: "needed", by: entry.id };
         entries.push({ ...added, reason });
       }

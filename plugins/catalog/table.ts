@@ -38,6 +38,7 @@ import {
   views,
   workflows,
 } from "../../core/mod.ts";
+import { shards } from "../data/shards/contract.ts";
 import { suspects } from "../shared/calls/suspects.ts";
 import { upgrade } from "../shared/node/cluster_format.ts";
 import type { PluginTable } from "./built_in.ts";
@@ -232,11 +233,16 @@ export const table: PluginTable = {
     defaultFor: transactions,
     brings: ["raft", "mycnet.upgrade"],
   },
+  "mycnet.shards": {
+    load: () => import("../data/shards/plugin.ts"),
+    defaultFor: shards,
+    brings: ["transactions"],
+  },
   "sessions": {
     load: () => import("../data/sessions/plugin.ts"),
     isDefault: hasCoordination,
     defaultFor: sessions,
-    brings: ["transactions", "mycnet.locks"],
+    brings: ["mycnet.locks"],
   },
   "mycnet.upgrade": {
     load: () => import("../operations/upgrade/plugin.ts"),
@@ -247,13 +253,13 @@ export const table: PluginTable = {
     load: () => import("../data/queues/plugin.ts"),
     isDefault: hasCoordination,
     defaultFor: queues,
-    brings: ["sessions"],
+    brings: ["mycnet.shards"],
   },
   "mycnet.workflows": {
     load: () => import("../data/workflows/plugin.ts"),
     isDefault: hasCoordination,
     defaultFor: workflows,
-    brings: ["sessions", "mycnet.queues"],
+    brings: ["mycnet.shards", "mycnet.queues"],
   },
   "mycnet.backups": {
     load: () => import("../data/backups/plugin.ts"),

@@ -206,7 +206,7 @@ Deno.test("core's parts are imported as one module, and keep their rules", () =>
     found(
       checkLayers,
       "plugins/data/shards/store/a.ts",
-      `import { ${name} } from "../../../core/mod.ts";`,
+      `import { ${name} } from "../../../../core/mod.ts";`,
     );
   sees(inStore("sessions"), /knows only rows/);
   sees(inStore("store"));

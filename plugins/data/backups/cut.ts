@@ -20,12 +20,12 @@ import {
   textOf,
 } from "../../../core/mod.ts";
 import { transactionsTable } from "../../shared/backup/records.ts";
-import type { Cut } from "../shards/store/cuts/cut.ts";
-import type { TypeShards } from "../shards/requests/requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
-import { backedUpTables } from "./tables.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
+import type { Cut } from "../shards/store/mod.ts";
 import { checkTerms, type CutPlan, planCut } from "./memory_cut.ts";
 import type { BackupRun } from "./run.ts";
+import { backedUpTables } from "./tables.ts";
 
 /** The longest pause of writes in each attempt, in ms. Distant datacenters need the later ones. */
 const holdsMs = [90, 90, 90, 250, 250, 500, 500, 1000, 1000, 2000, 2000, 2000];

@@ -9,8 +9,9 @@
  * wait for room, so the terms are compared with the shards' records of that revision instead.
  */
 import { shardsTable, type TableEntry } from "../../../core/mod.ts";
-import type { ResultOf, TypeShards } from "../shards/requests/requests.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
+import type { ShardRequests } from "../shards/requests/requests.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
 import { type BackupRun, findTypes } from "./run.ts";
 
 /** How long shards get to leave a host whose disk is full, in ms. */
@@ -49,7 +50,7 @@ async function takesWrites(shards: TypeShards): Promise<boolean> {
 /** Throws unless the shards of a type were held by the primaries that their records name. */
 export function checkTerms(
   type: string,
-  held: readonly ResultOf<"hold">[],
+  held: readonly ReturnType<ShardRequests["hold"]>[],
   entries: readonly TableEntry[],
 ): void {
   const records = new Map(

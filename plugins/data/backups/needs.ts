@@ -13,9 +13,9 @@ import {
   spores,
 } from "../../../core/mod.ts";
 import { auditLogs } from "../../shared/node/audit.ts";
-import { restoreComparisons } from "../shared/partial_restores.ts";
-import { sessionShards } from "../shards/requests/requests.ts";
+import { shards } from "../shards/contract.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
+import { restoreComparisons } from "../shared/partial_restores.ts";
 import type { BackupsConfig } from "./config.ts";
 
 export const needs = {
@@ -26,7 +26,7 @@ export const needs = {
   credentials: maybe(s3Credentials),
   engine: coordination,
   logs: live(replicationLog),
-  shards: live(sessionShards),
+  shards: live(shards),
   disks: live(databases),
   audits: live(auditLogs),
   receivers: live(outboxReceivers),

@@ -21,9 +21,9 @@ import {
 } from "../../../core/mod.ts";
 import { keyPaths, s3Permissions } from "../../shared/backup/s3/config.ts";
 import { isS3Url } from "../../shared/backup/s3/location.ts";
-import { sessionShards } from "../shards/requests/requests.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
+import { shards } from "../shards/contract.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { type BackupsConfig, config } from "./config.ts";
 import { needs } from "./needs.ts";
@@ -62,7 +62,7 @@ const plugin: Plugin<Backups> = definePlugin({
     const running = { count: 0 };
     contribute(reloadGuards, {
       holds: () => running.count > 0 ? "a running backup or restore" : undefined,
-      uses: [replicationLog, sessionShards, outboxReceivers],
+      uses: [replicationLog, shards, outboxReceivers],
     });
     const dependencies = {
       ...needs,

@@ -5,15 +5,14 @@ import {
   MycnetError,
   type RestoreOptions,
 } from "../../../core/mod.ts";
-import { internalTypes } from "../../shared/shards/internal_types.ts";
 import { decodeFormat, formatRecord, notFinalized } from "../../shared/node/cluster_format.ts";
-import { rowsAreLinked } from "../shards/engines/engine.ts";
+import { internalTypes, rowsAreLinked } from "../../shared/shards/internal_types.ts";
 import type { Checklist } from "./checklist.ts";
 import { checkLatentRoom, latentKeys } from "./latent.ts";
 import type { RestorePlan } from "./restore_plan.ts";
+import { checkNotInterrupted, scopeLabel } from "./restore_progress.ts";
 import { checkDisks, checkStoreQuota } from "./restore_room.ts";
 import type { RestoreScope } from "./restore_scope.ts";
-import { checkNotInterrupted, scopeLabel } from "./restore_progress.ts";
 import { lostShards, type Target } from "./restore_targets.ts";
 import type { Run } from "./run.ts";
 import { hasRecords } from "./tables.ts";

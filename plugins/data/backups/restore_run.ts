@@ -13,10 +13,10 @@ import {
 import type { ResultImage, SessionsBlock } from "../../shared/backup/blocks.ts";
 import type { FileBlock } from "../../shared/backup/file.ts";
 import { storesClosed } from "../../shared/backup/records.ts";
-import type { TypeShards } from "../shards/requests/requests.ts";
 import { cronPaused } from "../../shared/coordination/cron_records.ts";
-import { parseDestination } from "../shards/outbox/receiver.ts";
 import { placementKey } from "../../shared/shards/placement.ts";
+import { parseDestination } from "../shards/outbox/receiver.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
 import { replaceLatent } from "./latent.ts";
 import { raiseNumbers } from "./numbers.ts";
 import type { Precautions } from "./partial_restore.ts";

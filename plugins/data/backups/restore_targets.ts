@@ -1,6 +1,7 @@
 /** Finds the types that a restore replaces, and asks each of their hosts about itself. */
 import { codeOf, type LogStatus, textOf } from "../../../core/mod.ts";
-import type { HostFacts, TypeShards } from "../shards/requests/requests.ts";
+import type { HostFacts } from "../shards/requests/requests.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
 import type { BackupRun, Run } from "./run.ts";
 
 /** How long a new cluster gets to host a type, in ms. */

@@ -1,6 +1,6 @@
 /** Tells a type that a deploy has retired from one whose hosts are down or restarting. */
 import { type LogStatus, statedReason } from "../../../core/mod.ts";
-import type { TypeShards } from "../shards/requests/requests.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
 
 /** True if each node with an in-sync copy says that it has retired a type, and no other hosts it. */
 export async function isRetired(log: LogStatus, shards: TypeShards): Promise<boolean> {

@@ -14,13 +14,15 @@ import {
   type ReplicationLog,
   type Spores,
 } from "../../../core/mod.ts";
-import { missingPlugin } from "../../shared/node/missing_plugin.ts";
-import type { AuditSink } from "../../shared/node/audit.ts";
-import type { RestoreComparison } from "../shared/partial_restores.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
-import { backupLock, type OpenShards, type TypeShards } from "../shards/requests/requests.ts";
 import { takeLock } from "../../shared/coordination/locks.ts";
+import type { AuditSink } from "../../shared/node/audit.ts";
+import { missingPlugin } from "../../shared/node/missing_plugin.ts";
+import type { Shards } from "../shards/contract.ts";
 import type { OutboxReceiver } from "../shards/outbox/receiver.ts";
+import { backupLock } from "../shards/requests/requests.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
+import type { RestoreComparison } from "../shared/partial_restores.ts";
 import type { OpenedStores } from "./opened_stores.ts";
 import { isRetired } from "./retired_types.ts";
 
@@ -40,7 +42,7 @@ export interface BackupDependencies {
   readonly engine: Coordination;
   readonly spores: Spores;
   readonly logs: LiveList<ReplicationLog>;
-  readonly shards: LiveList<OpenShards>;
+  readonly shards: LiveList<Shards>;
   readonly disks: LiveList<Databases>;
   readonly audits: LiveList<AuditSink>;
   readonly receivers: LiveList<OutboxReceiver>;
@@ -124,7 +126,8 @@ function runWith(
     ...dependencies,
     lock,
     signal,
-    open: async (type, own = signal) => await first(dependencies.shards)(type, { signal: own, by }),
+    open: async (type, own = signal) =>
+      await first(dependencies.shards).open(type, { signal: own, by }),
     [Symbol.asyncDispose]: () => owned.disposeAsync(),
   };
 }
@@ -183,5 +186,5 @@ async function probeUnlessRetired(
 
 function first<T>([provider]: LiveList<T>): T {
   if (provider !== undefined) return provider;
-  throw missingPlugin("sessions", "backups need the built-in sessions plugin on this node");
+  throw missingPlugin("mycnet.shards", "backups need the mycnet.shards plugin on this node");
 }

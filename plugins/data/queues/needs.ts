@@ -7,14 +7,13 @@ import {
   policy,
   type Scope,
   services,
-  sessions,
   tracer,
 } from "../../../core/mod.ts";
-import { auditLogs } from "../../shared/node/audit.ts";
-import { memoryShortages } from "../../shared/node/memory_shortage.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
-import { engineHosts } from "../shards/engines/engine.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { auditLogs } from "../../shared/node/audit.ts";
+import { upgrade } from "../../shared/node/cluster_format.ts";
+import { memoryShortages } from "../../shared/node/memory_shortage.ts";
+import { shards } from "../shards/contract.ts";
 
 export const needs = {
   identity,
@@ -22,8 +21,7 @@ export const needs = {
   peers,
   services,
   suspects,
-  sessions: live(sessions),
-  engineHosts: live(engineHosts),
+  shards: live(shards),
   engines: live(coordination),
   upgrades: live(upgrade),
   tracers: live(tracer),

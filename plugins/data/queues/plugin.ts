@@ -10,22 +10,22 @@ import {
   type Queues,
   queues,
   reloadGuards,
-  sessions,
 } from "../../../core/mod.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import { unpublishedQueues } from "../../shared/shards/unpublished_queues.ts";
-import { watchedJobs } from "../shared/watched_jobs.ts";
-import { checkWork } from "./worker/check_work.ts";
 import { queueClient } from "./client/client.ts";
-import { Connection } from "./requests/connection.ts";
-import { needs } from "./needs.ts";
 import { PublishedQueues } from "./client/published_queues.ts";
 import { jobReceiver } from "./client/receiver.ts";
 import { watchedJobsOf } from "./client/watched_jobs.ts";
+import { Connection } from "./requests/connection.ts";
+import { checkWork } from "./worker/check_work.ts";
+import { shards } from "../shards/contract.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
+import { watchedJobs } from "../shared/watched_jobs.ts";
+import { needs } from "./needs.ts";
 
 const serverModule = lazyModule(() => import("./server.ts"));
 
@@ -67,7 +67,7 @@ const plugin: Plugin<Queues> = definePlugin({
       handOver: ({ operation, workMs }) => operation === "leave" ? undefined : drain(workMs),
     });
     contribute(runningWork, () => connection.isAdding);
-    contribute(reloadGuards, { uses: [sessions, upgrade] });
+    contribute(reloadGuards, { uses: [shards, upgrade] });
     return {
       queue(definition) {
         if (!clients.has(definition)) checkQueue("queue", definition);

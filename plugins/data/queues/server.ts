@@ -6,19 +6,19 @@ import {
   metricFamilies,
   type Queues,
 } from "../../../core/mod.ts";
-import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { followKey } from "../../shared/coordination/follow_key.ts";
+import { queuesEnabled } from "../../shared/shards/internal_types.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
-import { Connection } from "./requests/connection.ts";
-import { HeldCalls } from "../shards/engines/held_calls.ts";
-import { QueueHost } from "./host/queue_host.ts";
-import { JobStarts } from "./worker/job_starts.ts";
-import type { QueuesScope } from "./needs.ts";
-import { PublishedQueues } from "./client/published_queues.ts";
-import { queueRoutes } from "./admin/routes.ts";
-import { Worker } from "./worker/worker.ts";
 import { applicationSources } from "../../shared/views/application_status.ts";
 import { queuesSource } from "./admin/application.ts";
+import { queueRoutes } from "./admin/routes.ts";
+import type { PublishedQueues } from "./client/published_queues.ts";
+import { QueueHost } from "./host/queue_host.ts";
+import type { Connection } from "./requests/connection.ts";
+import { JobStarts } from "./worker/job_starts.ts";
+import { Worker } from "./worker/worker.ts";
+import { HeldCalls } from "../shards/engines/held_calls.ts";
+import type { QueuesScope } from "./needs.ts";
 
 /** What the rest of the plugin uses of this part. */
 export interface QueueServer extends Pick<Queues, "work"> {
@@ -41,7 +41,7 @@ export function startServer(
   const workers = new Set<Worker>();
   if (type === "sclerotia") {
     let hosted: AsyncDisposable | undefined;
-    const start = () => hosted ??= needs.engineHosts.each((it) => hosting.host(it));
+    const start = () => hosted ??= needs.shards.each((it) => hosting.host(it.hostEngine));
     needs.engines.each((it) => followKey(host, it, queuesEnabled, (marker) => marker && start()));
   }
   contribute(runningWork, () => hosting.attempts.hasAny());

@@ -12,13 +12,22 @@ import type { Block } from "../../shared/backup/blocks.ts";
 import { backupFileOf, blockReader } from "../../shared/backup/source.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 import { type AnyHandlers, SessionType } from "./handlers/session_type.ts";
-import type { KeyedState } from "./indexes/requests.ts";
-import { LostFields } from "./schema/lost_fields.ts";
 import { RepeatedValues } from "./indexes/repeated_values.ts";
+import { stateIndexing } from "./indexes/state_indexing.ts";
+import type { KeyedState } from "./requests/states.ts";
+import { LostFields } from "./schema/lost_fields.ts";
 import { upToDateState } from "./schema/validation.ts";
 
 /** The unique values that one pass over the file keeps in memory. */
 const passValues = 500_000;
+
+/** Looks at all sessions during one pass over the file. */
+interface StateCheck {
+  add(type: SessionType, stored: KeyedState, upToDate: Uint8Array): unknown;
+  findings(): Iterable<SessionFinding>;
+  /** The check for one more pass, if it needs one. */
+  readonly next?: StateCheck | undefined;
+}
 
 /** See `checkSessions`. */
 export async function* checkStates(
@@ -29,25 +38,31 @@ export async function* checkStates(
 ): AsyncGenerator<SessionFinding> {
   const types = typesOf(host, code);
   const read = blockReader(host, backupFileOf(host, "checkSessions", backup));
-  const losses = new Map(types.map((it) => [it, new LostFields(it)]));
-  let from: number | undefined = 0;
-  while (from !== undefined) {
-    const isFirstPass = from === 0;
-    const values: RepeatedValues = new RepeatedValues(from, maxValues);
+  let checks: StateCheck[] = [
+    new RepeatedValues(0, maxValues),
+    ...types.map(lostFieldsOf),
+  ];
+  for (let pass = 0; checks.length > 0; pass++) {
     for await (const { type, stored } of sessionsOf(read(), types)) {
       const result = await upToDateState(type, stored).catch(textOf);
       if (typeof result !== "string") {
-        values.add(type, stored, result);
-        if (isFirstPass) await losses.get(type)!.add(stored, result);
-      } else if (isFirstPass) {
+        for (const check of checks) await check.add(type, stored, result);
+      } else if (pass === 0) {
         const { key, stateVersion } = stored;
         yield { type: type.name, key, stateVersion, outcome: "fails", sessions: 1, reason: result };
       }
     }
-    yield* values.findings();
-    from = values.next;
+    for (const check of checks) yield* check.findings();
+    checks = checks.flatMap((it) => it.next ?? []);
   }
-  for (const fields of losses.values()) yield* fields.findings();
+}
+
+function lostFieldsOf(own: SessionType): StateCheck {
+  const fields = new LostFields(own);
+  return {
+    add: (type, stored, upToDate) => type === own && fields.add(stored, upToDate),
+    findings: () => fields.findings(),
+  };
 }
 
 async function* sessionsOf(
@@ -69,12 +84,13 @@ function typesOf(host: Host, code: readonly SessionCode[]): SessionType[] {
   if (!Array.isArray(code) || code.length === 0 || !code.every(isPair)) {
     throw invalidOption("checkSessions", "the code must be a list of [definition, handlers] pairs");
   }
+  const dependencies = { host, format: () => currentRelease, indexing: stateIndexing };
   return code.map(([definition, handlers]: SessionCode, at) => {
     if (code.findIndex(([it]) => it.name === definition.name) < at) {
       throw invalidOption("checkSessions", `"${definition.name}" is listed twice`);
     }
     // No session is created or called, so the other handlers may be missing.
     const used = { create: () => {}, migrate: handlers?.migrate?.bind?.(handlers) } as AnyHandlers;
-    return new SessionType({ ...definition, methods: {} }, used, host, () => currentRelease);
+    return new SessionType({ ...definition, methods: {} }, used, dependencies);
   });
 }

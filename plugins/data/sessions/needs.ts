@@ -1,41 +1,28 @@
 /** The dependencies of the `sessions` plugin. */
 import {
   coordination,
-  databases,
   identity,
   live,
-  maybe,
-  messenger,
-  nodeControl,
-  peers,
   policy,
   replicationLog,
   type Scope,
   services,
-  settings,
-  store,
-  transactions,
 } from "../../../core/mod.ts";
-import { auditLogs } from "../../shared/node/audit.ts";
-import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { historyNeeds } from "./history/scope.ts";
+import { shards } from "../shards/contract.ts";
+import { outboxReceivers } from "../shards/outbox/receiver.ts";
 
 export const needs = {
+  ...historyNeeds,
+  shards,
   services,
   log: replicationLog,
-  databases,
   identity,
   policy,
-  peers,
-  messenger,
   suspects,
-  settings: maybe(settings),
-  control: maybe(nodeControl),
   engines: live(coordination),
-  stores: live(store),
-  audits: live(auditLogs),
   receivers: live(outboxReceivers),
-  transactions: live(transactions),
 };
 
 /** The scope of this plugin, for its parts. */

@@ -21,15 +21,15 @@ import {
   type TransactionContext,
   validateStrictly,
 } from "../../../core/mod.ts";
-import type { Watch } from "./watched_jobs.ts";
+import type { RequiredFormat } from "../../shared/node/cluster_format.ts";
 import { queuesTypeName } from "../../shared/shards/internal_types.ts";
 import {
   type BatchNumber,
   outboxOf,
   type OutboxReceiver,
   receiverOf,
-  type RequiredFormat,
 } from "../shards/outbox/receiver.ts";
+import type { Watch } from "./watched_jobs.ts";
 
 /** The first format that has queues. */
 export const queuesFormat = 4;

@@ -3,10 +3,10 @@
  * a transaction has committed from the sessions that the transaction has changed.
  */
 import { type Slot, slot } from "../../../core/mod.ts";
-import { tryDecode } from "../../shared/encoding/decoding.ts";
 import type { SessionImage } from "../../shared/backup/blocks.ts";
 import { backupsTable } from "../../shared/backup/records.ts";
-import type { TypeShards } from "../shards/requests/requests.ts";
+import { tryDecode } from "../../shared/encoding/decoding.ts";
+import type { TypeShards } from "../shards/requests/type_shards.ts";
 
 /** Finds the rows of one type that would repeat a transaction if they went back alone. */
 export interface RestoreComparison {

@@ -10,15 +10,14 @@ import {
   replicationLog,
   type Scope,
   services,
-  sessions,
   settings,
   tracer,
   transactions,
 } from "../../../core/mod.ts";
-import { auditLogs } from "../../shared/node/audit.ts";
-import { engineHosts } from "../shards/engines/engine.ts";
 import { suspects } from "../../shared/calls/suspects.ts";
+import { auditLogs } from "../../shared/node/audit.ts";
 import { upgrade } from "../../shared/node/cluster_format.ts";
+import { shards } from "../shards/contract.ts";
 import { watchedJobs } from "../shared/watched_jobs.ts";
 
 export const needs = {
@@ -27,9 +26,8 @@ export const needs = {
   policy,
   services,
   suspects,
-  sessions: maybe(sessions),
+  shards: maybe(shards),
   settings: maybe(settings),
-  engineHosts: live(engineHosts),
   transactions: live(transactions),
   queues: live(queues),
   watchedJobs: live(watchedJobs),

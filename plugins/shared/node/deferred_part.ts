@@ -103,12 +103,14 @@ export class DeferredPart<T> {
 /**
  * Returns a part of a plugin, which has started unless this node is a client.
  * @param start is synchronous, so the plugin cannot stop while the part adds to its scope.
+ * @param first a part of another plugin that has to start before this one.
  */
 export async function deferOnClient<M, T>(
   scope: PartScope,
   node: { readonly type: NodeType },
   load: LazyModule<M>,
   start: (module: M) => T,
+  first?: DeferredPart<unknown>,
 ): Promise<DeferredPart<T>> {
   // Other plugins may rely on a part that has started, so a reload starts it again at once.
   const started = scope.lasting("started parts", () => new Set<LazyModule<unknown>>());
@@ -120,6 +122,7 @@ export async function deferOnClient<M, T>(
         remedy: "If the package was updated while this node ran, restart the node.",
       });
     });
+    if (first !== undefined) await first.get();
     if (scope.signal.aborted) throw new MycnetError("closed", "this node is stopping or reloading");
     started.add(load);
     return start(module);

@@ -2,7 +2,7 @@
  * The session types that the runtime hosts for itself. Their names and markers are stored, and a
  * node must restore them correctly even if it does not run their plugins.
  */
-import type { TableWrite } from "../../../core/mod.ts";
+import { MycnetError, type TableWrite } from "../../../core/mod.ts";
 
 /** A type that full nodes host once its marker exists. */
 export interface InternalType {
@@ -22,7 +22,9 @@ export const keysEnabled = { table: "mycnet.transactions.keys", key: "enabled" }
 
 /** The session type whose shards hold all job queues. */
 export const queuesTypeName = "mycnet.queues";
-/** Has the full nodes host that type. */
+/** The type that a stored destination of the outbox means if it names none, as in format 4. */
+export const unnamedDestinationType: string = queuesTypeName;
+/** Has the full nodes host the queues. */
 export const queuesEnabled = { table: "mycnet.queues", key: "enabled" } as const;
 
 /** All internal types, by name. */
@@ -41,3 +43,10 @@ export const internalTypes: ReadonlyMap<string, InternalType> = new Map<string, 
       "Jobs that have run since the backup run again, and those added since are gone.",
   }],
 ]);
+
+/** Returns the error for an attempt to replace one row of an engine. */
+export function rowsAreLinked(type: string): MycnetError {
+  return new MycnetError("invalid_argument", `the rows of ${type} depend on each other`, {
+    remedy: "Use `mycnet queues` or `mycnet workflows`, or restore the whole type.",
+  });
+}

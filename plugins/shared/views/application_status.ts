@@ -1,9 +1,20 @@
 /** What `mycnet status` and the dashboard's overview say about jobs, runs and backups. */
 import { type Slot, slot } from "../../../core/mod.ts";
-import type { ConsumerStatus } from "../../data/sessions/history/requests.ts";
 
 /** The states in which a run needs attention. */
 export const troubledStates = ["stuck", "blocked", "failed"] as const;
+
+/** The state of a consumer. */
+export interface ConsumerStatus {
+  readonly name: string;
+  /** The node that has run it last. */
+  readonly node: string;
+  /** An `outdated` one has missed changes, and will start again with a listing. */
+  readonly state: "listing" | "following" | "outdated";
+  /** The age of the oldest change that it has not handled, or of its listing's last page, in ms. */
+  readonly lagMs: number;
+  readonly failure?: string | undefined;
+}
 
 /** A consumer of a session type's change feed. */
 export type TypeConsumer = ConsumerStatus & { readonly type: string };

@@ -1,9 +1,16 @@
 /** Adds up the steps of an undo, for programs and the command line. */
 import { MycnetError, type UndoReport } from "../../../core/mod.ts";
-import type { UndoCounts } from "../../data/sessions/history/requests.ts";
 import { eachPage } from "../shards/paging.ts";
 
 const maxNamed = 1000;
+
+/** The outcome of a part of an undo. */
+export type UndoCounts = Omit<UndoReport, "id" | "mayBeIncomplete"> & {
+  /** The lowest position of the changes that it has found. */
+  readonly firstPosition: number;
+  /** An operation with a change below this position may have had others that have expired. */
+  readonly completeFrom: number;
+};
 
 /** The counts of an undo that has not begun. */
 export const noUndoCounts: UndoCounts = {

@@ -5,7 +5,7 @@ import pg from "pg";
 import postgres from "postgres";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { mirrorToPostgres } from "../../../postgres.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -254,8 +254,7 @@ async function startMirror(fixture, database) {
   const single = defineSession("item", { ...itemParts, shards: 1 });
   await hostItems(node, single);
   stack.use(mirrorToPostgres(node, single, clientsOf(fixture)[database]));
-  let open;
-  stack.use(node.with(sessionShards, (it) => void (open = it)));
+  const { open } = node.get(shardRuntime);
   return {
     ask: async (request, input) => (await open("item")).ask(0, request, input),
     run: (text) => admin(text, database),

@@ -2,9 +2,10 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import { defineSession } from "../../../mod.ts";
-import { capability, definePlugin, live, sessions } from "../../../plugin.ts";
+import { capability, definePlugin } from "../../../plugin.ts";
 import { EngineClient } from "../../../plugins/data/shards/requests/engine_client.ts";
-import { engineHosts, type EngineShard } from "../../../plugins/data/shards/engines/engine.ts";
+import { shards } from "../../../plugins/data/shards/contract.ts";
+import type { EngineShard } from "../../../plugins/data/shards/engines/engine.ts";
 import { outboxOf, outboxReceivers } from "../../../plugins/data/shards/outbox/receiver.ts";
 
 type Gain = readonly [member: string, points: number];
@@ -85,11 +86,11 @@ export default definePlugin({
   name: "sorted-sets",
   summary: "Sorted sets, for tests.",
   provides: sortedSets,
-  needs: { sessions, hosts: live(engineHosts) },
+  needs: { shards },
   config: z.strictObject({}),
-  setup({ needs, contribute }) {
-    const client = new EngineClient<Requests>(type, needs.sessions.session);
-    needs.hosts.each((hostEngine) => hostEngine(type, { start: startEngine }));
+  setup({ needs, own, contribute }) {
+    const client = new EngineClient<Requests>(type, needs.shards.keyClient);
+    own(needs.shards.hostEngine(type, { start: startEngine }));
     contribute(outboxReceivers, {
       type: type.name,
       requires: () => ({ format: 5, feature: "A sorted set" }),

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { databases } from "../../../core/contracts/store.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { rotRows, type RowName, storedRows } from "../../harness/session_rows.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { journalsOf } from "../damaged_disk.ts";
@@ -19,8 +19,7 @@ const isCatalog = (row: RowName) => row.key === "x";
 
 /** Crashes a host after a checkpoint, and damages the chosen rows. */
 async function rot(items: Items, host, isChosen: (row: RowName) => boolean): Promise<void> {
-  let open;
-  await using _found = host.value.with(sessionShards, (it) => void (open = it));
+  const { open } = host.value.get(shardRuntime);
   await items.sim.until(() => open !== undefined, 1000);
   await (await open("item")).askAll("total", { of: "bytes" });
   const database = host.value.get(databases).files.get("sessions.db");

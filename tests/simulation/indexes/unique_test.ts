@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { replicationLog } from "../../../core/contracts/replication_log.ts";
 import { claimantsOf } from "../../../plugins/data/sessions/indexes/claims.ts";
 import { encodeValue } from "../../../plugins/data/sessions/indexes/encoding.ts";
-import { HostedShard } from "../../../plugins/data/shards/hosting/hosted_shard.ts";
+import { TypeIndexes } from "../../../plugins/data/sessions/indexes/type_indexes.ts";
 import { scenario } from "../harness.ts";
 import { byEmail, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
@@ -52,10 +52,11 @@ scenario(
   once,
   async (sim) => {
     const primaries = new Set();
-    const { lead } = HostedShard.prototype;
-    HostedShard.prototype.lead = function (log) {
-      lead.call(this, log);
-      primaries.add(this.primary);
+    const { lead } = TypeIndexes.prototype;
+    TypeIndexes.prototype.lead = function (primary) {
+      const indexed = lead.call(this, primary);
+      primaries.add(indexed);
+      return indexed;
     };
     try {
       const items = await Items.start(sim, "abc", item({ byEmail }, { expireAfter: "1m" }));
@@ -74,7 +75,7 @@ scenario(
       }
       await items.set("e", { email: "x" });
     } finally {
-      HostedShard.prototype.lead = lead;
+      TypeIndexes.prototype.lead = lead;
     }
   },
 );

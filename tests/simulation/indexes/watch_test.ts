@@ -1,7 +1,7 @@
 // Live queries: what they yield, what they cost, and what they survive.
 import assert from "node:assert/strict";
 import { indexLimits } from "../../../core/contracts/session_indexes.ts";
-import { indexReads } from "../../../plugins/data/sessions/indexes/server.ts";
+import { indexHandlers } from "../../../plugins/data/sessions/indexes/server.ts";
 import { scenario } from "../harness.ts";
 import { byOwner, item, Items, keyOf, keysOf, once } from "./fixture.ts";
 
@@ -18,11 +18,11 @@ function follow(pages) {
 
 /** Counts the requests for pages that hosts answer. */
 function countReads() {
-  const { page } = indexReads;
-  const reads = { count: 0, [Symbol.dispose]: () => void (indexReads.page = page) };
-  indexReads.page = (target, input) => {
+  const { page } = indexHandlers;
+  const reads = { count: 0, [Symbol.dispose]: () => void (indexHandlers.page = page) };
+  indexHandlers.page = (...request) => {
     reads.count++;
-    return page(target, input);
+    return page(...request);
   };
   return reads;
 }
@@ -166,9 +166,9 @@ scenario("after a move, only the pages that have changed are read again", once, 
   await sim.run(1000);
   using reads = countReads();
   using stack = new DisposableStack();
-  const resume = stack.adopt(indexReads.resume, (it) => indexReads.resume = it);
+  const resume = stack.adopt(indexHandlers.resume, (it) => indexHandlers.resume = it);
   const changed = Promise.withResolvers();
-  indexReads.resume = (target, input) => changed.promise.then(() => resume(target, input));
+  indexHandlers.resume = (...request) => changed.promise.then(() => resume(...request));
   const joined = await items.add("d", "sclerotia");
   items.hosts.push(joined);
   const movedKey = () =>
@@ -185,7 +185,7 @@ scenario("after a move, only the pages that have changed are read again", once, 
   assert.deepEqual(seen[11].pages, [[], [movedKey()]]);
 
   // The pages are read again if the request fails.
-  indexReads.resume = () => Promise.reject(new Error("unknown operation"));
+  indexHandlers.resume = () => Promise.reject(new Error("unknown operation"));
   const key = movedKey();
   await joined.stop();
   await items.set(key, { owner: 10 });

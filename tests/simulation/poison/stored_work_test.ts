@@ -1,8 +1,8 @@
 // Jobs, timers, steps and bodies that kill their process are set aside, and all other work finishes.
 import assert from "node:assert/strict";
 import { defineSession } from "../../../mod.ts";
-import { lossesOf, withLosses } from "../../../plugins/data/sessions/handlers/timer_rules.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { lossesOf, withLosses } from "../../../plugins/data/shards/rows/stored_timers.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { sampled } from "../../harness/seeds.ts";
 import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
@@ -376,8 +376,7 @@ scenario(
     await world.cluster.hosts[0].start();
     await sim.run(15_000);
     assert.match(world.cluster.reasons, /(?=.*"x")(?=.*"y")/);
-    let open;
-    await using _found = world.cluster.node.with(sessionShards, (it) => void (open = it));
+    const { open } = world.cluster.node.get(shardRuntime);
     const shards = await open(alarm.name);
     const [, , , , , [[, due]]] = await shards.ask(shards.shardOf("x"), "get", { key: "x" });
     assert.equal(due, 8.64e15, "release 4 would run it after a rollback");

@@ -1,7 +1,7 @@
 // A cluster whose nodes run every kind of stored work, and a supervisor that restarts them.
 import { z } from "zod";
 import { defineSession, type Node } from "../../../mod.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { Cluster, queueOf, sleep } from "../queues/fixture.ts";
 import { workflowOf } from "../workflows/fixture.ts";
 
@@ -70,8 +70,7 @@ export class World {
     const { node } = this.cluster;
     if (kind === "job") return await node.queue(jobs).retry(id);
     if (!kind.endsWith("timer")) return await node.workflow(flow, id).retry();
-    let open;
-    await using _found = node.with(sessionShards, (it) => void (open = it));
+    const { open } = node.get(shardRuntime);
     const shards = await open(alarm.name);
     return (await shards.ask(shards.shardOf(id), "retryTimers", { key: id })).length > 0;
   }

@@ -9,7 +9,7 @@ import {
 } from "../../../plugins/shared/node/cluster_format.ts";
 import { MycnetError } from "../../../mod.ts";
 import { simulatedNode } from "../../../simulation.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { alone, Copy, healthOf, hosting, note, typeWith } from "./history_fixture.ts";
@@ -83,8 +83,7 @@ scenario("an operator lets a consumer go past a key", once, async (sim) => {
   });
   await sim.run(10_000);
   assert.deepEqual(keys, ["k0", "k1"]);
-  let open;
-  await using _found = node.with(sessionShards, (it) => void (open = it));
+  const { open } = node.get(shardRuntime);
   const shards = await open("note");
   await shards.ask(0, "setAside", { name: "copy", key: "k2" });
   await sim.run(40_000);
@@ -211,8 +210,7 @@ scenario("no key is set aside until the upgrade is finalized", once, async (sim)
 });
 
 async function shardsOf(node) {
-  let open;
-  await using _found = node.with(sessionShards, (it) => void (open = it));
+  const { open } = node.get(shardRuntime);
   return await open("note");
 }
 

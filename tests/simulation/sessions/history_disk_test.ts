@@ -1,7 +1,7 @@
 // A history on a disk that is short of space.
 import assert from "node:assert/strict";
 import { statedReason } from "../../../core/kit/error_reason.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { Copy, entriesOf, healthOf, hosting, typeWith } from "./history_fixture.ts";
@@ -21,9 +21,8 @@ async function start(sim, parts = {}) {
     cluster.nodes.get("a").disk.freeBytes = bytes;
     await sim.run(1000);
   }
-  const opener = Promise.withResolvers();
-  node.with(sessionShards, opener.resolve);
-  const shards = await (await opener.promise)("note");
+  const { open } = node.get(shardRuntime);
+  const shards = await open("note");
   return { type, node, write, setFree, shards };
 }
 

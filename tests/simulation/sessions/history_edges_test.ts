@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import { backups } from "../../../core/contracts/backups.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { scenario } from "../harness.ts";
 import { once } from "./fixture.ts";
 import { ProgramCluster } from "./program.ts";
@@ -46,9 +46,8 @@ scenario("a dropped history stays gone if it is kept again at once", once, async
     Array.from({ length: 5000 }, (_, n) => ({ key: `x${n}`, state: { n } })),
   );
   await node.session(one, "k").set(42);
-  const opener = Promise.withResolvers();
-  node.with(sessionShards, opener.resolve);
-  const shards = await (await opener.promise)("note");
+  const { open } = node.get(shardRuntime);
+  const shards = await open("note");
   await shards.askAll("dropHistory", null);
   await node.session(one, "k").remove(true);
   await shards.askAll("keepHistory", { retentionMs: 600_000 });

@@ -7,7 +7,7 @@ import {
   formatRecord,
   upgrade,
 } from "../../../plugins/shared/node/cluster_format.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import { simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "./fixture.ts";
@@ -267,9 +267,8 @@ scenario("a dropped history frees its space, and does not come back", once, asyn
   const cluster = await ProgramCluster.start(sim, "a", hosting(note));
   for (const text of ["x".repeat(5000), ""]) await cluster.node("a").session(note, "k").write(text);
   await cluster.deploy("a", hosting(typeWith({})));
-  const opener = Promise.withResolvers();
-  cluster.node("a").with(sessionShards, opener.resolve);
-  const open = await opener.promise;
+  const { open } = cluster.node("a").get(shardRuntime);
+  const open = open;
   await (await open("note")).askAll("dropHistory", null);
   await cluster.node("a").session(note, "k").set(1);
   await sim.run(1000);

@@ -6,7 +6,7 @@ import { databases } from "../../../core/contracts/store.ts";
 import { defineQueue, defineSession, defineWorkflow, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
 import { readBlocks } from "../../../plugins/shared/backup/file.ts";
-import { sessionShards } from "../../../plugins/data/shards/requests/requests.ts";
+import { shards as shardRuntime } from "../../../plugins/data/shards/contract.ts";
 import type { Simulation } from "../../../simulation.ts";
 import { storeOf } from "../coordination/damage.ts";
 import { rotRows, storedRows, storeRows } from "../../harness/session_rows.ts";
@@ -73,8 +73,7 @@ export class LossWorld {
   }
 
   async shards(type: string) {
-    let open;
-    await using _found = this.node.with(sessionShards, (it) => void (open = it));
+    const { open } = this.node.get(shardRuntime);
     await this.sim.until(() => open !== undefined, 1000);
     return await open(type);
   }

@@ -9,14 +9,17 @@ import {
   type QueueStatus,
   serviceName,
   type SessionCallContext,
-  type SessionContext,
-  type SessionMethods,
 } from "../../../../core/mod.ts";
-import type { JobBatch } from "../../shared/jobs.ts";
-import { type EngineShard, isQuery, type ShardEngine } from "../../shards/engines/engine.ts";
-import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
 import { queueFull } from "../requests/wire.ts";
+import {
+  type EngineShard,
+  isQuery,
+  type ShardEngine,
+  type StagedContext,
+} from "../../shards/engines/engine.ts";
 import type { HeldCalls } from "../../shards/engines/held_calls.ts";
+import type { JobBatch } from "../../shared/jobs.ts";
+import type { OutcomeRequest } from "../../shared/watched_jobs.ts";
 import { HostedQueue } from "./hosted_queue.ts";
 import { prefetchFor } from "./prefetch.ts";
 import { requests } from "./requests.ts";
@@ -44,7 +47,7 @@ export interface EngineDependencies {
 }
 
 /** The context of a call in a transaction, whose jobs are the state of one session. */
-export type StageContext = SessionContext<Pick<JobBatch, "jobs">, SessionMethods, never>;
+export type StageContext = StagedContext<Pick<JobBatch, "jobs">>;
 
 /** Checks each request, and passes it to its queue. */
 export class QueueEngine implements ShardEngine {

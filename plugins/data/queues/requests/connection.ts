@@ -14,23 +14,17 @@ import {
   type QueueStatus,
   raceTimeout,
   type SessionCallOptions,
-  type Sessions,
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
+import type { RequiredFormat, Upgrade } from "../../../shared/node/cluster_format.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
 import { queuesEnabled } from "../../../shared/shards/internal_types.ts";
-import type { Upgrade } from "../../../shared/node/cluster_format.ts";
+import type { Shards } from "../../shards/contract.ts";
+import { EngineClient, KnownFormat, requestMs } from "../../shards/requests/engine_client.ts";
+import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { formatOfJobs, jobChangesFormat, queuesFormat } from "../../shared/jobs.ts";
-import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
-import { formatTraceparent, Tracing } from "../../../shared/calls/tracing.ts";
-import {
-  EngineClient,
-  KnownFormat,
-  type RequestAnswer,
-  type RequestInput,
-  requestMs,
-} from "../../shards/requests/engine_client.ts";
 import { labelRequest, queuesType, type Requests } from "./wire.ts";
 
 const anyQueue: RequiredFormat = { format: queuesFormat, feature: "A queue" };
@@ -38,7 +32,7 @@ const enableRetries = { initial: 50, cap: 1000, least: 0.5 };
 
 /** The plugins that requests go through. A reload may replace them while jobs run. */
 export interface Providers {
-  readonly sessions: LiveList<Sessions>;
+  readonly shards: LiveList<Shards>;
   readonly engines: LiveList<Coordination>;
   readonly upgrades: LiveList<Upgrade>;
 }
@@ -169,7 +163,7 @@ export class Connection implements Disposable {
   get #client(): EngineClient<Requests> {
     return this.#engineClient ??= new EngineClient(
       queuesType(),
-      (type, key) => this.#first(this.#providers.sessions, "sessions").session(type, key),
+      (type, key) => this.#first(this.#providers.shards, "mycnet.shards").keyClient(type, key),
     );
   }
 

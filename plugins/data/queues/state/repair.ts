@@ -6,10 +6,11 @@
  */
 import { encode } from "@mycnet/protocols/codec";
 import { isBundle } from "../../shards/engines/bundles.ts";
-import { settingsOf } from "../../shared/jobs.ts";
-import type { DamagedShard, RepairSteps } from "../../shards/engines/engine.ts";
+import type { DamagedShard } from "../../shards/engines/engine.ts";
 import { visitKeys } from "../../shards/engines/repair.ts";
 import { Table } from "../../shards/engines/table.ts";
+import type { RepairSteps } from "../../shards/repair/damaged_rows.ts";
+import { settingsOf } from "../../shared/jobs.ts";
 import {
   finishedStates,
   type IndexEntry,

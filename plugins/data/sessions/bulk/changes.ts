@@ -1,8 +1,8 @@
 /** Changes selected sessions by compare-and-set, and starts again on those that a call has changed. */
 import { forEachConcurrently, textOf } from "../../../../core/mod.ts";
-import type { ListedSession, TypeShards } from "../../shards/requests/requests.ts";
-import type { BulkTally } from "./requests.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { BulkShards, BulkTally } from "./requests.ts";
 import { type DecodeStates, deletedVersion, isSelected, type Selection } from "./selection.ts";
 import type { BulkWriter, PlannedWrite } from "./writer.ts";
 
@@ -11,7 +11,7 @@ const tooBusy = `calls have changed it during each of ${maxAttempts} attempts`;
 
 /** The parts of an update or deletion. */
 export interface BulkChange {
-  readonly shards: TypeShards;
+  readonly shards: BulkShards;
   readonly selection: Selection;
   readonly writer: BulkWriter;
   readonly tally: BulkTally;
@@ -63,7 +63,7 @@ async function planWrites(
 }
 
 /** Returns those of the sessions that still exist. */
-async function readAgain(shards: TypeShards, keys: readonly string[]): Promise<ListedSession[]> {
+async function readAgain(shards: BulkShards, keys: readonly string[]): Promise<ListedSession[]> {
   const sessions: ListedSession[] = [];
   await forEachConcurrently(keys, concurrentShards, async (key) => {
     const image = await shards.ask(shards.shardOf(key), "get", { key });

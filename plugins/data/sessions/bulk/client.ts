@@ -14,19 +14,24 @@ import {
   textOf,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
-import { type BulkOperation, BulkTally, type SessionWrite } from "./requests.ts";
-import { DryImport } from "./dry_import.ts";
 import { keyPart } from "../requests/collection.ts";
-import { defaultTimeoutMs, type OpenClient } from "../../shards/requests/client.ts";
 import { finalizedOpener } from "../requests/finalized.ts";
 import { entryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
-import { declaredSpec } from "../indexes/client.ts";
-import { entriesFor } from "../indexes/conditions.ts";
-import type { IndexHosts } from "../indexes/requests.ts";
+import type { SessionShards } from "../requests/states.ts";
+import { defaultTimeoutMs } from "../../shards/requests/client.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { type BulkChange, changePage } from "./changes.ts";
-import { pagesToDelete, selectedPages, type Selection } from "./selection.ts";
+import { DryImport } from "./dry_import.ts";
+import { type BulkOperation, type BulkShards, BulkTally, type SessionWrite } from "./requests.ts";
+import {
+  type IndexFilter,
+  noIndexes,
+  pagesToDelete,
+  selectedPages,
+  type Selection,
+} from "./selection.ts";
 import { encodeState, planUpdate } from "./update.ts";
 import { BulkWriter, type PlannedWrite } from "./writer.ts";
 
@@ -46,12 +51,19 @@ const selectionRules = { prefix: keyPart, index: option.string, where: option.ob
 export interface BulkDependencies {
   readonly host: Host;
   readonly log: ReplicationLog;
-  readonly open: OpenClient;
+  readonly open: OpenShards<BulkShards>;
+  /** Returns the filter for conditions on a declared index. @throws `invalid_argument`. */
+  readonly filterOf?: (
+    definition: SessionDefinition,
+    index: string,
+    conditions: object,
+    dryRun: boolean | undefined,
+  ) => IndexFilter;
 }
 
 /** An operation in progress. */
 interface Run extends Pick<BulkChange, "writer" | "tally" | "decode"> {
-  readonly shards: Awaited<ReturnType<OpenClient>>;
+  readonly shards: BulkShards;
   showProgress(): void;
 }
 
@@ -64,7 +76,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
       if (typeof update !== "function") {
         throw invalidOption("updateMany", "the second argument must be a function");
       }
-      const selection = selectionOf("updateMany", definition, given, options);
+      const selection = selectionOf(dependencies, "updateMany", definition, given, options);
       const plan: BulkChange["plan"] = (key, state) => planUpdate(definition, update, key, state);
       return runOperation(
         dependencies,
@@ -76,7 +88,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
     },
     deleteMany(given, options = {}) {
       validateStrictly("deleteMany", options, { ...rules, eraseHistory: option.boolean });
-      const selection = selectionOf("deleteMany", definition, given, options);
+      const selection = selectionOf(dependencies, "deleteMany", definition, given, options);
       return runOperation(dependencies, definition, "delete", options, async (run) => {
         const pages = pagesToDelete(run, selection, options.eraseHistory ?? false);
         for await (const { sessions } of pages) {
@@ -102,6 +114,7 @@ export function bulkOf(dependencies: BulkDependencies, definition: SessionDefini
 }
 
 function selectionOf(
+  { filterOf }: BulkDependencies,
   method: string,
   definition: SessionDefinition,
   given: SessionSelection,
@@ -114,7 +127,7 @@ function selectionOf(
   );
   const { prefix, index, where } = given ?? {};
   if (index !== undefined) {
-    const spec = declaredSpec(definition, index);
+    if (filterOf === undefined) throw noIndexes();
     // A query ignores such a condition. Here, an unset variable would select too much.
     const unset = Object.entries(where ?? {}).find(([, it]) =>
       it === undefined || Object.values(Object(it)).includes(undefined)
@@ -122,10 +135,7 @@ function selectionOf(
     if (unset !== undefined) {
       throw invalidOption(method, `the condition "${unset[0]}" has an undefined value`);
     }
-    return {
-      prefix: prefix ?? "",
-      index: { spec, entries: { ...entriesFor(definition.name, spec, where ?? {}), dryRun } },
-    };
+    return { prefix: prefix ?? "", index: filterOf(definition, index, where ?? {}, dryRun) };
   }
   if (prefix !== undefined && where === undefined) return { prefix };
   throw invalidOption(
@@ -180,8 +190,7 @@ async function runOperation(
 }
 
 async function updateAll(run: Run, selection: Selection, plan: BulkChange["plan"]): Promise<void> {
-  // A change of the ordered field can move a session into a later page.
-  const seen = selection.index?.spec.orderBy === undefined ? undefined : new Set<string>();
+  const seen = selection.index?.isOrdered ? new Set<string>() : undefined;
   for await (const page of selectedPages(run.shards, selection, "stored")) {
     const sessions = page.sessions.filter(([key]) => !seen?.has(key));
     for (const [key] of sessions) seen?.add(key);
@@ -209,7 +218,7 @@ async function importAll(
 
 /** A state that cannot be migrated fails alone. */
 async function decodeEach(
-  hosts: IndexHosts,
+  hosts: SessionShards,
   definition: SessionDefinition,
   sessions: readonly ListedSession[],
 ): Promise<(() => unknown)[]> {

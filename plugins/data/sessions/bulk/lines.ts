@@ -3,11 +3,11 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { sessionLimits, textOf } from "../../../../core/mod.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { checked } from "../../../shared/http/body.ts";
 import { fromJsonValue, parseJson, toJsonValue } from "../../../shared/http/json_values.ts";
-import type { VersionedState } from "../history/requests.ts";
-import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { checkLimit } from "../handlers/draft.ts";
+import type { VersionedState } from "../requests/states.ts";
+import { checkLimit } from "../../shards/rows/limits.ts";
 import type { PlannedWrite } from "./writer.ts";
 
 /** The JSON encoding that tells undefined from null. */

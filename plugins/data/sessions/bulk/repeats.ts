@@ -1,8 +1,8 @@
 /** Recognizes a repeated import, although a default such as the time differs on each run. */
 import { encode } from "@mycnet/protocols/codec";
 import { isPlain } from "../../../../core/mod.ts";
-import type { VersionedState } from "../history/requests.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { VersionedState } from "../requests/states.ts";
 
 /**
  * Returns the given state with the stored value of each field that the type has added to it. If the

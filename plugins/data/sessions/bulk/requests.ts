@@ -1,7 +1,8 @@
 /** The request with which bulk operations change sessions, and the sum of its outcomes. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { SessionBulkReport } from "../../../../core/mod.ts";
-import type { VersionedState } from "../history/requests.ts";
+import type { SessionShards, VersionedState } from "../requests/states.ts";
+import type { ShardAsker } from "../../shards/requests/type_shards.ts";
 
 const maxNamedFailures = 1000;
 const maxUnknownFields = 100;
@@ -79,3 +80,22 @@ export class BulkTally {
     return { ...report, unknownFields: Object.fromEntries(this.#unknownFields) };
   }
 }
+
+/** The requests, by name. */
+export interface BulkRequests {
+  /** Changes sessions without a handler. Release 6 adds it. */
+  writeSessions(input: WriteBatch): WriteResult[];
+  /** Returns what `describeState` does, as JSON. Release 7 adds it. */
+  stateSchema(input: null): { stateVersion: number; schema: string };
+}
+
+/** The request by which an erasure finds deleted sessions. A history answers it. */
+export interface ErasureRequests {
+  /** Returns the next deleted sessions that the history still has, each with its last state. */
+  deletedKeys(
+    input: { prefix: string; after: string },
+  ): { sessions: (VersionedState & { key: string })[]; next?: string | undefined };
+}
+
+/** The shards of a type, for a bulk operation. */
+export type BulkShards = SessionShards & ShardAsker<BulkRequests & ErasureRequests>;

@@ -6,23 +6,25 @@ import {
   type JsonSchema,
   type SessionBulkReport,
 } from "../../../../core/mod.ts";
-import type { ListedSession, TypeShards } from "../../shards/requests/requests.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { readChecked } from "../../../shared/http/body.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { BulkTally } from "./requests.ts";
-import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { concurrentShards } from "../../shards/requests/client.ts";
 import { finalizedOpener } from "../requests/finalized.ts";
-import { entriesFor } from "../indexes/conditions.ts";
-import { findIndex } from "../indexes/operations.ts";
-import type { IndexHosts } from "../indexes/requests.ts";
-import { parseConditions } from "../indexes/routes.ts";
-import { asStored } from "../indexes/spec.ts";
+import type { SessionShards } from "../requests/states.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
 import { type BulkChange, changePage } from "./changes.ts";
 import type { BulkDependencies } from "./client.ts";
 import { lineOf, writeOfLine } from "./lines.ts";
-import { pagesToDelete, selectedPages, type Selection } from "./selection.ts";
+import { type BulkShards, BulkTally } from "./requests.ts";
+import {
+  type IndexFilter,
+  noIndexes,
+  pagesToDelete,
+  selectedPages,
+  type Selection,
+} from "./selection.ts";
 import { BulkWriter } from "./writer.ts";
 
 /** How long a request waits for a shard, in ms. */
@@ -69,10 +71,15 @@ const deleteQuery = z.lazy(() =>
   )
 );
 
-type Shards = TypeShards & IndexHosts;
+/** Returns the filter for conditions in JSON on a stored index. */
+export type FindFilter = (
+  shards: SessionShards,
+  index: string,
+  where: string,
+) => Promise<IndexFilter>;
 
 /** Returns the routes. */
-export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
+export function sessionBulkRoutes({ host, log, open }: BulkDependencies, findFilter?: FindFilter) {
   const path = "/api/v1/sessions";
   const openFinalized = finalizedOpener("a bulk change", log, open);
   const shardsFor = (
@@ -119,13 +126,22 @@ export function sessionBulkRoutes({ host, log, open }: BulkDependencies) {
     typedRoute("POST", `${path}/:type/delete-many`, {
       summary: "Deletes the next sessions with a prefix, or with some values in an index.",
       query: deleteQuery,
-      handler: async (input) => deleteSome(host, await shardsFor(input), input.query),
+      async handler(input) {
+        const { prefix, index, where } = input.query;
+        const shards = await shardsFor(input);
+        if (index === undefined) return await deleteSome(host, shards, { prefix }, input.query);
+        if (findFilter === undefined) throw noIndexes();
+        const selection = { prefix, index: await findFilter(shards, index, where!) };
+        return await deleteSome(host, shards, selection, input.query);
+      },
     }),
   ]);
 }
 
 /** During a deploy, every host can store the states of the oldest version. */
-async function oldestSchema(shards: Shards): Promise<{ stateVersion: number; schema: JsonSchema }> {
+async function oldestSchema(
+  shards: BulkShards,
+): Promise<{ stateVersion: number; schema: JsonSchema }> {
   let oldest = { stateVersion: Infinity, schema: "{}" };
   await forEachConcurrently(shards.all, concurrentShards, async (shard) => {
     const described = await shards.ask(shard, "stateSchema", null);
@@ -135,7 +151,7 @@ async function oldestSchema(shards: Shards): Promise<{ stateVersion: number; sch
 }
 
 async function exportSome(
-  shards: Shards,
+  shards: BulkShards,
   { prefix, after }: z.output<typeof exportQuery>,
 ): Promise<{ lines: object[]; next?: string | undefined }> {
   const lines: object[] = [];
@@ -149,7 +165,7 @@ async function exportSome(
 }
 
 /** A listing lacks the inputs of timers, so a session that has any is read again. */
-async function linesOf(shards: Shards, sessions: readonly ListedSession[]): Promise<object[]> {
+async function linesOf(shards: BulkShards, sessions: readonly ListedSession[]): Promise<object[]> {
   const lines = new Map(
     sessions.map((
       [key, , , , stateVersion, state],
@@ -167,13 +183,14 @@ async function linesOf(shards: Shards, sessions: readonly ListedSession[]): Prom
 
 async function deleteSome(
   host: Host,
-  shards: Shards,
+  shards: BulkShards,
+  selection: Selection,
   query: z.output<typeof deleteQuery>,
 ): Promise<SessionBulkReport & { next?: string | undefined }> {
   const { id, dryRun, eraseHistory } = query;
   const change: BulkChange = {
     shards,
-    selection: await selectionOf(shards, query),
+    selection,
     tally: new BulkTally(),
     writer: new BulkWriter(
       shards,
@@ -192,17 +209,4 @@ async function deleteSome(
     if (host.now() >= untilMs) return { ...change.tally.report(id), next };
   }
   return change.tally.report(id);
-}
-
-async function selectionOf(
-  shards: Shards,
-  { prefix, index, where }: z.output<typeof deleteQuery>,
-): Promise<Selection> {
-  if (index === undefined) return { prefix };
-  const conditions = parseConditions(where!);
-  const spec = await findIndex(shards, index, Object.keys(conditions));
-  return {
-    prefix,
-    index: { spec, entries: { ...entriesFor(shards.type, spec, conditions), ...asStored } },
-  };
 }

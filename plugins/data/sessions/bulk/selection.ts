@@ -1,18 +1,11 @@
 /** Finds the sessions that a bulk operation applies to. */
-import { indexLimits, MycnetError } from "../../../../core/mod.ts";
-import type { ListedSession, Page, TypeShards } from "../../shards/requests/requests.ts";
-import { eachPage } from "../../../shared/shards/paging.ts";
-import { partitionOf } from "../../../shared/shards/placement.ts";
+import { MycnetError } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { sortable } from "../../shards/rows/row_order.ts";
+import { eachPage } from "../../../shared/shards/paging.ts";
 import { listSessions } from "../requests/listing.ts";
-import { pageInputOf } from "../indexes/client.ts";
-import { cursorOf } from "../indexes/conditions.ts";
-import { entriesOf } from "../indexes/entries.ts";
-import { queryPage } from "../indexes/pages.ts";
-import type { EntriesInput, IndexHosts, KeyedState } from "../indexes/requests.ts";
-import { positionOf } from "../indexes/rows.ts";
-import type { IndexSpec } from "../indexes/spec.ts";
+import type { KeyedState } from "../requests/states.ts";
+import type { ListedSession, Page } from "../../shards/requests/requests.ts";
+import type { BulkShards } from "./requests.ts";
 
 /** The state version with which a page lists a deleted session. */
 export const deletedVersion = 0;
@@ -20,37 +13,33 @@ export const deletedVersion = 0;
 /** Returns a function for each session that returns its state, or throws. */
 export type DecodeStates = (sessions: readonly ListedSession[]) => Promise<(() => unknown)[]>;
 
+/** Some entries of an index. */
+export interface IndexFilter {
+  /** True if a change can move a session into a later page. */
+  readonly isOrdered: boolean;
+  /** See {@linkcode selectedPages}. */
+  pages(shards: BulkShards, prefix: string, start: string): AsyncIterable<Page>;
+  matches(key: string, state: unknown): boolean;
+}
+
 /** A prefix, and the entries of an index if there is one. */
 export interface Selection {
   readonly prefix: string;
-  readonly index?: { readonly spec: IndexSpec; readonly entries: EntriesInput } | undefined;
+  readonly index?: IndexFilter | undefined;
 }
 
 /** Yields the selected sessions. @param start the `next` of an earlier page, or "". */
 export async function* selectedPages(
-  shards: TypeShards & IndexHosts,
+  shards: BulkShards,
   { prefix, index }: Selection,
   states: "stored" | "none",
   start = "",
 ): AsyncGenerator<Page> {
-  if (index === undefined) {
-    for await (
-      const sessions of listSessions(shards, { prefix, after: start, states, hasLateTimer: false })
-    ) {
-      if (sessions.length > 0) yield { sessions, next: sessions.at(-1)![0] };
-    }
-    return;
+  if (index !== undefined) return yield* index.pages(shards, prefix, start);
+  const query = { prefix, after: start, states, hasLateTimer: false };
+  for await (const sessions of listSessions(shards, query)) {
+    if (sessions.length > 0) yield { sessions, next: sessions.at(-1)![0] };
   }
-  const partition = shards.isPartitioned ? partitionOf(prefix) : undefined;
-  const entries = { ...index.entries, partition };
-  yield* eachPage(async (cursor) => {
-    const options = { after: cursor || start || undefined, limit: indexLimits.pageItems };
-    const { sessions, next } = await queryPage(shards, pageInputOf(entries, options), false);
-    return {
-      sessions: sessions.filter(([key]) => key.startsWith(prefix)),
-      next: next && cursorOf(entries.signature, next),
-    };
-  });
 }
 
 /**
@@ -58,7 +47,7 @@ export async function* selectedPages(
  * deleted before, one shard after the other.
  */
 export async function* pagesToDelete(
-  { shards, decode }: { readonly shards: TypeShards & IndexHosts; readonly decode: DecodeStates },
+  { shards, decode }: { readonly shards: BulkShards; readonly decode: DecodeStates },
   selection: Selection,
   eraseHistory: boolean,
   start = "",
@@ -113,9 +102,10 @@ async function selectedKeys(
 
 /** True if a session that was selected still is, with this state. */
 export function isSelected({ index }: Selection, key: string, state: unknown): boolean {
-  if (index === undefined) return true;
-  const { spec, entries: { term, range: [after, before] } } = index;
-  const places = entriesOf(spec, state, spec.stateVersion);
-  const position = sortable(positionOf(places, key));
-  return places.terms.includes(term) && position > sortable(after) && position < sortable(before);
+  return index?.matches(key, state) ?? true;
+}
+
+/** Returns the error for a selection by index where nothing provides indexes. */
+export function noIndexes(): MycnetError {
+  return new MycnetError("plugin_missing", "this node cannot select sessions by an index");
 }

@@ -1,41 +1,48 @@
 /** Applies the writes of a bulk operation on a shard's primary, in line with each session's calls. */
 import { decode } from "@mycnet/protocols/codec";
 import { codeOf, formatIssues, MycnetError, parseValue } from "../../../../core/mod.ts";
-import type { SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
-import type { VersionedState } from "../history/requests.ts";
-import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
+import type { SessionPrimary } from "../primary/session_runner.ts";
 import { checkState } from "../primary/state_acceptance.ts";
-import { busy, lockKey, refusalOf, writeState } from "../primary/state_writer.ts";
-import { isSameState } from "../history/shard_history.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { refusalOf, writeState } from "../primary/state_writer.ts";
+import { isSameState, type VersionedState } from "../requests/states.ts";
+import {
+  holdsOwnRows,
+  type ShardFeature,
+  type ShardHandlers,
+} from "../../shards/primary/feature.ts";
+import { busy, checkServing, lockKey } from "../../shards/primary/primary.ts";
 import { withStoredDefaults } from "./repeats.ts";
+import type { BulkRequests, SessionWrite, WriteBatch, WriteResult } from "./requests.ts";
 import { describeState } from "./state_schema.ts";
 
 /** How long a receipt outlives its retries, to allow for clock skew, in ms. */
 const graceMs = 60_000;
 const noResult = new Uint8Array();
 
-/** The requests of bulk operations. */
-export const shardWrites: ShardHandlers<"writeSessions" | "stateSchema"> = {
+const handlers: ShardHandlers<SessionPrimary, BulkRequests> = {
   stateSchema: ({ type }) => ({
     stateVersion: type.stateVersion,
     schema: JSON.stringify(describeState(type.definition.session.state) ?? {}),
   }),
 
-  async writeSessions(primary, batch, _runQuery, by) {
-    const { type, term, engine } = primary;
-    if (engine !== undefined || type.name.startsWith("mycnet.")) {
-      throw new MycnetError("invalid_argument", `"${type.name}" holds the runtime's own rows`, {
-        remedy: "Name a type from defineSession.",
-      });
-    }
+  async writeSessions(primary, batch, { by }) {
+    const { type, term } = primary;
+    if (type.name.startsWith("mycnet.")) throw holdsOwnRows(type.name);
     const outcomes = batch.writes.map((_, at) => apply(primary, batch, at, by));
     return await term.answer(await Promise.all(outcomes));
   },
 };
 
+/** The requests of bulk operations. */
+export const bulkFeature: ShardFeature<SessionPrimary> = {
+  name: "bulk changes",
+  host: ({ type }) => type.hasEngine ? undefined : { lead: (primary: SessionPrimary) => primary },
+  handlers,
+  rules: { writeSessions: { writes: "changed sessions in bulk", hasDryRun: true } },
+};
+
 async function apply(
-  primary: Primary,
+  primary: SessionPrimary,
   batch: WriteBatch,
   at: number,
   by: string,
@@ -89,7 +96,7 @@ async function apply(
 
 /** True if the type would store a given state as the session has it. */
 async function leadsTo(
-  primary: Primary,
+  primary: SessionPrimary,
   key: string,
   given: VersionedState,
   stored: VersionedState,
@@ -104,7 +111,7 @@ async function leadsTo(
 
 /** @throws `invalid_argument` for a timer that could never run. */
 async function checkTimers(
-  { type }: Primary,
+  { type }: SessionPrimary,
   timers: NonNullable<SessionWrite["timers"]>,
 ): Promise<void> {
   for (const [name, , methodName, input] of timers) {

@@ -6,15 +6,15 @@ import {
   sessionLimits,
   storedKeyOf,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
 import type {
   BulkOperation,
+  BulkShards,
   BulkTally,
   SessionWrite,
   WriteOutcome,
   WriteResult,
 } from "./requests.ts";
-import { concurrentShards } from "../../shards/requests/client.ts";
 
 /** A request has at most so many writes, and ends with the one that passes this size. */
 const batchWrites = 128;
@@ -25,12 +25,12 @@ export type PlannedWrite = SessionWrite | { readonly key: string; readonly reaso
 
 /** Writes each session at most once, also through failovers. Calls of `write` must not overlap. */
 export class BulkWriter {
-  readonly #shards: TypeShards;
+  readonly #shards: BulkShards;
   readonly #operation: BulkOperation & { readonly client: string; readonly retryMs: number };
   #sequence = 1;
 
   /** @param client is unique to this writer. @param retryMs the timeout of `shards`. */
-  constructor(shards: TypeShards, operation: BulkOperation, client: string, retryMs: number) {
+  constructor(shards: BulkShards, operation: BulkOperation, client: string, retryMs: number) {
     this.#shards = shards;
     this.#operation = { ...operation, client, retryMs };
   }

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
-import { type Change, idempotencyRow, type Receipt, recordRow } from "@mycnet/protocols/sessions";
+import { type Change, decodeRecord, idempotencyRow, recordRow } from "@mycnet/protocols/sessions";
 import {
   BackgroundCall,
   CallError,
@@ -12,13 +12,12 @@ import {
   runInBox,
   type SessionCall,
   type SessionCallContext,
-  sessionLimits,
 } from "../../../../core/mod.ts";
 import { claimsDigest, differentClaims } from "../../../shared/calls/gateway_client.ts";
 import { kindOfWork, RecentDurations } from "../../../shared/calls/recent_durations.ts";
-import { causeOfHandler } from "../handlers/causes.ts";
-import type { Admission } from "../indexes/admission.ts";
-import type { Outbox } from "../../shards/outbox/outbox.ts";
+import { causeOfHandler, causeOfTransaction } from "../handlers/causes.ts";
+import { Effects } from "../handlers/draft.ts";
+import { HandlerRun } from "../handlers/handler_run.ts";
 import {
   andThen,
   type Eventual,
@@ -28,81 +27,44 @@ import {
   type SessionMethod,
   type SessionType,
 } from "../handlers/session_type.ts";
-import type { Term } from "../../shards/term/term.ts";
-import { checkLimit, Effects } from "../handlers/draft.ts";
-import { HandlerRun } from "../handlers/handler_run.ts";
-import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
+import type { Outbox } from "../../shards/outbox/outbox.ts";
+import type { PrimaryBase } from "../../shards/primary/primary.ts";
+import type { KeyedResult } from "../../shards/rows/row_keys.ts";
+import { receiptOf } from "../../shards/term/receipts.ts";
+import type { Counters } from "../../shards/term/shard_type.ts";
 import type { Subscriptions } from "../../shards/term/subscriptions.ts";
+import type { Term } from "../../shards/term/term.ts";
+import type { Staging } from "../../shards/transactions/staging.ts";
+import { type Admission, admitAll } from "./admission.ts";
+import { GrowthCredit } from "./growth_credit.ts";
+import { decodeOutcome, encodeError, encodeResult, outcomesFormat } from "./stored_outcomes.ts";
 
 /** How long an idempotency key is remembered, in ms. */
 export const idempotencyMs: number = 10 * 60_000;
-/** How long a result is kept beyond its call's deadline, to allow for clock skew, in ms. */
-const graceMs = 10_000;
-/** The longest time for which an unacknowledged result is kept, in ms. */
-const maxRetentionMs = 60 * 60_000;
 /** With this much uncommitted, no call runs ahead of its turn, so that none overloads the shard. */
 const maxAheadBytes = 1024 * 1024;
 const largeStateBytes = 16 * 1024;
 
-/**
- * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
- * input changes with the schema, but is the only one that release 3 reads and writes.
- */
-export type KeyedResult = [
-  fingerprint: Uint8Array,
-  result: Uint8Array,
-  expires: number,
-  sentFingerprint?: Uint8Array | null,
-  claimsDigest?: string,
-];
-
-/** Counts what happens to the sessions of one type. */
-export interface Counters {
-  changes: number;
-  duplicates: number;
-  timersFired: number;
-  timersFailed: number;
-  timersStopped: number;
-  expired: number;
-}
-
-/** Returns counters that start at 0. */
-export function newCounters(): Counters {
-  return {
-    changes: 0,
-    duplicates: 0,
-    timersFired: 0,
-    timersFailed: 0,
-    timersStopped: 0,
-    expired: 0,
-  };
-}
-
 /** The calls of one term. */
 export class Calls {
-  readonly outbox: Outbox;
+  /** A feature may replace it before the term serves. */
+  admission: Admission = admitAll;
   readonly #type: SessionType;
   readonly #term: Term;
-  /** Of the calls that have waited for their keys. */
-  readonly #durations = new RecentDurations();
+  readonly #outbox: Outbox;
   readonly #subscriptions: Subscriptions;
   readonly #counters: Counters;
-  readonly #admission: Admission;
+  readonly #credit: GrowthCredit;
+  /** Of the calls that have waited for their keys. */
+  readonly #durations = new RecentDurations();
 
-  constructor(
-    type: SessionType,
-    term: Term,
-    subscriptions: Subscriptions,
-    counters: Counters,
-    outbox: Outbox,
-    admission: Admission,
-  ) {
-    this.#admission = admission;
-    this.outbox = outbox;
+  constructor({ type, term, outbox, subscriptions, counters }: PrimaryBase<SessionType>) {
     this.#type = type;
     this.#term = term;
+    this.#outbox = outbox;
     this.#subscriptions = subscriptions;
     this.#counters = counters;
+    this.#credit = new GrowthCredit(term);
   }
 
   /** Runs a call when its turn comes, and answers once its outcome is committed. */
@@ -118,19 +80,44 @@ export class Calls {
     return this.#runAndRelease(method, input, context);
   }
 
-  /** True if a call that is sent ahead of its turn may start now. */
-  mayRunAhead(call: SessionCall): boolean {
-    return this.#term.pendingBytes < maxAheadBytes && this.isInOrder(call);
+  /** See `TransactionRunner.callInTransaction`. */
+  async stage(
+    method: SessionMethod,
+    input: unknown,
+    context: SessionCallContext,
+    staging: Staging,
+  ): Promise<unknown> {
+    const term = this.#term;
+    const { key } = context.sessionCall;
+    if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
+    staging.checkLive();
+    const stored = staging.read(recordRow(key));
+    const record = stored && decodeRecord(stored);
+    const effects = new Effects(record?.timers ?? []);
+    const transaction = staging.id;
+    const invocation = { key, method, input, call: context, record, effects, transaction };
+    const outcome = await this.run(invocation, context);
+    using _claims = outcome.claims;
+    staging.checkLive();
+    this.#outbox.checkRoom(effects.sent);
+    const rows = this.#type.writesOf(invocation, outcome, this.#type.host.wallTime(), staging.read);
+    this.#credit.charge(invocation, rows, staging.read);
+    const { result, state } = outcome;
+    const { events = [], lastEvent, deleted } = effects;
+    const hasNotice = state !== undefined && (events.length > 0 || deleted);
+    const hasCause = state !== undefined && term.keepsHistory;
+    staging.stage({
+      result,
+      rows,
+      notice: hasNotice ? [key, lastEvent, events, deleted] : undefined,
+      cause: hasCause ? causeOfTransaction(invocation, staging.cause) : undefined,
+    });
+    return result;
   }
 
-  /**
-   * True unless a call is sent ahead of a predecessor that has no stored outcome.
-   *
-   * A stored outcome is earlier in the log, so no owner can run the predecessor again behind this
-   * call. Any other outcome must reach the caller first.
-   */
-  isInOrder({ client, after }: SessionCall): boolean {
-    return after === undefined || this.#term.resultOf(client, after) !== undefined;
+  /** True if a call that is sent ahead of its turn may start now. */
+  mayRunAhead(call: SessionCall): boolean {
+    return this.#term.pendingBytes < maxAheadBytes && this.#term.isInOrder(call);
   }
 
   /**
@@ -151,7 +138,7 @@ export class Calls {
       throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
     }
     if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
-    term.growth.checkHandler(invocation);
+    this.#credit.checkHandler(invocation);
     const chain = context?.sessionCall.chain ?? [];
     const holdsKey = !method.readOnly || context === undefined ||
       context.sessionCall.transaction !== undefined;
@@ -169,7 +156,7 @@ export class Calls {
       outcome.then(finish, finish);
       onAsync?.(outcome);
     }
-    const admitted = this.#admission.isNeeded
+    const admitted = this.admission.isNeeded
       ? andThen(outcome, (it) => this.#admit(invocation, it))
       : outcome;
     if (!(admitted instanceof Promise)) return admitted;
@@ -184,7 +171,7 @@ export class Calls {
     const { state } = outcome;
     if (state === undefined || effects.deleted) return outcome;
     const after = { state, stateVersion: this.#type.stateVersion };
-    const claiming = this.#admission.admit({ key, before, after, transaction, call });
+    const claiming = this.admission.admit({ key, before, after, transaction, call });
     return claiming?.then((claims) => ({ ...outcome, claims })) ?? outcome;
   }
 
@@ -209,11 +196,11 @@ export class Calls {
 
   #append(invocation: Invocation, outcome: Outcome, context: SessionCallContext | undefined): void {
     const time = this.#type.host.wallTime();
-    this.outbox.checkRoom(invocation.effects.sent);
+    this.#outbox.checkRoom(invocation.effects.sent);
     const rows = this.#type.writesOf(invocation, outcome, time, this.#term.read);
     if (rows.length === 0) return;
     if (outcome.state === undefined) return this.#tryAppend({ time, rows });
-    this.#term.growth.charge(invocation, rows, this.#term.read);
+    this.#credit.charge(invocation, rows, this.#term.read);
     const receipt = context && receiptOf(context, encode(outcome.result, "result"), time);
     const onCommit = this.#notifierOf(invocation.key, invocation.effects);
     const idempotencyKey = context?.sessionCall.idempotencyKey;
@@ -431,14 +418,6 @@ export class Calls {
 
 function disposeClaims({ claims }: Outcome): void {
   claims?.[Symbol.dispose]();
-}
-
-/** Returns the receipt by which a retry of a call gets its result. */
-export function receiptOf(context: SessionCallContext, result: Uint8Array, time: number): Receipt {
-  const { client, sequence, acknowledged } = context.sessionCall;
-  checkLimit("the result", result.length, sessionLimits.resultBytes, "bytes");
-  const expires = time + Math.ceil(Math.min(context.deadline(), maxRetentionMs)) + graceMs;
-  return { client, sequence, acknowledged, expires, result };
 }
 
 function fingerprintOf({ name }: SessionMethod, input: unknown): Uint8Array {

@@ -1,14 +1,9 @@
 /** Says what has made a change. */
-import { type ChangeCause, requestIdOf } from "../../../../core/mod.ts";
+import { requestIdOf } from "../../../../core/mod.ts";
+import type { Cause } from "../../shards/term/term_part.ts";
 import type { Invocation } from "./session_type.ts";
 
 const maxTextLength = 128;
-
-/** What a writer tells the history about its change. */
-export interface Cause extends ChangeCause {
-  /** The keys whose earlier changes are to be erased. */
-  readonly erased?: readonly string[] | undefined;
-}
 
 /** Returns the cause of a handler's change. */
 export function causeOfHandler(kind: Cause["kind"], invocation: Invocation): Cause {

@@ -26,15 +26,16 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { addJobInHandler } from "../../shared/jobs.ts";
+import { SentMessages } from "../../shards/outbox/outbox_rows.ts";
 import {
   openOutbox,
   type OutboxReceiver,
   type OutboxWriter,
   receiverOf,
 } from "../../shards/outbox/receiver.ts";
+import { checkLimit } from "../../shards/rows/limits.ts";
+import { addJobInHandler } from "../../shared/jobs.ts";
 import { runInHandler, type RunSender } from "../../shared/run_messages.ts";
-import { SentMessages } from "../../shards/outbox/outbox_rows.ts";
 import { scheduleOf, timerPolicyFormat, timerRules } from "./timer_rules.ts";
 
 /** A handler's changes besides those to the state. */
@@ -237,13 +238,5 @@ export function noteAssignments(draft: Draft, effects: Effects): void {
 export function readOnlyError({ service, method }: CallContext, what: string): CallError {
   return new CallError("internal", `${service}/${method} is read-only, but ${what}`, {
     remedy: "Nothing was changed. Remove the change from the handler, or readOnly from the method.",
-  });
-}
-
-/** @throws `too_large` if the amount exceeds the limit. */
-export function checkLimit(what: string, amount: number, limit: number, unit: string): void {
-  if (amount <= limit) return;
-  throw new CallError("too_large", `${what} would have ${amount} ${unit}; the limit is ${limit}`, {
-    remedy: "Split the data over several sessions, or keep large values elsewhere.",
   });
 }

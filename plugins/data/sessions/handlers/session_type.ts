@@ -2,6 +2,7 @@
  * Runs the handlers of a session type on drafts, and turns their changes into row writes.
  * It neither locks a key nor appends to the log.
  */
+import { hash } from "node:crypto";
 import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode, encodeShared } from "@mycnet/protocols/codec";
 import {
@@ -28,18 +29,28 @@ import {
   type SessionDefinition,
   sessionLimits,
 } from "../../../../core/mod.ts";
-import { baseFormat } from "../../../shared/node/cluster_format.ts";
-import type { OutboxReceiver } from "../../shards/outbox/receiver.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { checkLimit, Draft, type Effects, noteAssignments, readOnlyError } from "./draft.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
 import {
   hasStrippedFields,
   strippedFields,
   withStoredFields,
 } from "../../../shared/encoding/unknown_fields.ts";
-import { isParked, parkedCheckMs } from "./timer_rules.ts";
+import { baseFormat } from "../../../shared/node/cluster_format.ts";
+import type {
+  ConvertedState,
+  ConvertInput,
+  KeyedState,
+  VersionedState,
+} from "../requests/states.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+import type { OutboxReceiver } from "../../shards/outbox/receiver.ts";
+import { checkLimit } from "../../shards/rows/limits.ts";
+import { isParked } from "../../shards/rows/stored_timers.ts";
+import type { Work } from "../../shards/term/running_handlers.ts";
+import type { ShardType } from "../../shards/term/shard_type.ts";
 import { checkHandlers } from "./check_handlers.ts";
+import { Draft, type Effects, noteAssignments, readOnlyError } from "./draft.ts";
+import { parkedCheckMs } from "./timer_rules.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
 export type Eventual<T> = T | Promise<T>;
@@ -48,19 +59,14 @@ export type Eventual<T> = T | Promise<T>;
 export type AnyHandlers = Readonly<Record<string, (...values: unknown[]) => unknown>>;
 
 /** A method with its handler. */
-export interface SessionMethod {
+export interface SessionMethod extends Work {
   readonly name: string;
   readonly input: AnySchema;
   readonly output: AnySchema;
   readonly timeout: number | string | undefined;
-  readonly readOnly: boolean;
   /** As declared. See {@linkcode hasOutsideEffects}. */
   readonly outsideEffects: boolean | undefined;
   readonly handler: (input: unknown, draft: Draft) => unknown;
-  /** Undefined until the handler first returns. False once it has returned a promise. */
-  isSynchronous: boolean | undefined;
-  /** How long its slowest recent run took, in ms. */
-  recentMs: number;
 }
 
 /** One run of a handler. */
@@ -87,7 +93,25 @@ export interface Outcome {
   readonly claims?: Disposable | undefined;
 }
 
-type VersionedState = Pick<SessionRecord, "state" | "stateVersion">;
+/** What the indexes of a type add to the checks and conversions of its states. */
+export interface StateIndexing {
+  /** Throws if an index cannot hold a state. */
+  check(type: SessionType, state: Uint8Array): void;
+  /** Returns the conversion for `ConvertInput.index`, or undefined if the type lacks that index. */
+  converter(type: SessionType, input: ConvertInput): StateConverter | undefined;
+}
+
+/** Returns a stored state as this host's code sees it. */
+export type StateConverter = (stored: KeyedState) => Promise<ConvertedState>;
+
+/** What a session type needs of the node. */
+export interface TypeDependencies {
+  readonly host: Host;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
+  readonly receivers?: Iterable<OutboxReceiver>;
+  readonly indexing?: StateIndexing;
+}
 
 /** A state that cannot be decoded or migrated. */
 interface Unreadable {
@@ -100,6 +124,7 @@ const retention: Retention = {
 };
 /** A read records its time only once in this fraction of `expireAfter`, to save writes. */
 const touchFraction = 0.1;
+const hashLength = 12;
 
 /** True if a handler may tell others about the state, which must then not be rolled back. */
 export function hasOutsideEffects(method: SessionMethod): boolean {
@@ -112,7 +137,8 @@ export function andThen<T, U>(value: Eventual<T>, next: (value: T) => Eventual<U
 }
 
 /** A session definition with its handlers. */
-export class SessionType {
+export class SessionType implements ShardType {
+  readonly hasEngine = false;
   readonly name: string;
   readonly definition: SessionDefinition;
   readonly host: Host;
@@ -120,6 +146,9 @@ export class SessionType {
   /** Returns the cluster's format. */
   readonly format: () => number;
   readonly receivers: Iterable<OutboxReceiver>;
+  readonly indexing: StateIndexing | undefined;
+  /** Tells hosts apart whose `migrate` has another source text. */
+  readonly migrateHash: string;
   readonly #handlers: AnyHandlers;
   readonly #version: number;
   readonly #expireMs: number;
@@ -128,9 +157,7 @@ export class SessionType {
   constructor(
     definition: SessionDefinition,
     handlers: AnyHandlers,
-    host: Host,
-    format: () => number,
-    receivers: Iterable<OutboxReceiver> = [],
+    { host, format, receivers = [], indexing }: TypeDependencies,
   ) {
     const { stateVersion = 1, expireAfter } = definition.session;
     this.name = definition.name;
@@ -143,6 +170,8 @@ export class SessionType {
     this.#expireMs = expireAfter === undefined ? Infinity : parseDuration(expireAfter);
     const declared = Object.entries(definition.methods).filter(([name]) => name !== "subscribe");
     checkHandlers(definition, handlers);
+    this.indexing = indexing;
+    this.migrateHash = hash("sha256", String(handlers.migrate), "base64url").slice(0, hashLength);
     this.methods = new Map(declared.map(([name, declaration]) => {
       const { input, output, timeout, readOnly = false, outsideEffects } = declaration;
       const handler = handlers[name]!.bind(handlers);
@@ -159,11 +188,6 @@ export class SessionType {
   /** The version of the states that this host stores. */
   get stateVersion(): number {
     return this.#version;
-  }
-
-  /** The source text of `migrate`. */
-  get migrateSource(): string {
-    return String(this.#handlers.migrate);
   }
 
   /** True if the type has `expireAfter`. */

@@ -8,6 +8,7 @@ import {
   type SessionMethods,
 } from "../../../../core/mod.ts";
 import { isCulprit, lossLimits } from "../../../shared/calls/suspects.ts";
+import { lossesOf } from "../../shards/rows/stored_timers.ts";
 
 /** The format that stores a timer's policy. Release 3 would ignore it. */
 export const timerPolicyFormat = 4;
@@ -72,39 +73,10 @@ export function isRepeating(timer: StoredTimer | undefined): boolean {
   return (timer?.[5]?.[0] ?? 0) > 0;
 }
 
-/** How often in a row a timer's host was lost, and what the timer did in the latest loss. */
-export interface Losses {
-  readonly count: number;
-  readonly state: "running" | "waiting" | "parked";
-}
-
-/** Returns a timer's losses. Release 4 copies them to the timer's next run, where they do not hold. */
-export function lossesOf([, due, , , , , , losses]: StoredTimer): Losses | undefined {
-  return losses?.[1] === due ? { count: losses[0], state: losses[2] } : undefined;
-}
-
-/** True for a timer that no longer runs. */
-export function isParked(timer: StoredTimer): boolean {
-  return lossesOf(timer)?.state === "parked";
-}
-
 /** True for a due timer that has killed its host so often that it must not run. */
 export function mustPark(timer: StoredTimer): boolean {
   const { count = 0, state } = lossesOf(timer) ?? {};
   return count >= lossLimits.setAside && isCulprit(count, state === "waiting");
-}
-
-/** Returns a timer with other losses, and perhaps another due time. */
-export function withLosses(
-  timer: StoredTimer,
-  losses: Losses | undefined,
-  due: number = timer[1],
-): StoredTimer {
-  const [name, , method, input, failures, policy, origin, stored] = timer;
-  if (losses === undefined && stored === undefined && due === timer[1]) return timer;
-  return losses === undefined
-    ? [name, due, method, input, failures, policy, origin]
-    : [name, due, method, input, failures, policy, origin, [losses.count, due, losses.state]];
 }
 
 /** Returns a repeating timer's first due time after `time`. Missed runs are skipped. */

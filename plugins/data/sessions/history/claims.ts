@@ -1,6 +1,5 @@
 /** Takes a consumer over in each shard, without waiting for those that are down. */
-import type { TypeShards } from "../../shards/requests/requests.ts";
-import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
+import type { ConsumerClaim, ConsumerProgress, HistoryShards } from "./requests.ts";
 
 /** A consumer's claims on the shards of its type. */
 export interface ShardClaims {
@@ -15,7 +14,7 @@ export interface ShardClaims {
  * @param claim starts from the beginning if it has a `listing`.
  */
 export async function claimShards(
-  shards: TypeShards,
+  shards: HistoryShards,
   claim: ConsumerClaim & { readonly listing?: string },
 ): Promise<ShardClaims | undefined> {
   const claimShard: ShardClaims["progressIn"] = (it) => shards.ask(it, "claimConsumer", claim);

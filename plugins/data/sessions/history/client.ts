@@ -13,13 +13,15 @@ import {
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { runUndo } from "../../../shared/views/undo_views.ts";
-import { defaultTimeoutMs, type OpenClient } from "../../shards/requests/client.ts";
 import { finalizedOpener } from "../requests/finalized.ts";
-import type { SessionsScope } from "../needs.ts";
+import { defaultTimeoutMs } from "../../shards/requests/client.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { historyEntryOf } from "./entries.ts";
 import { Follower } from "./follower.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";
+import type { HistoryShards } from "./requests.ts";
 import { decodeChange, endPosition } from "./rows.ts";
+import type { HistoryScope } from "./scope.ts";
 
 const pageChanges = 64;
 const queryRules = { timeout: option.duration, signal: option.signal };
@@ -28,8 +30,8 @@ const revertRules = { ...queryRules, before: option.boolean };
 
 /** Starts the client. */
 export function startHistoryClient(
-  scope: SessionsScope,
-  openAny: OpenClient,
+  scope: HistoryScope,
+  openAny: OpenShards<HistoryShards>,
 ): Required<Pick<Sessions, "historyOf" | "follow">> {
   const open = finalizedOpener("the history", scope.needs.log, openAny);
   const follower = new Follower(scope, open);
@@ -39,10 +41,14 @@ export function startHistoryClient(
   };
 }
 
-function historyOf(host: Host, open: OpenClient, definition: SessionDefinition): SessionHistory {
+function historyOf(
+  host: Host,
+  open: OpenShards<HistoryShards>,
+  definition: SessionDefinition,
+): SessionHistory {
   const shardsFor = (
     { timeout = defaultTimeoutMs, signal }: SessionQueryOptions,
-  ): ReturnType<OpenClient> => open(definition.name, { signal, timeoutMs: parseDuration(timeout) });
+  ): Promise<HistoryShards> => open(definition.name, { signal, timeoutMs: parseDuration(timeout) });
   return {
     async *history(key, options = {}) {
       validateStrictly<SessionQueryOptions>("history", options, queryRules);

@@ -3,10 +3,11 @@ import { z } from "zod";
 import type { ReplicationLog } from "../../../../core/mod.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { setAsideFormat } from "./consumer_requests.ts";
-import type { OpenClient } from "../../shards/requests/client.ts";
 import { finalizedOpener } from "../requests/finalized.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
+import { setAsideFormat } from "./consumer_requests.ts";
 import { shardOfValidKey } from "./operations.ts";
+import type { HistoryShards } from "./requests.ts";
 
 /** How long a request waits for a shard, in ms. */
 const shardMs = 15_000;
@@ -15,7 +16,7 @@ const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 const keyQuery = z.lazy(() => z.strictObject({ name: z.string(), key: z.string() }));
 
 /** Returns the routes that list such keys, and add one. */
-export function consumerRoutes(log: ReplicationLog, openAny: OpenClient) {
+export function consumerRoutes(log: ReplicationLog, openAny: OpenShards<HistoryShards>) {
   const path = "/api/v1/sessions";
   const open = finalizedOpener("the history", log, openAny);
   const shardsFor = async ({ params: { type }, visitor, request: { signal } }: AdminRouteInput) => {

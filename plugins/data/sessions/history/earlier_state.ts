@@ -6,17 +6,17 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { isPlain, MycnetError } from "../../../../core/mod.ts";
-import type { VersionedState } from "./requests.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { acceptState } from "../primary/state_writer.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
+import { acceptState } from "../primary/state_writer.ts";
+import type { VersionedState } from "../requests/states.ts";
 import { LostFields } from "../schema/lost_fields.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+import type { HistoryPrimary } from "./history_primary.ts";
 
 /** Like `acceptState`, but also refuses a state that loses a field and gains a default instead. */
 export async function acceptEarlierState(
-  primary: Primary,
+  primary: HistoryPrimary,
   key: string,
   earlier: VersionedState,
   dryRun = false,

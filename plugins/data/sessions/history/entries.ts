@@ -1,11 +1,11 @@
 /** Turns recorded changes into the entries that a program reads. */
 import type { HistoryEntry, SessionDefinition } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
-import type { RecordedChange, VersionedState } from "./requests.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { entryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
-import type { IndexHosts } from "../indexes/requests.ts";
+import type { SessionShards, VersionedState } from "../requests/states.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { RecordedChange } from "./requests.ts";
 
 /** A decoded state, with its version if that is still an older one. */
 interface ReadState {
@@ -15,7 +15,7 @@ interface ReadState {
 
 /** Returns an entry. A state that `migrate` fails for stays as it was stored. @throws as `inVersion`. */
 export async function historyEntryOf(
-  hosts: IndexHosts,
+  hosts: SessionShards,
   definition: SessionDefinition,
   change: RecordedChange,
 ): Promise<HistoryEntry<unknown>> {
@@ -28,7 +28,7 @@ export async function historyEntryOf(
 }
 
 async function readState(
-  hosts: IndexHosts,
+  hosts: SessionShards,
   definition: SessionDefinition,
   key: string,
   stored: VersionedState | undefined,

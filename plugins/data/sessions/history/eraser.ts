@@ -2,8 +2,9 @@
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
-import { idempotencyMs, type KeyedResult } from "../calls/calls.ts";
+import { idempotencyMs } from "../calls/calls.ts";
 import { encodeError } from "../calls/stored_outcomes.ts";
+import type { KeyedResult } from "../../shards/rows/row_keys.ts";
 import { changesOf } from "./chains.ts";
 import {
   changeRow,

@@ -18,13 +18,11 @@ import {
   type SessionDefinition,
   statedReason,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
-import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
-import type { IndexHosts } from "../indexes/requests.ts";
 import type { ShardClaims } from "./claims.ts";
 import { type FeedItem, itemsOf } from "./feed_items.ts";
 import { FeedShard } from "./feed_shard.ts";
 import { addCommand, type Failure, isOutage, listCommand, textOfFailure } from "./problems.ts";
+import type { ConsumerClaim, ConsumerProgress, HistoryShards } from "./requests.ts";
 
 /** The pauses of a consumer that fails. */
 export const retries = { initial: 100, cap: 15_000, least: 0.5 };
@@ -47,7 +45,7 @@ export interface FeedDependencies {
   readonly definition: SessionDefinition;
   readonly consumer: Consumer;
   readonly claim: ConsumerClaim;
-  readonly shards: TypeShards & IndexHosts;
+  readonly shards: HistoryShards;
   readonly claims: ShardClaims;
   /** Ends the feed and its requests. */
   readonly signal: AbortSignal;

@@ -1,11 +1,11 @@
 /** Decodes a shard's page into items, so that a consumer can complete any first part of it. */
 import { viewRecord } from "@mycnet/protocols/sessions";
 import type { Host, SessionChange, SessionDefinition } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
-import type { FeedCursor, FeedPage, VersionedState } from "./requests.ts";
 import { entryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
-import type { IndexHosts } from "../indexes/requests.ts";
+import type { SessionShards, VersionedState } from "../requests/states.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { FeedCursor, FeedPage } from "./requests.ts";
 import { viewChange } from "./rows.ts";
 
 /** A change, a listed session, or the current state of a key that is delivered again. */
@@ -33,7 +33,7 @@ interface StoredItem extends Omit<FeedItem, "change" | "problem"> {
 export interface PageSource {
   readonly host: Host;
   readonly definition: SessionDefinition;
-  readonly shards: IndexHosts;
+  readonly shards: SessionShards;
 }
 
 /** Decodes the page that follows a cursor. @throws `unavailable` if no host can convert its states. */

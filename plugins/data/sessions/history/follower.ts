@@ -16,15 +16,15 @@ import {
   type SessionDefinition,
   textOf,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
-import type { ConsumerClaim } from "./requests.ts";
-import type { OpenClient } from "../../shards/requests/client.ts";
+import { joinProblems } from "../../../shared/node/join_problems.ts";
 import { untilFinalized } from "../requests/finalized.ts";
-import type { SessionsScope } from "../needs.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
 import { clusterInstanceId } from "./cluster_instance.ts";
 import { Feed, isFaultOfNode, maxRetries, retries } from "./feed.ts";
-import { type Failure, joinProblems } from "./problems.ts";
+import type { Failure } from "./problems.ts";
+import type { ConsumerClaim, HistoryShards } from "./requests.ts";
+import type { HistoryScope } from "./scope.ts";
 
 /** How long a consumer that stops tries to store its positions, in ms. */
 const handoverMs = 2000;
@@ -51,13 +51,13 @@ interface Running {
 
 /** The consumers of one node. */
 export class Follower {
-  readonly #scope: SessionsScope;
-  readonly #open: OpenClient;
+  readonly #scope: HistoryScope;
+  readonly #open: OpenShards<HistoryShards>;
   readonly #log: RateLimitedLogger;
   #clusterId: string | undefined;
   readonly #running = new Map<Consumer, Running>();
 
-  constructor(scope: SessionsScope, open: OpenClient) {
+  constructor(scope: HistoryScope, open: OpenShards<HistoryShards>) {
     this.#scope = scope;
     this.#open = open;
     this.#log = new RateLimitedLogger(scope.host);
@@ -193,7 +193,7 @@ export class Follower {
     return this.#clusterId;
   }
 
-  async #startListing(running: Running, shards: TypeShards): Promise<ShardClaims> {
+  async #startListing(running: Running, shards: HistoryShards): Promise<ShardClaims> {
     const { host } = this.#scope;
     host.log.info("A consumer starts with a listing of all sessions.", labelsOf(running));
     const started = await claimShards(shards, { ...running.claim, listing: host.id() });

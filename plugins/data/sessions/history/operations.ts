@@ -1,13 +1,13 @@
 /** What programs and the admin endpoint both do with a history. */
 import { type Host, keyProblem, MycnetError } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
 import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
+import type { HistoryShards } from "./requests.ts";
 
 /** A step starts no page after this time, in ms. */
 const stepMs = 3000;
 
 /** Returns the shard of a key. @throws `invalid_argument` for an invalid key. */
-export function shardOfValidKey(shards: TypeShards, key: string): number {
+export function shardOfValidKey(shards: HistoryShards, key: string): number {
   const problem = keyProblem(key);
   if (problem !== undefined) throw new MycnetError("invalid_argument", `key: ${problem}`);
   return shards.shardOf(key);
@@ -16,7 +16,7 @@ export function shardOfValidKey(shards: TypeShards, key: string): number {
 /** Undoes for a few seconds. `after` is its only state, so any node can go on. */
 export async function undoSome(
   host: Host,
-  shards: TypeShards,
+  shards: HistoryShards,
   request: { target: string; after: string; dryRun: boolean },
 ): Promise<UndoStep> {
   const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(request.after || `${host.id()}/0/0`);

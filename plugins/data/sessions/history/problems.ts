@@ -3,7 +3,6 @@ import { MycnetError, textOf } from "../../../../core/mod.ts";
 
 const maxFailureLength = 500;
 const maxShownKeyLength = 100;
-const maxNamedProblems = 5;
 /** A key that a shell passes on as it is. */
 const plainKey = /^\w[\w./@:-]{0,63}$/;
 
@@ -42,11 +41,4 @@ export function textOfFailure({ error, blame }: Failure): string {
   const problem = `at the key ${shownKey}: ${textOf(error)}`;
   const text = problem.slice(0, Math.max(0, maxFailureLength - remedy.length)) + remedy;
   return text.slice(0, maxFailureLength).toWellFormed();
-}
-
-/** Joins the first problems, since health has one reason for a plugin. */
-export function joinProblems(problems: readonly string[]): string {
-  const named = problems.slice(0, maxNamedProblems).join("; ");
-  const others = problems.length - maxNamedProblems;
-  return others > 0 ? `${named}; and ${others} more` : named;
 }

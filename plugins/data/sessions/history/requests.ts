@@ -1,18 +1,17 @@
 /** What the primary of a shard does for its history. Each request can be repeated. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import type { ChangeCause, UndoReport } from "../../../../core/mod.ts";
+import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
+import type { UndoCounts } from "../../../shared/views/undo_views.ts";
+import type { ErasureRequests } from "../bulk/requests.ts";
+import type { SessionShards, VersionedState } from "../requests/states.ts";
+import type { HostAsker, ShardAsker } from "../../shards/requests/type_shards.ts";
 import type { ConsumerRequests, CurrentSession, SetAsideKey } from "./consumer_requests.ts";
 
 /** The cluster's format from which shards keep histories. */
 export const historyFormat = 6;
 /** The format from which a deletion records the timers of its session. */
 export const deletedTimersFormat = 7;
-
-/** An encoded state with the version of its layout. */
-export interface VersionedState {
-  readonly stateVersion: number;
-  readonly state: Uint8Array;
-}
 
 /** A change as it is stored. */
 export type HistoryRow = readonly [position: number, value: Uint8Array];
@@ -89,18 +88,6 @@ export interface FeedPage {
   readonly cursor: FeedCursor;
 }
 
-/** The state of a consumer. */
-export interface ConsumerStatus {
-  readonly name: string;
-  /** The node that has run it last. */
-  readonly node: string;
-  /** An `outdated` one has missed changes, and will start again with a listing. */
-  readonly state: "listing" | "following" | "outdated";
-  /** The age of the oldest change that it has not handled, or of its listing's last page, in ms. */
-  readonly lagMs: number;
-  readonly failure?: string | undefined;
-}
-
 /** The state of a history. */
 export interface HistoryStatus {
   /** 0 if no history is kept. */
@@ -118,16 +105,8 @@ export interface HistoryTrim {
   readonly consumers: readonly string[];
 }
 
-/** The outcome of a part of an undo. */
-export type UndoCounts = Omit<UndoReport, "id" | "mayBeIncomplete"> & {
-  /** The lowest position of the changes that it has found. */
-  readonly firstPosition: number;
-  /** An operation with a change below this position may have had others that have expired. */
-  readonly completeFrom: number;
-};
-
 /** The requests, by name. For those of a consumer, null means that it must start again. */
-export interface HistoryRequests extends ConsumerRequests {
+export interface HistoryRequests extends ConsumerRequests, ErasureRequests {
   keepHistory(input: { retentionMs: number }): void;
   dropHistory(input: null): void;
   /** Removes the changes that were made before a time, in ms since the epoch. */
@@ -137,10 +116,6 @@ export interface HistoryRequests extends ConsumerRequests {
   history(
     input: { key: string; below: number; limit: number },
   ): { changes: HistoryRow[]; next?: number | undefined };
-  /** Returns the next deleted sessions that the history still has, each with its last state. */
-  deletedKeys(
-    input: { prefix: string; after: string },
-  ): { sessions: (VersionedState & { key: string })[]; next?: string | undefined };
   /** Undoes the changes with the id `target` among the next ones. */
   undo(
     input: { id: string; target: string; after: number; dryRun: boolean },
@@ -160,3 +135,15 @@ export interface HistoryRequests extends ConsumerRequests {
   ): FeedPage | null;
   dropConsumer(input: { name: string }): void;
 }
+
+/** The requests that go to a host. */
+export interface HistoryHostRequests {
+  /** Deletes the file that holds room for shortening a history. Release 7 adds it. */
+  releaseBallast(input: null): void;
+}
+
+/** The shards of a type, for requests about its history. */
+export type HistoryShards =
+  & SessionShards
+  & ShardAsker<HistoryRequests>
+  & HostAsker<HistoryHostRequests>;

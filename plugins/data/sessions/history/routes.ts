@@ -8,15 +8,14 @@ import {
   type ReplicationLog,
 } from "../../../../core/mod.ts";
 import { storedJson } from "../../../shared/backup/json.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
-import type { HistoryRow, HistoryTrim } from "./requests.ts";
-import { changedFields, type FieldChange } from "./state_differences.ts";
-import type { OpenClient } from "../../shards/requests/client.ts";
 import { finalizedOpener } from "../requests/finalized.ts";
 import { runningSchemas } from "../schema/host_schemas.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { shardOfValidKey, undoSome } from "./operations.ts";
+import type { HistoryRow, HistoryShards, HistoryTrim } from "./requests.ts";
 import { decodeChange, endPosition } from "./rows.ts";
+import { changedFields, type FieldChange } from "./state_differences.ts";
 import { statusOf } from "./status.ts";
 
 /** How long a request waits for a shard, in ms. */
@@ -51,7 +50,7 @@ const trimQuery = z.lazy(() =>
 const consumerQuery = z.lazy(() => z.strictObject({ name: z.string() }));
 
 /** Returns the routes that show, undo and drop the history of a type. */
-export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenClient) {
+export function historyRoutes(host: Host, log: ReplicationLog, openAny: OpenShards<HistoryShards>) {
   const path = "/api/v1/sessions";
   const open = finalizedOpener("the history", log, openAny);
   const shardsFor = ({ params, visitor, request: { signal } }: AdminRouteInput) =>
@@ -140,7 +139,7 @@ function entryJson(row: HistoryRow): HistoryEntryJson {
   return { position, time: new Date(time).toISOString(), cause, erases, before, after, fields };
 }
 
-async function dropHistory(log: ReplicationLog, shards: TypeShards): Promise<void> {
+async function dropHistory(log: ReplicationLog, shards: HistoryShards): Promise<void> {
   const declaring = (await runningSchemas(log, shards)).find((it) => it.declaresHistory);
   if (declaring !== undefined) {
     throw new MycnetError(
@@ -157,7 +156,7 @@ async function dropHistory(log: ReplicationLog, shards: TypeShards): Promise<voi
 
 async function trimHistory(
   log: ReplicationLog,
-  shards: TypeShards,
+  shards: HistoryShards,
   before: number,
   dryRun: boolean,
 ): Promise<HistoryTrim> {
@@ -177,12 +176,12 @@ async function trimHistory(
 }
 
 /** Makes room on the hosts whose disks are full. A shard that still has none reports that. */
-async function releaseBallast(log: ReplicationLog, shards: TypeShards): Promise<void> {
+async function releaseBallast(log: ReplicationLog, shards: HistoryShards): Promise<void> {
   const { hosts = [] } = log.routes(shards.type);
-  await Promise.allSettled(hosts.map((it) => shards.releaseBallast(it.node)));
+  await Promise.allSettled(hosts.map((it) => shards.askNode(it.node, "releaseBallast", null)));
 }
 
-async function dropConsumer(shards: TypeShards, name: string): Promise<void> {
+async function dropConsumer(shards: HistoryShards, name: string): Promise<void> {
   const { consumers } = await statusOf(shards);
   if (!consumers.some((it) => it.name === name)) {
     throw new MycnetError("not_found", `"${shards.type}" has no consumer ${JSON.stringify(name)}`, {

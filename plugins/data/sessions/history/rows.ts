@@ -2,10 +2,10 @@
 import { decodeViews, encodeShared } from "@mycnet/protocols/codec";
 import { type ReadRow, recordRow, type Row, type StoredTimer } from "@mycnet/protocols/sessions";
 import { type ChangeCause, copyOf } from "../../../../core/mod.ts";
-import type { HistoryRow, RecordedChange } from "./requests.ts";
-import { joinParts, type Part, partsOf } from "../../shards/store/replication/differences.ts";
-import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
+import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import { joinParts, type Part, partsOf } from "../../shards/store/mod.ts";
+import type { HistoryRow, RecordedChange } from "./requests.ts";
 
 export const settingsRow = "h";
 export const consumerRows: RowRange = ["h.", "h/"];

@@ -1,8 +1,9 @@
 /** The positions of the consumers of one shard's history. */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
+import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
 import { maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
-import type { ConsumerClaim, ConsumerProgress, ConsumerStatus } from "./requests.ts";
+import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
 import { consumerRows, deletionOf, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 

@@ -2,12 +2,12 @@
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { MycnetError, onAbort } from "../../../../core/mod.ts";
-import { type CurrentSession, maxReasonLength, maxSetAside } from "./consumer_requests.ts";
-import type { FeedCursor, FeedPage } from "./requests.ts";
-import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
-import { recordsAfter } from "../primary/shard_reads.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { checkServing } from "../../shards/primary/primary.ts";
+import { recordsAfter } from "../../shards/records/reads.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
+import { type CurrentSession, maxReasonLength, maxSetAside } from "./consumer_requests.ts";
+import type { HistoryHandlers, HistoryPrimary } from "./history_primary.ts";
+import type { FeedCursor, FeedPage } from "./requests.ts";
 import { changeRow } from "./rows.ts";
 
 const pageRows = 512;
@@ -50,7 +50,7 @@ const redeliverySchema = z.lazy(() =>
 );
 
 /** The operator's request. */
-export const shardSetAside: ShardHandlers<"setAside"> = {
+export const shardSetAside: HistoryHandlers<"setAside"> = {
   setAside({ term, consumers }, { name, key }) {
     consumers.setAside(name, keySchema.parse(key));
     return term.answer(undefined);
@@ -58,7 +58,7 @@ export const shardSetAside: ShardHandlers<"setAside"> = {
 };
 
 /** The requests of consumers. */
-export const shardFeed: ShardHandlers<
+export const shardFeed: HistoryHandlers<
   "claimConsumer" | "acknowledge" | "readChanges" | "redeliver" | "keysSetAside"
 > = {
   claimConsumer(primary, input) {
@@ -126,7 +126,7 @@ export const shardFeed: ShardHandlers<
 };
 
 /** @throws `unavailable` as `checkServing`, and after a restore with `paused`. */
-function checkFollowable(primary: Primary): void {
+function checkFollowable(primary: HistoryPrimary): void {
   checkServing(primary);
   if (!primary.term.restore.isPaused) return;
   const message = `a restore has paused the consumers of "${primary.type.name}"`;
@@ -135,7 +135,7 @@ function checkFollowable(primary: Primary): void {
 
 /** Reads as many of the wanted sessions as fit a page. */
 function withRecords(
-  { term }: Primary,
+  { term }: HistoryPrimary,
   wanted: readonly CurrentSession[],
   maxBytes: number,
 ): CurrentSession[] {
@@ -152,7 +152,7 @@ function withRecords(
 
 /** Waits for the disk if a page is ready, and otherwise for a change or a task. */
 async function untilReadable(
-  { type, term, history }: Primary,
+  { type, term, history }: HistoryPrimary,
   { position, listedKey }: FeedCursor,
   waitMs: number,
   hasTask: () => boolean,
@@ -169,7 +169,11 @@ async function untilReadable(
 }
 
 /** Lists sessions only behind the last change, so that no older state follows a listed one. */
-function pageAfter({ term, history }: Primary, cursor: FeedCursor, maxBytes: number): FeedPage {
+function pageAfter(
+  { term, history }: HistoryPrimary,
+  cursor: FeedCursor,
+  maxBytes: number,
+): FeedPage {
   const changes = history.changesAfter(cursor.position, pageRows, maxBytes);
   const position = changes.at(-1)?.[0] ?? history.committed;
   const { listedKey: after } = cursor;

@@ -1,5 +1,4 @@
 /** Records the changes of a shard's sessions, in the log entries that make them. */
-import { sameBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
 import {
   lastChangeOf,
@@ -17,21 +16,18 @@ import {
   MycnetError,
   parseDuration,
 } from "../../../../core/mod.ts";
-import {
-  deletedTimersFormat,
-  historyFormat,
-  type HistoryRow,
-  type VersionedState,
-} from "./requests.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { entryBytesOf, type PendingChange } from "../../shards/store/replication/change_batch.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import type { Term } from "../../shards/term/term.ts";
 import { afterSuccess, firstTimer } from "../handlers/timer_rules.ts";
-import type { Cause } from "../handlers/causes.ts";
+import { isSameState } from "../requests/states.ts";
+import { entryBytesOf, type PendingChange } from "../../shards/store/mod.ts";
+import type { Term } from "../../shards/term/term.ts";
+import type { Cause } from "../../shards/term/term_part.ts";
+import { deletedTimersFormat, historyFormat, type HistoryRow } from "./requests.ts";
 import {
   changeRow,
   changeRows,
+  maxHistoryBytes,
   positionOf,
   positionsPerMs,
   settingsRow,
@@ -59,12 +55,6 @@ export interface HistorySettings {
 /** Returns how long a type's code asks to keep changes, in ms, or 0. */
 export function declaredRetentionMs({ definition }: SessionType): number {
   return parseDuration(definition.session.history ?? 0);
-}
-
-/** True if two states are stored alike, or both absent. */
-export function isSameState(a: VersionedState | undefined, b: VersionedState | undefined): boolean {
-  if (a === undefined || b === undefined) return a === b;
-  return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
 }
 
 /** Returns the timers that end with a session. A timer that deletes it has had its run. */
@@ -103,6 +93,10 @@ export class ShardHistory {
     }
     term.keepsHistory = this.isKept || declaredRetentionMs(type) > 0;
     term.hooks.add((change, cause) => term.keepsHistory ? this.#record(change, cause) : change);
+    term.add({
+      derivedBytes: (rows, staged) =>
+        term.keepsHistory ? maxHistoryBytes(rows, staged, term.read) : 0,
+    });
   }
 
   /** True if the shard has ever had a history. */

@@ -2,12 +2,11 @@
 import { recordRow } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import { MycnetError } from "../../../../core/mod.ts";
-import type { InputOf, ResultOf } from "../../shards/requests/requests.ts";
-import { historyFormat, type HistoryRow } from "./requests.ts";
-import type { ShardHandlers } from "../../shards/primary/request_handlers.ts";
-import { untilCurrent } from "../primary/shard_reads.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { untilCurrent } from "../../shards/primary/primary.ts";
+import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { changesOf } from "./chains.ts";
+import type { HistoryHandlers, HistoryPrimary } from "./history_primary.ts";
+import { historyFormat, type HistoryRequests, type HistoryRow } from "./requests.ts";
 import {
   changeRows,
   changeRowsUpTo,
@@ -24,19 +23,19 @@ const pageChanges = 256;
 const pageBytes = 1024 * 1024;
 
 /** The requests that need only the right to read sessions. */
-export const historyReads: ShardHandlers<
+export const historyReads: HistoryHandlers<
   keyof typeof shardFeed | "history" | "deletedKeys" | "historyStatus"
 > = {
   ...shardFeed,
 
-  history: (primary, input, runQuery) =>
+  history: (primary, input, { runQuery }) =>
     runQuery(`histories of ${primary.type.name}`, async (step) => {
       await untilCurrent(primary);
       primary.history.checkKept();
       return await step(() => pageOfKey(primary, input));
     }),
 
-  deletedKeys: (primary, input, runQuery) =>
+  deletedKeys: (primary, input, { runQuery }) =>
     runQuery(`searches of the history of ${primary.type.name}`, async (step) => {
       await untilCurrent(primary);
       return await step(() => deletedKeys(primary, input));
@@ -50,7 +49,7 @@ export const historyReads: ShardHandlers<
 };
 
 /** The other requests. */
-export const historyWrites: ShardHandlers<
+export const historyWrites: HistoryHandlers<
   | keyof typeof shardUndo
   | "setAside"
   | "keepHistory"
@@ -96,10 +95,10 @@ export const historyWrites: ShardHandlers<
 };
 
 function deletedKeys(
-  { term, history }: Primary,
-  { prefix, after }: InputOf<"deletedKeys">,
-): ResultOf<"deletedKeys"> {
-  const sessions: ResultOf<"deletedKeys">["sessions"] = [];
+  { term, history }: HistoryPrimary,
+  { prefix, after }: RequestInput<HistoryRequests["deletedKeys"]>,
+): RequestAnswer<HistoryRequests["deletedKeys"]> {
+  const sessions: RequestAnswer<HistoryRequests["deletedKeys"]>["sessions"] = [];
   let next = after;
   for (let count = 0, bytes = 0; count < pageChanges && bytes < pageBytes; count++) {
     const key = nextDeletedKey((range) => term.copy.scan(range, 1), prefix, next);
@@ -117,9 +116,9 @@ function deletedKeys(
 }
 
 function pageOfKey(
-  { history }: Primary,
-  { key, below, limit }: InputOf<"history">,
-): ResultOf<"history"> {
+  { history }: HistoryPrimary,
+  { key, below, limit }: RequestInput<HistoryRequests["history"]>,
+): RequestAnswer<HistoryRequests["history"]> {
   const changes: HistoryRow[] = [];
   let bytes = 0;
   for (const row of changesOf(history, key, below)) {

@@ -1,15 +1,15 @@
 /** Sets sessions back to earlier states, on a shard's primary. */
 import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
-import type { HistoryRow, RecordedChange, UndoCounts } from "./requests.ts";
-import { addUndoCounts, noUndoCounts } from "../../../shared/views/undo_views.ts";
-import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
-import { untilCurrent } from "../primary/shard_reads.ts";
-import { busy, lockKey, refusalOf, writeState } from "../primary/state_writer.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
-import type { Cause } from "../handlers/causes.ts";
+import { addUndoCounts, noUndoCounts, type UndoCounts } from "../../../shared/views/undo_views.ts";
+import { refusalOf, writeState } from "../primary/state_writer.ts";
+import { isSameState } from "../requests/states.ts";
+import { busy, checkServing, lockKey, untilCurrent } from "../../shards/primary/primary.ts";
+import type { Cause } from "../../shards/term/term_part.ts";
 import { changesOf } from "./chains.ts";
 import { acceptEarlierState } from "./earlier_state.ts";
+import type { HistoryHandlers, HistoryPrimary } from "./history_primary.ts";
+import type { HistoryRow, RecordedChange } from "./requests.ts";
 import {
   changeRow,
   decodeChange,
@@ -18,7 +18,6 @@ import {
   positionsPerMs,
   viewChange,
 } from "./rows.ts";
-import { isSameState } from "./shard_history.ts";
 
 const page = { changes: 2048, bytes: 1024 * 1024, sessions: 128 };
 /** How many changes of a session are searched for an earlier change of the same request. */
@@ -33,8 +32,8 @@ const maxPauseMs = 60 * 60_000;
 type Change = Omit<RecordedChange, "before">;
 
 /** The requests that undo changes. */
-export const shardUndo: ShardHandlers<"undo" | "revert"> = {
-  async undo(primary, { id, target, after, dryRun }, runQuery, by) {
+export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
+  async undo(primary, { id, target, after, dryRun }, { runQuery, by }) {
     const { type, term, history } = primary;
     await untilCurrent(primary);
     history.checkKept();
@@ -63,7 +62,7 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
     });
   },
 
-  async revert(primary, { id, key, position, before }, _runQuery, by) {
+  async revert(primary, { id, key, position, before }, { by }) {
     const { type, term, history } = primary;
     using _lock = await lockKey(primary, key);
     await term.answer(null);
@@ -97,7 +96,7 @@ export const shardUndo: ShardHandlers<"undo" | "revert"> = {
 
 /** Finds a request's first change of each session, in the next page of the history. */
 function findChanges(
-  primary: Primary,
+  primary: HistoryPrimary,
   target: string,
   after: number,
 ): { found: HistoryRow[]; next: number | undefined } {
@@ -122,7 +121,7 @@ function findChanges(
 
 /** Sets the state from before a request's first change, unless the session has changed since. */
 async function undoFrom(
-  primary: Primary,
+  primary: HistoryPrimary,
   first: RecordedChange,
   cause: Cause,
   dryRun: boolean,
@@ -157,7 +156,11 @@ function failed(key: string, reason: string): Partial<UndoCounts> {
 }
 
 /** Returns the deletion that a revert takes back: the named entry, or else that of an absent session. */
-function deletionToRevert(primary: Primary, entry: Change, before: boolean): Change | undefined {
+function deletionToRevert(
+  primary: HistoryPrimary,
+  entry: Change,
+  before: boolean,
+): Change | undefined {
   if (before && entry.after === undefined) return entry;
   if (primary.term.recordOf(entry.key) !== undefined) return undefined;
   return changesBelow(primary, entry.key, endPosition).find(() => true);
@@ -165,7 +168,7 @@ function deletionToRevert(primary: Primary, entry: Change, before: boolean): Cha
 
 /** Adds the timers of a deletion to a session's present ones, which win if they have the same name. */
 function timersAfter(
-  { type, term, history }: Primary,
+  { type, term, history }: HistoryPrimary,
   key: string,
   deletion: Change | undefined,
 ): { timers?: readonly StoredTimer[]; counts: Partial<UndoCounts> } {
@@ -195,12 +198,16 @@ function withoutUndone(changes: readonly Change[]): Change[] {
 }
 
 /** Yields a session's changes before one of them, newest first. */
-function changesBelow({ history }: Primary, key: string, below: number): IteratorObject<Change> {
+function changesBelow(
+  { history }: HistoryPrimary,
+  key: string,
+  below: number,
+): IteratorObject<Change> {
   return changesOf(history, key, below).map(viewChange);
 }
 
 /** Yields a session's changes after one of them, newest first. */
-function* changesAbove({ history }: Primary, key: string, above: number): Generator<Change> {
+function* changesAbove({ history }: HistoryPrimary, key: string, above: number): Generator<Change> {
   for (const row of changesOf(history, key)) {
     if (row[0] <= above) return;
     yield viewChange(row);

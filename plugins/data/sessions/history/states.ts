@@ -1,10 +1,9 @@
 /** Decodes the states of a history as a program's definition describes them. */
 import { MycnetError, type SessionDefinition } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
-import type { VersionedState } from "./requests.ts";
 import { entryOf } from "../requests/listing.ts";
 import { inVersion } from "../requests/state_conversion.ts";
-import type { IndexHosts } from "../indexes/requests.ts";
+import type { SessionShards, VersionedState } from "../requests/states.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
 
 /** A state of a session, or its absence. */
 export interface StateOfKey {
@@ -14,7 +13,7 @@ export interface StateOfKey {
 
 /** Decodes states, after a host has migrated the older ones. @throws as `inVersion`. */
 export async function decodeStates(
-  hosts: IndexHosts,
+  hosts: SessionShards,
   definition: SessionDefinition,
   states: readonly StateOfKey[],
 ): Promise<unknown[]> {

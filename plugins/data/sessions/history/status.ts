@@ -1,8 +1,11 @@
 /** Combines what the shards know of their histories and consumers. */
 import type { ReplicationLog } from "../../../../core/mod.ts";
-import type { OpenShards, ShardsOptions, TypeShards } from "../../shards/requests/requests.ts";
-import type { ConsumerStatus, HistoryStatus } from "./requests.ts";
-import type { ApplicationSource } from "../../../shared/views/application_status.ts";
+import type {
+  ApplicationSource,
+  ConsumerStatus,
+} from "../../../shared/views/application_status.ts";
+import type { OpenShards, ShardsOptions } from "../../shards/requests/type_shards.ts";
+import type { HistoryShards, HistoryStatus } from "./requests.ts";
 
 /** The worst first. */
 const states: readonly ConsumerStatus["state"][] = ["outdated", "listing", "following"];
@@ -18,7 +21,7 @@ export function mergeConsumers(all: readonly ConsumerStatus[]): ConsumerStatus[]
 }
 
 /** Asks all shards of a type. @param showsErrors is for those who may read states, which errors quote. */
-export async function statusOf(shards: TypeShards, showsErrors = false): Promise<HistoryStatus> {
+export async function statusOf(shards: HistoryShards, showsErrors = false): Promise<HistoryStatus> {
   const all = await shards.askAll("historyStatus", null);
   const consumers = mergeConsumers(all.flatMap((it) => it.consumers));
   const hint =
@@ -33,7 +36,10 @@ export async function statusOf(shards: TypeShards, showsErrors = false): Promise
 }
 
 /** Returns the part of `mycnet status` about histories and their consumers. */
-export function historySource(log: ReplicationLog, open: OpenShards): ApplicationSource {
+export function historySource(
+  log: ReplicationLog,
+  open: OpenShards<HistoryShards>,
+): ApplicationSource {
   const historyOf = async (type: string, options: ShardsOptions) => {
     const shards = await open(type, options);
     // It fails for a plain log, or a shard that the status reports as down.

@@ -5,16 +5,22 @@ import {
   type MetricFamily,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import type { OpenShards } from "../../shards/requests/requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { type ConsumerStatus, historyFormat } from "./requests.ts";
-import type { ShardCopy } from "../../shards/store/copy/shard_copy.ts";
+import { joinProblems } from "../../../shared/node/join_problems.ts";
+import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import { joinProblems } from "./problems.ts";
+import type { SessionPrimary } from "../primary/session_runner.ts";
+import type { HostedFeature, TypeContext } from "../../shards/primary/feature.ts";
+import type { HostFacts } from "../../shards/requests/requests.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
+import type { ShardCopy } from "../../shards/store/mod.ts";
+import type { HistoryPrimary } from "./history_primary.ts";
+import { historyFormat, type HistoryShards } from "./requests.ts";
 import { changeRows } from "./rows.ts";
-import type { ShardConsumers } from "./shard_consumers.ts";
-import { declaredRetentionMs } from "./shard_history.ts";
+import { ShardConsumers } from "./shard_consumers.ts";
+import { declaredRetentionMs, ShardHistory } from "./shard_history.ts";
 import { mergeConsumers } from "./status.ts";
+import { Trimmer } from "./trimmer.ts";
 
 const concurrentShards = 16;
 const retries = { initial: 20, cap: 1000, least: 0.5 };
@@ -24,31 +30,28 @@ const maxLagMs = 5 * 60_000;
 const estimateMs = 5000;
 
 /** Exists for each hosted type, since the shards may keep a history that this code does not declare. */
-export class TypeHistory implements Disposable {
+export class TypeHistory implements HostedFeature<HistoryPrimary> {
   readonly type: SessionType;
-  readonly #open: OpenShards;
-  readonly #ledShards: () => readonly ShardConsumers[];
-  readonly #copies: () => readonly ShardCopy[];
+  readonly #open: OpenShards<HistoryShards>;
+  readonly #context: TypeContext<HistoryPrimary>;
   readonly #stopped = new AbortController();
   #isWaiting: boolean;
   #estimate = { bytes: 0, atMs: -Infinity };
 
   constructor(
     type: SessionType,
-    open: OpenShards,
-    ledShards: () => readonly ShardConsumers[],
-    copies: () => readonly ShardCopy[],
+    context: TypeContext<HistoryPrimary>,
+    open: OpenShards<HistoryShards>,
   ) {
     this.type = type;
     this.#open = open;
-    this.#ledShards = ledShards;
-    this.#copies = copies;
+    this.#context = context;
     this.#isWaiting = declaredRetentionMs(type) > 0;
   }
 
   /** The consumers, as the shards that this node leads see them. */
   get consumers(): ConsumerStatus[] {
-    return mergeConsumers(this.#ledShards().flatMap((it) => it.status()));
+    return mergeConsumers(this.#context.primaries().flatMap((it) => it.consumers.status()));
   }
 
   /** The estimated size of the changes in this node's copies on disk. */
@@ -56,7 +59,7 @@ export class TypeHistory implements Disposable {
     const { host, definition } = this.type;
     if (definition.session.durability === "memory") return 0;
     if (host.now() - this.#estimate.atMs >= estimateMs) {
-      const bytes = this.#copies().reduce((sum, it) => sum + estimateOf(it), 0);
+      const bytes = this.#context.copies().reduce((sum, it) => sum + estimateOf(it), 0);
       this.#estimate = { bytes, atMs: host.now() };
     }
     return this.#estimate.bytes;
@@ -65,15 +68,31 @@ export class TypeHistory implements Disposable {
   /** Says that the history waits for an upgrade, or that a consumer is far behind. */
   get warning(): string | undefined {
     const { name } = this.type;
-    if (this.#isWaiting && this.#ledShards().length > 0) {
+    if (this.#isWaiting && this.#context.primaries().length > 0) {
       return notFinalized(historyFormat, `the history of "${name}"`).message;
     }
     const late = this.consumers.filter((it) => it.lagMs > maxLagMs || it.state === "outdated");
     return late.length === 0 ? undefined : joinProblems(late.map((it) => delayOf(name, it)));
   }
 
+  get facts(): Partial<HostFacts> {
+    return { declaresHistory: this.type.definition.session.history !== undefined };
+  }
+
+  /** Aborts when the type is no longer hosted. */
+  get signal(): AbortSignal {
+    return this.#stopped.signal;
+  }
+
+  lead(primary: SessionPrimary): HistoryPrimary {
+    const history = new ShardHistory(primary.type, primary.term);
+    const consumers = new ShardConsumers(history);
+    new Trimmer(history).start();
+    return { ...primary, history, consumers };
+  }
+
   /** Tells all shards of the declared retention, once the cluster's format allows. */
-  startIfDue(): void {
+  review(): void {
     if (!this.#isWaiting || this.type.format() < historyFormat) return;
     this.#isWaiting = false;
     void withoutCallContext(() => this.#announce());

@@ -9,8 +9,9 @@ import {
   orAborted,
   textOf,
 } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import type { Admission, StateChange } from "../calls/admission.ts";
 import { levelOf } from "./catalog.ts";
 import { entriesOf, isExclusive, noEntries, type Places } from "./entries.ts";
 import { type NewerTerm, newerTerms } from "./newer_terms.ts";
@@ -27,18 +28,8 @@ const answerMs = 150;
 /** Bounds the wait of a call without a deadline, in ms. */
 const maxWaitMs = 60_000;
 
-/** A change of one session. */
-export interface StateChange {
-  readonly key: string;
-  readonly before: StoredState | undefined;
-  readonly after: StoredState;
-  readonly transaction?: string | undefined;
-  /** The call that makes it. */
-  readonly call: { deadline(): number; readonly signal?: AbortSignal };
-}
-
 /** The checks of one term. */
-export class Admission {
+export class IndexAdmission implements Admission {
   readonly #indexes: ShardIndexes;
   readonly #unique: UniqueTerms;
   readonly #projector: Projector;
@@ -53,16 +44,11 @@ export class Admission {
     this.#declared = specsOf(indexes.type.definition).filter((it) => it.unique);
   }
 
-  /** False if there is nothing to check. */
   get isNeeded(): boolean {
     return this.#declared.length > 0 || this.#indexes.catalog.active.length > 0;
   }
 
-  /**
-   * Checks a change. If it takes unique terms, it returns a promise of their claims. Append or stage
-   * the change as soon as that resolves, and then dispose of them.
-   * @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`, `not_finalized`.
-   */
+  /** @throws `too_large`, `invalid_argument`, `unique_violation`, `unavailable`, `not_finalized`. */
   admit(change: StateChange): Promise<Disposable> | undefined {
     const { catalog } = this.#indexes;
     if (this.#declared.some((it) => catalog.find(it.signature) === undefined)) {

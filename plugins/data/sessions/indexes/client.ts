@@ -26,17 +26,18 @@ import {
   type SessionQueryOptions,
   validateStrictly,
 } from "../../../../core/mod.ts";
+import { entryOf } from "../requests/listing.ts";
+import { inVersion } from "../requests/state_conversion.ts";
 import {
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
 } from "../../shards/queries/query_admission.ts";
-import { entryOf } from "../requests/listing.ts";
-import { inVersion } from "../requests/state_conversion.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { queryPage } from "./pages.ts";
-import type { EntriesInput, IndexHosts, OpenIndexHosts, PageInput } from "./requests.ts";
+import type { EntriesInput, IndexHosts, PageInput } from "./requests.ts";
 import { type IndexSpec, labelOf, specsOf } from "./spec.ts";
 
 export const defaultLimit = 100;
@@ -61,7 +62,7 @@ const pageRules: OptionRules<IndexPageOptions> = { ...watchRules, after: option.
 export interface IndexClientDependencies {
   readonly host: Host;
   readonly log: ReplicationLog;
-  readonly open: OpenIndexHosts;
+  readonly open: OpenShards<IndexHosts>;
   readonly admission: QueryAdmission;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;

@@ -2,11 +2,11 @@
 import { encode } from "@mycnet/protocols/codec";
 import { decodeRecord, recordRow, type Row, viewRecord } from "@mycnet/protocols/sessions";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { ConvertedState, KeyedState } from "../requests/states.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { type Entries, entriesOf, haveSamePlaces } from "./entries.ts";
 import { placesIn } from "./projected_entries.ts";
 import { needsConversion, type Projection } from "./projections.ts";
-import type { ConvertedState, KeyedState } from "./requests.ts";
 import { type ProjectionMark, projectionMark, writeOf } from "./rows.ts";
 import { haveSameState, type ShardIndexes } from "./shard_indexes.ts";
 

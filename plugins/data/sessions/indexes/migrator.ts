@@ -13,11 +13,11 @@ import {
   sessionLimits,
   textOf,
 } from "../../../../core/mod.ts";
+import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
-import { checkLimit } from "../handlers/draft.ts";
-import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
+import { checkLimit } from "../../shards/rows/limits.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { stepsOf } from "./pacing.ts";
 import { rowsOfKind, rowsOfSameIndex, sessionIn, writeOf } from "./rows.ts";

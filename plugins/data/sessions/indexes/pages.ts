@@ -5,7 +5,13 @@ import type { ListedSession } from "../../shards/requests/requests.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import { isExclusive } from "./entries.ts";
-import { askAboutTerms, type HostPage, type IndexHosts, type PageInput } from "./requests.ts";
+import {
+  askAboutTerms,
+  homeOf,
+  type HostPage,
+  type IndexHosts,
+  type PageInput,
+} from "./requests.ts";
 
 /** The most that the states of a live query's page may take, in MiB. */
 const maxLiveMiB = 32;
@@ -27,7 +33,7 @@ export async function queryPage(
   if (!isUnique || !isExclusive(term) || partition !== undefined) {
     return await readShards(hosts, hosts.shardsOf(partition), input);
   }
-  const home = [hosts.shardOfTerm(term), term] as const;
+  const home = homeOf(hosts, term);
   const level = { stateVersion, defaulted, unchangedSince };
   const [claimants] = await askAboutTerms(
     hosts,

@@ -1,47 +1,40 @@
 /** Puts together the parts that serve the indexes of one term of a shard's primary. */
-import { followsLoss } from "../../../shared/shards/lineage.ts";
+import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
-import type { SessionType } from "../handlers/session_type.ts";
-import type { Term } from "../../shards/term/term.ts";
-import { Admission } from "./admission.ts";
+import { followsLoss } from "../../../shared/shards/lineage.ts";
+import type { SessionPrimary } from "../primary/session_runner.ts";
+import type { TermPart } from "../../shards/term/term_part.ts";
+import { IndexAdmission } from "./admission.ts";
 import { Builder } from "./builder.ts";
 import type { OpenHosts } from "./requests.ts";
 import { ShardIndexes, type SharedIndexState } from "./shard_indexes.ts";
-import { specsOf } from "./spec.ts";
-import { type StagedChanges, UniqueTerms } from "./unique_terms.ts";
+import { plaintextProblem, specsOf } from "./spec.ts";
+import { UniqueTerms } from "./unique_terms.ts";
 
 /** What the shards of a type share on this node. */
 export interface IndexDependencies extends SharedIndexState {
   readonly open: OpenHosts;
   readonly steps: Semaphore;
-  /** See `ProjectionSource.code`. */
-  readonly code: string;
+  /** True if the rows are on a disk that has a state key. */
+  readonly isEncrypted: boolean;
   /** Has the indexes of all shards compared, and completed. */
   coordinate(): void;
 }
 
-/** A term's transactions. They are created after its indexes. */
-export type TermTransactions = () => StagedChanges & {
-  readonly outcomes: { all(): Promise<unknown> };
-};
+/** A primary, as the requests about indexes see it. */
+export interface IndexedPrimary extends SessionPrimary {
+  readonly indexes: PrimaryIndexes;
+}
 
 /** The indexes of one term. */
-export class PrimaryIndexes {
+export class PrimaryIndexes implements TermPart {
   readonly own: ShardIndexes;
   readonly unique: UniqueTerms;
-  readonly admission: Admission;
   readonly builder: Builder;
-  readonly openHosts: OpenHosts;
   readonly #shared: IndexDependencies;
 
-  constructor(
-    type: SessionType,
-    term: Term,
-    shared: IndexDependencies,
-    transactions: TermTransactions,
-  ) {
+  constructor({ type, term, participant, runner }: SessionPrimary, shared: IndexDependencies) {
     this.#shared = shared;
-    this.openHosts = shared.open;
     this.own = new ShardIndexes(type, term, shared, {
       isClaimed: (spec, term, key) => {
         const attempt = this.unique.attemptAt({ spec, term });
@@ -53,19 +46,39 @@ export class PrimaryIndexes {
         shared.coordinate();
       },
     });
-    this.unique = new UniqueTerms(this.own, transactions);
+    this.unique = new UniqueTerms(this.own, participant);
     this.builder = new Builder({
       indexes: this.own,
       unique: this.unique,
       open: shared.open,
       steps: shared.steps,
-      code: shared.code,
-      transactionsEnded: () => transactions().outcomes.all(),
+      code: type.migrateHash,
+      transactionsEnded: () => participant.outcomes.all(),
     });
-    this.admission = new Admission(this.own, this.unique, shared.open, this.builder.projector);
+    runner.calls.admission = new IndexAdmission(
+      this.own,
+      this.unique,
+      shared.open,
+      this.builder.projector,
+    );
     const { signal, shard } = term.primary;
     signal.addEventListener("abort", () => shared.watchers.notifyOfMove(shard), { once: true });
-    this.resume();
+  }
+
+  get problem(): string | undefined {
+    return this.builder.problem ?? this.#plaintextProblem;
+  }
+
+  get warning(): string | undefined {
+    return this.builder.warning;
+  }
+
+  derivedBytes(rows: readonly Row[], _staged: unknown, read: ReadRow): number {
+    return this.own.bytesOfWrites(rows, read);
+  }
+
+  clear(): void {
+    this.own.makeVoid();
   }
 
   /** Starts the background work, if the shard has any and may do it now. */
@@ -82,5 +95,13 @@ export class PrimaryIndexes {
     // A loss may have taken the catalog, which only the other shards can tell.
     const mayHaveLostCatalog = !catalog.exists && followsLoss(term.primary.lineage);
     if (isIncomplete || isNewer || mayHaveLostCatalog) this.#shared.coordinate();
+  }
+
+  /** The state key may have come after an index that the code no longer declares. */
+  get #plaintextProblem(): string | undefined {
+    const { type, catalog } = this.own;
+    const recorded = this.#shared.isEncrypted ? catalog.active : [];
+    const problem = recorded.map((it) => plaintextProblem(type.name, it.spec)).find(Boolean);
+    return problem && `${problem}; drop it, or declare it with plaintextOrder: true`;
   }
 }

@@ -5,18 +5,20 @@
 import { decode } from "@mycnet/protocols/codec";
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { backoffMs, codeOf, raceTimeout } from "../../../../core/mod.ts";
+import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
 import { convertHere } from "../primary/local_conversion.ts";
+import { convertStates } from "../requests/state_conversion.ts";
+import type { ConvertedState, KeyedState } from "../requests/states.ts";
 import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
-import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { ConversionStep } from "./conversion_step.ts";
 import { entriesOf, type Places } from "./entries.ts";
 import { afterStep, currentIndex } from "./pacing.ts";
 import { isSameLevel, needsConversion, newPass, type Projection } from "./projections.ts";
-import type { ConvertedState, KeyedState, OpenHosts } from "./requests.ts";
+import type { OpenHosts } from "./requests.ts";
 import { projectionMark, projectionMarks, sessionIn } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import { covers, levelIn } from "./spec.ts";
@@ -281,7 +283,7 @@ export class Projector {
     const progress = this.#progressOf(target);
     try {
       const hosts = await open({ signal: term.primary.signal, isOnce: true });
-      const results = await hosts.convert({ ...input, code: source?.code }, source?.node);
+      const results = await convertStates(hosts, { ...input, code: source?.code }, source?.node);
       progress.answeredMs = type.host.now();
       progress.missingSinceMs = undefined;
       return results;

@@ -1,7 +1,7 @@
 /** Decides whether a shard's part of an index gives a whole answer to the code that asks. */
 import { decode } from "@mycnet/protocols/codec";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import type { ShardIndex } from "./catalog.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering } from "./projections.ts";
 import { sessionIn, versionOfMark } from "./rows.ts";
 import { asStored, covers, hasDefaultsOf, type StateLevel } from "./spec.ts";
@@ -21,7 +21,7 @@ export interface Obstacle {
 
 /** Returns why the answer to a caller could be partial, if it could. */
 export function obstacleTo(
-  primary: Primary,
+  primary: IndexedPrimary,
   index: ShardIndex,
   caller: StateLevel,
 ): Obstacle | undefined {
@@ -63,7 +63,7 @@ function newerSessions(newest: number, { stateVersion }: StateLevel): Obstacle {
 
 /** At format 5, an index answers only once all its sessions are stored in the caller's version. */
 function migrationObstacle(
-  { type, indexes: { own, builder: { migrator } } }: Primary,
+  { type, indexes: { own, builder: { migrator } } }: IndexedPrimary,
   index: ShardIndex,
   caller: StateLevel,
 ): Obstacle | undefined {

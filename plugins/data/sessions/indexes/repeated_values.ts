@@ -3,8 +3,8 @@ import { shardOfKey } from "@mycnet/protocols/replication";
 import type { SessionFinding } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import type { KeyedState } from "../requests/states.ts";
 import { entriesOf, isExclusive } from "./entries.ts";
-import type { KeyedState } from "./requests.ts";
 import { specsOf } from "./spec.ts";
 
 /** Values are hashed into buckets. A pass leaves those that do not fit to the next one. */
@@ -34,10 +34,10 @@ export class RepeatedValues {
     this.#buckets = Array.from({ length: bucketCount - from }, () => new Map());
   }
 
-  /** The first bucket of the next pass, if one is needed. */
-  get next(): number | undefined {
+  /** The next pass, if one is needed. */
+  get next(): RepeatedValues | undefined {
     const end = this.#from + this.#buckets.length;
-    return end < bucketCount ? end : undefined;
+    return end < bucketCount ? new RepeatedValues(end, this.#maxValues) : undefined;
   }
 
   /** Notes the values of a session's up-to-date state. */

@@ -2,8 +2,16 @@
  * The requests about indexes. Each goes to one host, for all the named shards that it leads, and
  * can be repeated.
  */
-import type { ListedSession, ShardsOptions, TypeShards } from "../../shards/requests/requests.ts";
+import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
+import type { SessionShards } from "../requests/states.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type {
+  HostAsker,
+  RequestAnswer,
+  RequestInput,
+  ShardsOptions,
+} from "../../shards/requests/type_shards.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { PositionRange } from "./encoding.ts";
 import type { IndexSpec, StateLevel } from "./spec.ts";
@@ -141,38 +149,6 @@ export interface CheckStep {
   readonly next: string | undefined;
 }
 
-/** A stored state. */
-export interface KeyedState {
-  readonly key: string;
-  readonly stateVersion: number;
-  readonly state: Uint8Array;
-  /** True if its last conversion has failed, so queries do not wait long for this one. */
-  readonly hasFailed?: boolean;
-}
-
-/** States for the code of a version to convert. */
-export interface ConvertInput {
-  readonly stateVersion: number;
-  /** Set if that code must also have an index with these defaults. */
-  readonly index?: Pick<IndexSpec, "signature" | "defaulted"> | undefined;
-  /** Set if only a host with this `ProjectionSource.code` will do. */
-  readonly code?: string | undefined;
-  /** Since release 7. True for the states of a dry run, which are checked like those of a write. */
-  readonly isSupplied?: boolean | undefined;
-  readonly states: readonly KeyedState[];
-}
-
-/** A converted state, or why there is none. */
-export type ConvertedState = string | {
-  readonly state: Uint8Array;
-  /** Of a supplied state, the fields that the schema does not know. */
-  readonly unknownFields?: readonly string[] | undefined;
-  /** True if the index has a default that differs each time, such as a random id. */
-  readonly isComputed?: boolean;
-  /** True if `migrate` gives other values for the index each time. */
-  readonly isRandom?: boolean;
-};
-
 /** The requests that need the permission to read sessions, by name. */
 export interface IndexReads {
   page(input: PageInput): HostPage;
@@ -201,8 +177,6 @@ export interface IndexWrites {
   install(input: { specs: readonly IndexSpec[] }): void;
   /** Like `install`, from a host that has started. @param code see `ProjectionSource`. */
   announce(input: { specs: readonly IndexSpec[]; code: string }): void;
-  /** Names no shard, and is open to readers too. Returns null if the host has other code. */
-  convert(input: ConvertInput): ConvertedState[] | null;
   /** True once the shards have claimed the unique terms of a level's projection. */
   hasClaimed(input: { signature: string; level: StateLevel }): boolean;
   /** Has the shards store all their claims again. @param ids the `partId` of each shard. */
@@ -223,51 +197,24 @@ export interface IndexWrites {
 /** All requests. */
 export type IndexRequests = IndexReads & IndexWrites;
 /** The input of a request. */
-export type IndexInput<R extends keyof IndexRequests> = Parameters<IndexRequests[R]>[0];
+export type IndexInput<R extends keyof IndexRequests> = RequestInput<IndexRequests[R]>;
 /** The result of a request. */
-export type IndexResult<R extends keyof IndexRequests> = ReturnType<IndexRequests[R]>;
+export type IndexResult<R extends keyof IndexRequests> = RequestAnswer<IndexRequests[R]>;
 
 /** Sends requests to the hosts of one type. */
-export interface IndexHosts extends Pick<TypeShards, "shardOf" | "shardsOf"> {
-  readonly type: string;
-  /** The numbers of all shards. */
-  readonly all: readonly number[];
-  /** The `lossesOf` all shards, as far as this node knows. */
-  readonly losses: string;
-  /** Returns the shard of a session's key, or the one that stores the claims of a term. */
-  shardOfTerm(term: string): number;
-  /**
-   * Asks the primaries of some shards, each host once, and returns the answers of the hosts. Every
-   * shard is part of exactly one answer, also during a move.
-   * @param inputFor returns the input for the shards of one host.
-   * @throws `unavailable` after the timeout, until which failures are retried.
-   */
-  askHosts<R extends keyof IndexRequests>(
-    shards: readonly number[],
-    request: R,
-    inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
-  ): Promise<HostAnswer<IndexResult<R>>[]>;
-  /** Converts states on a host with the right code. @throws `unavailable` if there is none. */
-  convert(input: ConvertInput, preferredNode?: string): Promise<ConvertedState[]>;
-  /** Asks one host, once. */
-  askNode<R extends keyof IndexRequests>(
-    node: string,
-    request: R,
-    input: IndexInput<R>,
-  ): Promise<IndexResult<R>>;
+export type IndexHosts = SessionShards & HostAsker<IndexRequests>;
+
+/** Every client of a type can send these requests. Only its static type lacks them. */
+export function indexHostsOf(shards: SessionShards): IndexHosts {
+  return shards as IndexHosts;
 }
 
-/** Finds the hosts of a type. @throws `not_found` if no node has hosted it. */
-export type OpenIndexHosts = (type: string, options?: ShardsOptions) => Promise<IndexHosts>;
-
-/** Like `OpenIndexHosts`, for a type that this node hosts. */
+/** Like `OpenShards`, for a type that this node hosts. */
 export type OpenHosts = (options: ShardsOptions) => Promise<IndexHosts>;
 
-/** What one host has answered for some shards. */
-export interface HostAnswer<T> {
-  readonly node: string;
-  readonly shards: readonly number[];
-  readonly result: T;
+/** Returns a term with the shard that stores its claims. */
+export function homeOf({ count }: IndexHosts, term: string): ShardTerm {
+  return [shardOfKey(term, count), term];
 }
 
 /** Asks about some terms, each on its shard, and returns one result for each in their order. */

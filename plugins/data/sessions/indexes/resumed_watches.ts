@@ -1,15 +1,15 @@
 /** Takes over live queries for some shards, after a move or after notices may have been lost. */
+import { checkServing } from "../../shards/primary/primary.ts";
 import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
-import { checkServing } from "../../shards/primary/request_handlers.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { digestOf } from "./pages.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
 import type { ResumedWatch } from "./requests.ts";
 import { readPage } from "./shard_queries.ts";
 
 /** Returns the ids of the watches whose pages differ from these shards. */
 export async function findChanged(
-  primaries: readonly Primary[],
+  primaries: readonly IndexedPrimary[],
   watches: readonly ResumedWatch[],
   step: QueryStep,
 ): Promise<number[]> {
@@ -26,7 +26,7 @@ export async function findChanged(
 }
 
 async function isUnchanged(
-  primaries: readonly Primary[],
+  primaries: readonly IndexedPrimary[],
   watch: ResumedWatch,
   step: QueryStep,
 ): Promise<boolean> {

@@ -9,13 +9,16 @@ import {
   type ReplicationLog,
   textOf,
 } from "../../../../core/mod.ts";
-import type { ShardsOptions, TypeShards } from "../../shards/requests/requests.ts";
 import { fromJsonValue, parseJson } from "../../../shared/http/json_values.ts";
 import { type AdminRouteInput, typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { IndexesView, IndexPageView } from "../../../shared/views/index_views.ts";
+import type { IndexFilter } from "../bulk/selection.ts";
+import type { SessionShards } from "../requests/states.ts";
 import { listedJson } from "../requests/views.ts";
+import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { defaultLimit, pageInputOf } from "./client.ts";
 import { cursorOf, entriesFor } from "./conditions.ts";
+import { filterOf } from "./filter.ts";
 import {
   checkIndex,
   dropUndeclared,
@@ -25,7 +28,7 @@ import {
   rebuildIndex,
 } from "./operations.ts";
 import { queryPage } from "./pages.ts";
-import type { EntriesInput, IndexHosts } from "./requests.ts";
+import { type EntriesInput, type IndexHosts, indexHostsOf } from "./requests.ts";
 import { asStored } from "./spec.ts";
 
 /** How long the admin endpoint waits for a shard, in ms. Its clients wait for 30 s. */
@@ -35,7 +38,7 @@ const adminTimeoutMs = 10_000;
 export interface RouteDependencies {
   readonly host: Host;
   readonly log: ReplicationLog;
-  readonly open: (type: string, options: ShardsOptions) => Promise<IndexHosts & TypeShards>;
+  readonly open: OpenShards<IndexHosts>;
 }
 
 const where = () =>
@@ -115,7 +118,7 @@ export function indexRoutes({ host, log, open }: RouteDependencies) {
   ]);
 }
 
-function operatorOf(log: ReplicationLog, hosts: IndexHosts & TypeShards): IndexOperator {
+function operatorOf(log: ReplicationLog, hosts: IndexHosts): IndexOperator {
   const declared = async (): Promise<Map<string, string>> => {
     const nodes = (await log.status()).find((it) => it.name === hosts.type)?.hosts ?? [];
     // A host that is down adds its indexes again when it returns.
@@ -153,4 +156,15 @@ export function parseConditions(text: string): object {
     "invalid_argument",
     'where: expected a JSON object, such as {"owner":"ada"}',
   );
+}
+
+/** See `FindFilter`. */
+export async function findFilter(
+  shards: SessionShards,
+  index: string,
+  where: string,
+): Promise<IndexFilter> {
+  const conditions = parseConditions(where);
+  const spec = await findIndex(indexHostsOf(shards), index, Object.keys(conditions));
+  return filterOf(spec, { ...entriesFor(shards.type, spec, conditions), ...asStored });
 }

@@ -2,18 +2,16 @@
 import { z } from "zod";
 import { indexLimits, MycnetError, parseCompiled } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import type { RunQuery } from "../../shards/queries/query_scheduler.ts";
-import { convertHere } from "../primary/local_conversion.ts";
-import { checkServing } from "../../shards/primary/request_handlers.ts";
-import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Eventual } from "../handlers/session_type.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import type { HostTarget, ShardHandlers } from "../../shards/primary/feature.ts";
+import { checkServing } from "../../shards/primary/primary.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
 import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
 import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";
 import {
   type Holding,
-  type IndexInput,
   type IndexReads,
   type IndexRequests,
   type IndexResult,
@@ -31,18 +29,7 @@ import type { TypeIndexes } from "./type_indexes.ts";
 /** How long a check waits for other shards, in ms. */
 const checkMs = 10_000;
 
-/** The target of a request. */
-export interface IndexTarget {
-  readonly shared: TypeIndexes;
-  readonly primaries: readonly Primary[];
-  /** The id of the node that asks. */
-  readonly from: string;
-  readonly runQuery: RunQuery;
-}
-
-type Handlers<Names extends keyof IndexRequests> = {
-  readonly [R in Names]: (target: IndexTarget, input: IndexInput<R>) => Eventual<IndexResult<R>>;
-};
+type Handlers<Requests> = ShardHandlers<HostTarget<IndexedPrimary, TypeIndexes>, Requests>;
 
 /** The bounds of a page, which any node that may read sessions can ask for. */
 const pageSchema = z.lazy(() => z.object({ limit: z.int().min(1).max(indexLimits.pageItems) }));
@@ -53,11 +40,11 @@ const resumeSchema = z.lazy(() => {
 });
 
 /** The handlers of the requests that only read. */
-export const indexReads: Handlers<keyof IndexReads> = {
-  async page({ shared, primaries, from, runQuery }, input) {
+const indexReads: Handlers<IndexReads> = {
+  async page({ hosted, primaries }, input, { from, runQuery }) {
     parseCompiled(pageSchema, input);
-    return await runQuery(`queries of ${labelOf(shared.type.name, input)}`, async (step) => {
-      const watched = input.watch && shared.watchers.register(from, input);
+    return await runQuery(`queries of ${labelOf(hosted.type.name, input)}`, async (step) => {
+      const watched = input.watch && hosted.watchers.register(from, input);
       const page = await readPage(primaries, input, step);
       if (watched === undefined) return page;
       const isFull = page.hasMore && page.items.length === input.limit;
@@ -66,23 +53,23 @@ export const indexReads: Handlers<keyof IndexReads> = {
     });
   },
 
-  count: ({ shared, primaries, runQuery }, input) =>
+  count: ({ hosted, primaries }, input, { runQuery }) =>
     runQuery(
-      `counts of ${labelOf(shared.type.name, input)}`,
+      `counts of ${labelOf(hosted.type.name, input)}`,
       (step) => countEntries(primaries, input, step),
     ),
 
-  changes: ({ shared, from }, input) => shared.watchers.poll(from, input),
+  changes: ({ hosted }, input, { from }) => hosted.watchers.poll(from, input),
 
-  resume({ shared, primaries, from, runQuery }, input) {
+  resume({ hosted, primaries }, input, { from, runQuery }) {
     resumeSchema.parse(input);
-    return runQuery(`live queries of ${shared.type.name}`, async (step) => {
-      const [{ instance }] = input.watches.map((it) => shared.watchers.register(from, it));
+    return runQuery(`live queries of ${hosted.type.name}`, async (step) => {
+      const [{ instance }] = input.watches.map((it) => hosted.watchers.register(from, it));
       return { instance, changed: await findChanged(primaries, input.watches, step) };
     });
   },
 
-  claimants: ({ shared, primaries }, { signature, terms, level, losses }) =>
+  claimants: ({ hosted, primaries }, { signature, terms, level, losses }) =>
     forEachShard(primaries, terms, async (primary, terms): Promise<IndexResult<"claimants">> => {
       const index = indexOn(primary, signature);
       if (!index.hasAllClaims) return terms.map(() => null);
@@ -96,12 +83,12 @@ export const indexReads: Handlers<keyof IndexReads> = {
       await primary.term.confirmRead();
       // Either node may be the first to hear of a loss.
       const isIntact = losses === (index.claimedLosses ?? "") &&
-        losses === (await shared.open({})).losses;
+        losses === (await hosted.open({})).losses;
       return isIntact ? terms.map(() => "none" as const) : found;
     }),
 
-  async check({ shared, primaries: [primary] }, { signature, after }) {
-    const hosts = await shared.open({ timeoutMs: checkMs, signal: primary.term.primary.signal });
+  async check({ hosted, primaries: [primary] }, { signature, after }) {
+    const hosts = await hosted.open({ timeoutMs: checkMs, signal: primary.term.primary.signal });
     return await checkSome(primary, hosts, signature, after);
   },
 
@@ -109,12 +96,12 @@ export const indexReads: Handlers<keyof IndexReads> = {
 };
 
 /** The handlers of the requests that hosts send each other, and of the operator's changes. */
-export const indexWrites: Handlers<keyof IndexWrites> = {
+export const indexWrites: Handlers<IndexWrites> = {
   status: ({ primaries }) => statuses(primaries, false),
 
   install: ({ primaries }, { specs }) => change(primaries, (it) => it.indexes.own.install(specs)),
 
-  announce: ({ primaries, from }, { specs, code }) =>
+  announce: ({ primaries }, { specs, code }, { from }) =>
     change(primaries, (primary) => {
       const { own } = primary.indexes;
       if (own.type.format() < projectionsFormat) throw notFinalized(projectionsFormat, "An index");
@@ -127,9 +114,6 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
         own.catalog.updateProjection(index, projection.id, started);
       }
     }),
-
-  convert: ({ shared }, input) =>
-    (input.code ?? shared.code) === shared.code ? convertHere(shared.type, input) : null,
 
   async hasClaimed({ primaries }, { signature, level }) {
     const projections = primaries.map((it) => projectionAt(indexFor(it, signature, level), level));
@@ -200,11 +184,11 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
       return primary.term.answer(answers);
     }),
 
-  startDrop: ({ shared, primaries }, { signature }) =>
+  startDrop: ({ hosted, primaries }, { signature }) =>
     change(primaries, ({ indexes: { own: { catalog } } }) => {
       const index = catalog.find(signature);
       if (index !== undefined) catalog.update(index, { isDropping: true });
-      shared.watchers.notifyAll();
+      hosted.watchers.notifyAll();
     }),
 
   endDrop: ({ primaries }, { signature }) =>
@@ -213,20 +197,23 @@ export const indexWrites: Handlers<keyof IndexWrites> = {
       if (index?.isDropping) catalog.remove(index);
     }),
 
-  rebuild: ({ shared, primaries }, { signature, ids }) =>
+  rebuild: ({ hosted, primaries }, { signature, ids }) =>
     change(primaries, (primary) => {
       const index = indexOn(primary, signature);
       if (!ids.includes(index.id)) return;
       primary.indexes.own.catalog.rebuild(index);
-      shared.watchers.notifyAll();
-      shared.coordinate();
+      hosted.watchers.notifyAll();
+      hosted.coordinate();
     }),
 };
 
+/** All handlers. */
+export const indexHandlers: Handlers<IndexRequests> = { ...indexReads, ...indexWrites };
+
 /** Changes the catalog of each shard, and waits until that is committed. */
 async function change(
-  primaries: readonly Primary[],
-  step: (primary: Primary) => void,
+  primaries: readonly IndexedPrimary[],
+  step: (primary: IndexedPrimary) => void,
 ): Promise<void> {
   for (const primary of primaries) {
     checkServing(primary);
@@ -239,7 +226,7 @@ async function change(
 }
 
 async function statuses(
-  primaries: readonly Primary[],
+  primaries: readonly IndexedPrimary[],
   namesSessions: boolean,
 ): Promise<IndexResult<"status">> {
   const found = primaries.flatMap((primary) => {
@@ -253,9 +240,9 @@ async function statuses(
 
 /** Has each shard answer for its terms, and returns the results in the order of all terms. */
 async function forEachShard<T>(
-  primaries: readonly Primary[],
+  primaries: readonly IndexedPrimary[],
   terms: readonly ShardTerm[],
-  answer: (primary: Primary, terms: string[]) => Eventual<T[]>,
+  answer: (primary: IndexedPrimary, terms: string[]) => Eventual<T[]>,
 ): Promise<T[]> {
   const results = new Map<number, T[]>();
   await Promise.all(primaries.map(async (primary) => {

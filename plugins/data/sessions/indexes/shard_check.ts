@@ -3,13 +3,13 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import { stepBytes, stepRows } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
 import { placesIn, rowsOfEntries } from "./projected_entries.ts";
 import { newestProjection } from "./projections.ts";
-import { askAboutTerms, type CheckStep, type IndexHosts } from "./requests.ts";
+import { askAboutTerms, type CheckStep, homeOf, type IndexHosts } from "./requests.ts";
 import { rowsOfKind, sessionIn, termRow } from "./rows.ts";
 import { indexOn } from "./shard_queries.ts";
 import { labelOf } from "./spec.ts";
@@ -18,7 +18,7 @@ type Fault = CheckStep["faults"][number];
 
 /** Checks the sessions after a row, or once those have ended, the entries. */
 export async function checkSome(
-  primary: Primary,
+  primary: IndexedPrimary,
   hosts: IndexHosts,
   signature: string,
   after: string,
@@ -51,7 +51,7 @@ export async function checkSome(
   });
 }
 
-function firstRows({ term }: Primary, range: RowRange): LiveRow[] {
+function firstRows({ term }: IndexedPrimary, range: RowRange): LiveRow[] {
   const rows: LiveRow[] = [];
   let bytes = 0;
   for (const row of term.scan(range, stepRows)) {
@@ -63,7 +63,7 @@ function firstRows({ term }: Primary, range: RowRange): LiveRow[] {
 }
 
 async function checkSessions(
-  primary: Primary,
+  primary: IndexedPrimary,
   hosts: IndexHosts,
   index: ShardIndex,
   rows: readonly LiveRow[],
@@ -91,14 +91,14 @@ async function checkSessions(
 }
 
 async function checkClaims(
-  { term: own, indexes: { unique } }: Primary,
+  { term: own, indexes: { unique } }: IndexedPrimary,
   hosts: IndexHosts,
   index: ShardIndex,
   sessions: readonly { key: string; term: string }[],
 ): Promise<(Fault & { term: string })[]> {
   const { signature } = index.spec;
   const claimant = { shard: own.primary.shard, isPassive: true };
-  const homes = sessions.map(({ term }) => [hosts.shardOfTerm(term), term] as const);
+  const homes = sessions.map(({ term }) => homeOf(hosts, term));
   const claimants = await askAboutTerms(
     hosts,
     "claimants",
@@ -131,7 +131,7 @@ async function checkClaims(
 }
 
 function checkEntries(
-  { term, indexes }: Primary,
+  { term, indexes }: IndexedPrimary,
   index: ShardIndex,
   rows: readonly LiveRow[],
 ): Fault[] {

@@ -13,9 +13,9 @@ import {
 } from "@mycnet/protocols/sessions";
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import type { PendingChange } from "../../shards/store/replication/change_batch.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
+import type { PendingChange } from "../../shards/store/mod.ts";
 import type { Term } from "../../shards/term/term.ts";
 import { beforeMigration, Catalog, type ShardIndex } from "./catalog.ts";
 import {

@@ -1,15 +1,15 @@
 /** Answers queries from the committed entries of the shards that this host leads. */
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
-import { checkServing } from "../../shards/primary/request_handlers.ts";
 import { needsNewerCode } from "../requests/state_conversion.ts";
+import { checkServing } from "../../shards/primary/primary.ts";
+import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
 import { type LiveRow, type RowRange, sortable } from "../../shards/rows/row_order.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
-import { isParked } from "../handlers/timer_rules.ts";
+import { isParked } from "../../shards/rows/stored_timers.ts";
 import type { ShardIndex } from "./catalog.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
 import { isVisible } from "./projected_entries.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
 import { obstacleTo } from "./readiness.ts";
@@ -28,7 +28,7 @@ const countedRows = 2048;
 
 /** One shard's part of a query. */
 interface Part {
-  readonly primary: Primary;
+  readonly primary: IndexedPrimary;
   readonly index: ShardIndex;
   readonly range: RowRange;
   readonly within: Projection | "stored";
@@ -36,7 +36,7 @@ interface Part {
 
 /** An entry of a page. */
 interface Found {
-  readonly primary: Primary;
+  readonly primary: IndexedPrimary;
   readonly position: string;
   /** The key of its session, and that of the session's record. */
   readonly key: string;
@@ -51,7 +51,7 @@ interface FoundPage {
 
 /** A shard's next entry in a merge. */
 interface Head {
-  readonly primary: Primary;
+  readonly primary: IndexedPrimary;
   readonly rest: Iterator<LiveRow>;
   readonly position: string;
   /** The position as it is compared. */
@@ -59,7 +59,7 @@ interface Head {
 }
 
 /** Returns a shard's part of an index that is maintained. @throws `unavailable`, `not_finalized`. */
-export function indexOn(primary: Primary, signature: string): ShardIndex {
+export function indexOn(primary: IndexedPrimary, signature: string): ShardIndex {
   const { type, term, indexes } = primary;
   checkServing(primary);
   const index = indexes.own.catalog.find(signature);
@@ -72,7 +72,11 @@ export function indexOn(primary: Primary, signature: string): ShardIndex {
 }
 
 /** Like {@linkcode indexOn}, but also adds a level's projection if there is room for it. */
-export function indexFor(primary: Primary, signature: string, level: StateLevel): ShardIndex {
+export function indexFor(
+  primary: IndexedPrimary,
+  signature: string,
+  level: StateLevel,
+): ShardIndex {
   const { own, builder } = primary.indexes;
   const index = indexOn(primary, signature);
   if (!own.isWritable || (index.projections?.length ?? Infinity) >= maxProjections) return index;
@@ -83,7 +87,7 @@ export function indexFor(primary: Primary, signature: string, level: StateLevel)
 }
 
 /** @throws `unavailable` while the answer could be partial; `conflict` if waiting cannot help. */
-function partOf(primary: Primary, input: EntriesInput & Pick<PageInput, "isProbe">): Part {
+function partOf(primary: IndexedPrimary, input: EntriesInput & Pick<PageInput, "isProbe">): Part {
   const { type, term } = primary;
   const index = indexFor(primary, input.signature, input);
   const obstacle = obstacleTo(primary, index, input);
@@ -184,7 +188,7 @@ function checkUnchanged({ primary, index, within }: Part): void {
 
 /** Returns the first sessions of some shards. */
 export async function readPage(
-  primaries: readonly Primary[],
+  primaries: readonly IndexedPrimary[],
   input: PageInput,
   step: QueryStep,
 ): Promise<HostPage> {
@@ -233,7 +237,7 @@ async function prefetchPage(
 function firstEntries(parts: readonly Part[], { isBackward, limit }: PageInput): FoundPage {
   // The next entry of the page is the last of the array.
   const heads: Head[] = [];
-  const advance = (primary: Primary, rest: Iterator<LiveRow>): void => {
+  const advance = (primary: IndexedPrimary, rest: Iterator<LiveRow>): void => {
     const { done, value } = rest.next();
     if (done) return;
     const position = positionOfEntry(value.key);
@@ -273,7 +277,7 @@ function listedSession({ primary: { type, term }, key, row }: Found, name: strin
 
 /** Counts the entries of some shards. */
 export async function countEntries(
-  primaries: readonly Primary[],
+  primaries: readonly IndexedPrimary[],
   input: EntriesInput,
   step: QueryStep,
 ): Promise<number> {

@@ -1,8 +1,8 @@
 /** Reports the state of a shard's indexes. */
 import { decode } from "@mycnet/protocols/codec";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { termInRow } from "./claim_updates.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
 import { obstacleTo } from "./readiness.ts";
 import type { ShardIndexStatus } from "./requests.ts";
 import { rowsOfKind, sessionIn } from "./rows.ts";
@@ -12,7 +12,7 @@ import { levelIn, specsOf } from "./spec.ts";
 const maxReported = 20;
 
 /** @param namesSessions false for a caller that may not read sessions. */
-export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexStatus[] {
+export function statusOf(primary: IndexedPrimary, namesSessions: boolean): ShardIndexStatus[] {
   const { type, term, indexes } = primary;
   return indexes.own.catalog.all.map((index) => {
     const { secret: _secret, position: _position, projections: _projections, ...known } = index;
@@ -35,7 +35,10 @@ export function statusOf(primary: Primary, namesSessions: boolean): ShardIndexSt
   });
 }
 
-function problemsOf({ term, indexes }: Primary, index: ShardIndex): ShardIndexStatus["problems"] {
+function problemsOf(
+  { term, indexes }: IndexedPrimary,
+  index: ShardIndex,
+): ShardIndexStatus["problems"] {
   const unindexable = term.scan(rowsOfKind(index, "problem"), maxReported).take(maxReported)
     .map((it) => ({ key: sessionIn(it.key), reason: decode(it.value) as string }));
   const { migrator, projector } = indexes.builder;
@@ -45,7 +48,7 @@ function problemsOf({ term, indexes }: Primary, index: ShardIndex): ShardIndexSt
   return [...unindexable, ...unmigrated];
 }
 
-function duplicatesOf({ term }: Primary, index: ShardIndex): ShardIndexStatus["duplicates"] {
+function duplicatesOf({ term }: IndexedPrimary, index: ShardIndex): ShardIndexStatus["duplicates"] {
   return term.scan(rowsOfKind(index, "duplicate"), maxReported).take(maxReported).map(termInRow)
     .toArray();
 }

@@ -103,3 +103,9 @@ export const asStored: StateLevel = { stateVersion: 0, defaulted: [] };
 export function levelIn(definition: SessionDefinition, { signature }: IndexSpec): StateLevel {
   return specsOf(definition).find((it) => it.signature === signature) ?? asStored;
 }
+
+/** Returns why an index must not be on a disk that has a state key, if it must not. */
+export function plaintextProblem(type: string, spec: IndexSpec): string | undefined {
+  if (spec.orderBy === undefined || spec.plaintextOrder) return undefined;
+  return `${labelOf(type, spec)} stores the values of "${spec.orderBy}" unencrypted`;
+}

@@ -1,13 +1,15 @@
 /** What the indexes of a hosted session type share on this node. */
-import { hash } from "node:crypto";
 import { backOff, MycnetError, textOf, withoutCallContext } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import type { SessionPrimary } from "../primary/session_runner.ts";
+import type { HostedFeature, TypeContext } from "../../shards/primary/feature.ts";
+import type { HostFacts } from "../../shards/requests/requests.ts";
 import { coordinate } from "./coordinator.ts";
-import type { IndexDependencies } from "./primary_indexes.ts";
+import { type IndexDependencies, type IndexedPrimary, PrimaryIndexes } from "./primary_indexes.ts";
 import { needsProjection, projectionsFormat } from "./projections.ts";
 import type { IndexHosts, OpenHosts } from "./requests.ts";
-import { indexesFormat, type IndexSpec, labelOf, specsOf } from "./spec.ts";
+import { indexesFormat, type IndexSpec, plaintextProblem, specsOf } from "./spec.ts";
 import { Watchers } from "./watchers.ts";
 
 const retries = { initial: 10, cap: 1000, least: 0.5 };
@@ -15,17 +17,16 @@ const requestMs = 10_000;
 /** One step can use the CPU while the other waits for its commit. */
 const concurrentSteps = 2;
 const secretBytes = 18;
-const codeLength = 12;
 
 /** Runs the coordinator while there is work for it, and holds the type's watchers. */
-export class TypeIndexes implements IndexDependencies, Disposable {
+export class TypeIndexes implements IndexDependencies, HostedFeature<IndexedPrimary> {
   readonly watchers: Watchers;
   readonly open: OpenHosts;
   readonly steps: Semaphore = new Semaphore(concurrentSteps);
   readonly declared: readonly IndexSpec[];
-  /** See `ProjectionSource.code`. */
-  readonly code: string;
+  readonly isEncrypted: boolean;
   readonly type: SessionType;
+  readonly #primaries: () => IndexedPrimary[];
   readonly #stopped = new AbortController();
   #secret: string | undefined;
   #isRunning = false;
@@ -34,10 +35,12 @@ export class TypeIndexes implements IndexDependencies, Disposable {
   #format = 0;
   #isAnnounced = false;
 
-  constructor(type: SessionType, open: OpenHosts) {
+  constructor(type: SessionType, context: TypeContext<IndexedPrimary>, open: OpenHosts) {
+    if (context.isEncrypted) checkEncryptable(type);
     this.type = type;
     this.open = open;
-    this.code = hash("sha256", type.migrateSource, "base64url").slice(0, codeLength);
+    this.isEncrypted = context.isEncrypted;
+    this.#primaries = context.primaries;
     this.declared = specsOf(type.definition);
     this.watchers = new Watchers(type.host);
   }
@@ -48,10 +51,18 @@ export class TypeIndexes implements IndexDependencies, Disposable {
     return this.#secret;
   };
 
-  /** Spreads the declared indexes, once the cluster's format allows. Returns true for a new format. */
-  startIfDue(): boolean {
+  get facts(): Partial<HostFacts> {
+    return { indexes: this.declared.map((it) => it.signature) };
+  }
+
+  lead(primary: SessionPrimary): IndexedPrimary {
+    return { ...primary, indexes: primary.term.add(new PrimaryIndexes(primary, this)) };
+  }
+
+  /** Spreads the declared indexes, once the cluster's format allows. */
+  review(): void {
     const format = this.type.format();
-    if (format <= this.#format || format < indexesFormat) return false;
+    if (format <= this.#format || format < indexesFormat) return;
     this.#format = format;
     if (format < projectionsFormat && this.declared.some((it) => it.stateVersion > 1)) {
       this.type.host.log.warn(
@@ -61,7 +72,7 @@ export class TypeIndexes implements IndexDependencies, Disposable {
       );
     }
     if (this.declared.length > 0) this.coordinate();
-    return true;
+    for (const { indexes } of this.#primaries()) indexes.resume();
   }
 
   coordinate(): void {
@@ -78,7 +89,7 @@ export class TypeIndexes implements IndexDependencies, Disposable {
   async #announce(hosts: IndexHosts): Promise<void> {
     const specs = this.declared.filter(needsProjection);
     if (this.#isAnnounced || specs.length === 0 || this.#format < projectionsFormat) return;
-    await hosts.askHosts(hosts.all, "announce", () => ({ specs, code: this.code }));
+    await hosts.askHosts(hosts.all, "announce", () => ({ specs, code: this.type.migrateHash }));
     this.#isAnnounced = true;
   }
 
@@ -107,14 +118,8 @@ export class TypeIndexes implements IndexDependencies, Disposable {
   }
 }
 
-/** Returns why an index must not be on a disk that has a state key, if it must not. */
-export function plaintextProblem(type: string, spec: IndexSpec): string | undefined {
-  if (spec.orderBy === undefined || spec.plaintextOrder) return undefined;
-  return `${labelOf(type, spec)} stores the values of "${spec.orderBy}" unencrypted`;
-}
-
 /** @throws `config_invalid` if a declared index would defeat the state key. */
-export function checkEncryptable({ name, definition }: SessionType): void {
+function checkEncryptable({ name, definition }: SessionType): void {
   const problem = specsOf(definition).map((it) => plaintextProblem(name, it)).find(Boolean);
   if (problem === undefined) return;
   throw new MycnetError("config_invalid", `this node has a state key, but ${problem}`, {

@@ -10,6 +10,8 @@
  */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
 import { hasPriority } from "@mycnet/protocols/transactions";
+import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
+import type { StagedWork } from "../../shards/transactions/staging.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { Entries } from "./entries.ts";
 import { isVisible } from "./projected_entries.ts";
@@ -18,26 +20,13 @@ import {
   askAboutTerms,
   type Claimant,
   type Holding,
+  homeOf,
   type IndexHosts,
   type Stamp,
 } from "./requests.ts";
 import { entryRows, sessionIn } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import { asStored, covers, type IndexSpec } from "./spec.ts";
-
-/** A transaction's changes to this shard, which are not in its rows yet. */
-export interface StagedWork {
-  readonly id: string;
-  readonly isPrepared: boolean;
-  readonly rows: Iterable<Row>;
-}
-
-/** The transactions of a term. */
-export interface StagedChanges {
-  staged(): Iterable<StagedWork>;
-  /** Aborts a transaction that is not prepared. Its body runs again. */
-  wound(id: string, why: string): void;
-}
 
 /** A term that a session wants. */
 export interface WantedTerm {
@@ -78,12 +67,12 @@ interface StagedSession {
 /** The unique terms of one term of a shard's primary. */
 export class UniqueTerms {
   readonly #indexes: ShardIndexes;
-  readonly #transactions: () => StagedChanges;
+  readonly #transactions: ShardParticipant;
   /** By signature and term. */
   readonly #attempts = new Map<string, Attempt>();
   readonly #stagedEntries = new WeakMap<Row, Map<string, Entries>>();
 
-  constructor(indexes: ShardIndexes, transactions: () => StagedChanges) {
+  constructor(indexes: ShardIndexes, transactions: ShardParticipant) {
     this.#indexes = indexes;
     this.#transactions = transactions;
   }
@@ -162,7 +151,7 @@ export class UniqueTerms {
     for (const { work } of staged.filter((it) => it.hasTerm)) {
       if (work.id === claimant.transaction) return "taken";
       if (!mayWound(claimant, work)) holding = "busy";
-      else this.#transactions().wound(work.id, "another change needed its unique value");
+      else this.#transactions.wound(work.id, "another change needed its unique value");
     }
     return holding;
   }
@@ -183,7 +172,7 @@ export class UniqueTerms {
       isRelease: false,
       needsAll,
     };
-    const homes = terms.map((it) => [hosts.shardOfTerm(it), it] as const);
+    const homes = terms.map((it) => homeOf(hosts, it));
     return askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
 
@@ -213,13 +202,13 @@ export class UniqueTerms {
     const stateVersion = Math.max(declared, this.#indexes.type.stateVersion);
     const from = this.#indexes.term.primary.shard;
     const input = { signature, stateVersion, from, stamp, isRelease: true, needsAll: false };
-    const homes = terms.map((it) => [hosts.shardOfTerm(it), it] as const);
+    const homes = terms.map((it) => homeOf(hosts, it));
     await askAboutTerms(hosts, "claim", homes, (terms) => ({ ...input, terms }));
   }
 
   #stagedSessions(index: ShardIndex, term: string): StagedSession[] {
     const found: StagedSession[] = [];
-    for (const work of this.#transactions().staged()) {
+    for (const work of this.#transactions.staged()) {
       for (const row of work.rows) {
         const key = sessionOfRow(row.key);
         if (key === undefined) continue;

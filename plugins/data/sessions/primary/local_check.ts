@@ -1,9 +1,9 @@
 /** Passes a supplied state through this host's `migrate` and schema. */
 import { inCleanContext, MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
-import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
-import type { VersionedState } from "../history/requests.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import type { VersionedState } from "../requests/states.ts";
 
 /** How long `migrate` and the schema have for one state, in ms. */
 const convertMs = 5000;

@@ -1,8 +1,9 @@
 /** Checks a state that an operator supplies against a type's code, and stores nothing. */
 import { MycnetError, partsOf } from "../../../../core/mod.ts";
-import type { VersionedState } from "../history/requests.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import { convertStates } from "../requests/state_conversion.ts";
+import type { VersionedState } from "../requests/states.ts";
 import { type AcceptedState, checkHere } from "./local_check.ts";
+import type { SessionPrimary } from "./session_runner.ts";
 
 /** How long a dry run looks for a host with newer code, in ms. */
 const newerHostMs = 10_000;
@@ -19,7 +20,7 @@ export interface CheckOptions {
  * @throws `invalid_argument` if the type refuses the state.
  */
 export async function checkState(
-  primary: Primary,
+  primary: SessionPrimary,
   key: string,
   given: VersionedState,
   { dryRun = false, namesUnknownFields = false }: CheckOptions = {},
@@ -37,16 +38,18 @@ export async function checkState(
 
 /** Returns undefined if no host has that version. */
 async function checkOnNewerHost(
-  { indexes }: Primary,
+  { runner }: SessionPrimary,
   key: string,
   given: VersionedState,
   stateVersion: number,
 ): Promise<AcceptedState | undefined> {
-  const hosts = await indexes.openHosts({ timeoutMs: newerHostMs });
+  const hosts = await runner.open({ timeoutMs: newerHostMs });
   const states = [{ key, stateVersion: given.stateVersion, state: given.state }];
-  const results = await hosts.convert({ stateVersion, states, isSupplied: true }).catch((error) => {
-    if (Object(partsOf(error, "details").details).reason !== "newer_state") throw error;
-  });
+  const results = await convertStates(hosts, { stateVersion, states, isSupplied: true }).catch(
+    (error) => {
+      if (Object(partsOf(error, "details").details).reason !== "newer_state") throw error;
+    },
+  );
   if (results === undefined) return undefined;
   const [result] = results;
   if (typeof result === "string") throw new MycnetError("invalid_argument", result);

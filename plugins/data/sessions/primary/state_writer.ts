@@ -5,15 +5,13 @@ import {
   type Row,
   type StoredTimer,
 } from "@mycnet/protocols/sessions";
-import { CallError, codeOf, textOf } from "../../../../core/mod.ts";
-import type { VersionedState } from "../history/requests.ts";
-import type { Cause } from "../handlers/causes.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
-import { checkServing } from "../../shards/primary/request_handlers.ts";
+import { codeOf, textOf } from "../../../../core/mod.ts";
+import type { VersionedState } from "../requests/states.ts";
+import { checkServing, lockWaitMs } from "../../shards/primary/primary.ts";
+import type { Cause } from "../../shards/term/term_part.ts";
+import type { SessionPrimary } from "./session_runner.ts";
 import { checkState } from "./state_acceptance.ts";
 
-/** How long one request waits for a handler or transaction, in ms. Its sender asks again. */
-export const lockWaitMs = 5000;
 /** Operators' changes leave the rest of the log to calls. */
 const maxPendingBytes = 2 * 1024 * 1024;
 /** Calls may keep the log full, so the wait for room has a bound. */
@@ -27,25 +25,9 @@ export function refusalOf(error: unknown): string {
   return textOf(error).slice(0, maxReasonLength).toWellFormed();
 }
 
-/** Returns the error for a lock that was not free in time. */
-export function busy(what: string): CallError {
-  const message = `${what} is held by a handler, or by a transaction (\`mycnet transactions\`)`;
-  return new CallError("unavailable", message);
-}
-
-/** Waits in line with a session's calls. @throws `unavailable` after {@linkcode lockWaitMs}. */
-export async function lockKey({ term }: Primary, key: string): Promise<Disposable> {
-  const release = (): void => term.locks.release(key);
-  const turn = term.locks.acquire(key);
-  if (turn !== undefined) {
-    await term.beforeDeadline(turn, lockWaitMs, () => (turn.then(release), busy("the session")));
-  }
-  return { [Symbol.dispose]: release };
-}
-
 /** Returns a state as this host stores it. @throws `invalid_argument` if the type refuses it. */
 export async function acceptState(
-  primary: Primary,
+  primary: SessionPrimary,
   key: string,
   given: VersionedState,
   dryRun = false,
@@ -58,19 +40,19 @@ export async function acceptState(
  * @throws `unique_violation`, or as `Term.append`.
  */
 export async function writeState(
-  primary: Primary,
+  primary: SessionPrimary,
   key: string,
   state: Uint8Array | undefined,
   cause: Cause,
   { receipt, timers }: { receipt?: Receipt; timers?: readonly StoredTimer[] | undefined } = {},
 ): Promise<void> {
-  const { type, term, indexes, subscriptions } = primary;
+  const { type, term, runner, subscriptions } = primary;
   const after = state && { stateVersion: type.stateVersion, state };
   if (after !== undefined) term.growth.checkRoom();
   else if (!cause.erased?.includes(key)) term.growth.checkDeletion();
   const call = { deadline: () => lockWaitMs };
   using _claims = after &&
-    await indexes.admission.admit({ key, before: term.recordOf(key), after, call });
+    await runner.calls.admission.admit({ key, before: term.recordOf(key), after, call });
   for (let waits = 0; waits < maxWaits && term.pendingBytes > maxPendingBytes; waits++) {
     await term.answer(null);
   }

@@ -10,15 +10,16 @@ import {
   type SessionQueryOptions,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
 import {
   ownQuery,
   type QueryAdmission,
   type QueryRequest,
 } from "../../shards/queries/query_admission.ts";
-import { defaultTimeoutMs, type OpenClient } from "../../shards/requests/client.ts";
+import { defaultTimeoutMs } from "../../shards/requests/client.ts";
+import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
 import { type AdmitRound, entryOf, listSessions, queryOf, totalOf } from "./listing.ts";
 import { inVersion } from "./state_conversion.ts";
+import type { SessionShards } from "./states.ts";
 
 /** The rule of a prefix or another part of a key. */
 export const keyPart = {
@@ -38,7 +39,7 @@ const listRules: OptionRules<SessionListOptions> = {
 
 /** See `Node.sessions`. */
 export function collectionOf(
-  open: OpenClient,
+  open: OpenShards<SessionShards>,
   admission: QueryAdmission,
   definition: SessionDefinition,
   partition?: string,

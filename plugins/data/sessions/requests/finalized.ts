@@ -1,15 +1,16 @@
 /** Refuses requests that need format 6 in a cluster of an older format. */
 import { Condition, type LogRoutes, type ReplicationLog } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { historyFormat } from "../history/requests.ts";
-import type { OpenClient } from "../../shards/requests/client.ts";
+import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
+
+const requiredFormat = 6;
 
 /** Returns an opener that throws `not_finalized` until the upgrade is finalized. */
-export function finalizedOpener(
+export function finalizedOpener<Shards extends TypeShards>(
   feature: string,
   log: ReplicationLog,
-  open: OpenClient,
-): OpenClient {
+  open: OpenShards<Shards>,
+): OpenShards<Shards> {
   return async (type, options) => {
     const shards = await open(type, options);
     const routes = log.routes(type);
@@ -25,7 +26,7 @@ export function finalizedOpener(
         .finally(() => ended.abort());
     }
     if (isFinalized(routes)) return shards;
-    throw notFinalized(historyFormat, `${feature} of "${type}"`);
+    throw notFinalized(requiredFormat, `${feature} of "${type}"`);
   };
 }
 
@@ -36,6 +37,6 @@ export async function untilFinalized(routes: LogRoutes, signal: AbortSignal): Pr
   await changes.until(() => isFinalized(routes), signal).catch(() => {});
 }
 
-function isFinalized({ format = historyFormat }: LogRoutes): boolean {
-  return format >= historyFormat;
+function isFinalized({ format = requiredFormat }: LogRoutes): boolean {
+  return format >= requiredFormat;
 }

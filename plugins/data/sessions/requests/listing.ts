@@ -5,17 +5,19 @@ import {
   type SessionEntry,
   type SessionListOptions,
 } from "../../../../core/mod.ts";
-import type { ListedSession, PageQuery, TypeShards } from "../../shards/requests/requests.ts";
-import { partitionOf } from "../../../shared/shards/placement.ts";
-import { byOrder } from "../../shards/rows/row_order.ts";
-import { keyOrder } from "../../shards/rows/row_keys.ts";
-import { fillDefaults } from "../state/state_defaults.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { partitionOf } from "../../../shared/shards/placement.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
+import type { ListedSession, PageQuery } from "../../shards/requests/requests.ts";
+import type { TypeShards } from "../../shards/requests/type_shards.ts";
+import { keyOrder } from "../../shards/rows/row_keys.ts";
+import { byOrder } from "../../shards/rows/row_order.ts";
 import { needsNewerCode } from "./state_conversion.ts";
 
 /** Pages start small, so that a short listing is cheap. */
-const [firstPageSessions, maxPageSessions] = [16, 512];
+const firstPageSessions = 16;
+const maxPageSessions = 512;
 /** The size of the pages of all shards together, in bytes. */
 const roundBytes = 4 * 1024 * 1024;
 

@@ -4,11 +4,27 @@
  */
 import { MycnetError, textOf } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
-import type { IndexHosts, KeyedState } from "../indexes/requests.ts";
+import type { ConvertedState, ConvertInput, KeyedState, SessionShards } from "./states.ts";
 
 /** One request has at most so many states, and ends with the one that passes this size. */
 const batchStates = 256;
 const batchBytes = 512 * 1024;
+
+/** Converts states on a host with the right code. @throws `unavailable` if there is none. */
+export function convertStates(
+  hosts: SessionShards,
+  input: ConvertInput,
+  preferred?: string,
+): Promise<ConvertedState[]> {
+  const failure = (isCertain: boolean): MycnetError => {
+    const message = `no running host of "${hosts.type}" has the code of state version ` +
+      `${input.stateVersion}, which has to convert older states`;
+    const remedy = "Deploy the same definition on a host and on this node.";
+    if (isCertain) return needsNewerCode(message, remedy);
+    return new MycnetError("unavailable", message, { remedy });
+  };
+  return hosts.askAnyHost("convert", input, { preferred, failure });
+}
 
 /**
  * Converts the older states of a listing or a page to the caller's version.
@@ -16,7 +32,7 @@ const batchBytes = 512 * 1024;
  * @throws `internal` if one cannot be migrated; `unavailable` if no host has that version.
  */
 export async function inVersion(
-  hosts: IndexHosts,
+  hosts: SessionShards,
   stateVersion: number,
   sessions: readonly ListedSession[],
   onFailure?: (key: string, error: Error) => void,
@@ -24,7 +40,7 @@ export async function inVersion(
   // By stored state, since a history has several for one key.
   const converted = new Map<Uint8Array | undefined, Uint8Array>();
   for (const states of batchesOf(sessions, stateVersion)) {
-    const results = await hosts.convert({ stateVersion, states });
+    const results = await convertStates(hosts, { stateVersion, states });
     for (const [at, { key, state }] of states.entries()) {
       const result = results[at];
       if (typeof result !== "string") converted.set(state, result.state);

@@ -7,8 +7,9 @@ import {
   storedJson,
   timeJson,
 } from "../../../shared/backup/json.ts";
-import type { ListedSession, TypeShards } from "../../shards/requests/requests.ts";
 import { groupOf } from "../../../shared/shards/placement.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { TypeShards } from "../../shards/requests/type_shards.ts";
 import { type ListQuery, listSessions } from "./listing.ts";
 
 /** A page ends with the session that takes its states beyond this size, in bytes. */

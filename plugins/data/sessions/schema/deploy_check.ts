@@ -6,7 +6,6 @@
  * code has stored states until then. Only the last one accepts the schema, which ends its checks.
  */
 import {
-  backOff,
   type Coordination,
   errorFields,
   forEachConcurrently,
@@ -14,11 +13,13 @@ import {
   MycnetError,
   orAborted,
   type ReplicationLog,
+  retry,
 } from "../../../../core/mod.ts";
-import type { ListedSession, OpenShards, TypeShards } from "../../shards/requests/requests.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
 import { acceptSchema, isSameSchema, readHistory } from "./history.ts";
 import { runningSchemas, schemaOf } from "./host_schemas.ts";
 import { mismatchOf, upToDateState } from "./validation.ts";
@@ -211,15 +212,12 @@ export class DeployCheck implements Disposable {
   async #retry<T>(request: () => Promise<T>): Promise<T> {
     const { host, name: type } = this.#type;
     const { signal } = this.#stopped;
-    for (let failures = 0;; failures++) {
-      signal.throwIfAborted();
-      try {
-        return await request();
-      } catch (error) {
-        host.log.debug("The check of a state schema has to wait.", { type, ...errorFields(error) });
-        await backOff(host, retries, failures, signal);
-      }
-    }
+    const shouldRetry = (error: unknown): boolean => {
+      host.log.debug("The check of a state schema has to wait.", { type, ...errorFields(error) });
+      return true;
+    };
+    signal.throwIfAborted();
+    return await retry({ host, backoff: retries, signal, shouldRetry }, request);
   }
 }
 

@@ -1,7 +1,8 @@
 /** Finds out which schema each host of a type runs. */
 import { codeOf, type ReplicationLog } from "../../../../core/mod.ts";
-import type { HostFacts, TypeShards } from "../../shards/requests/requests.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import type { HostFacts } from "../../shards/requests/requests.ts";
+import type { TypeShards } from "../../shards/requests/type_shards.ts";
 import { fingerprintOf } from "./fingerprint.ts";
 import type { SchemaId } from "./history.ts";
 

@@ -10,7 +10,7 @@ import { encode } from "@mycnet/protocols/codec";
 import { isPlain, parseValue, type SessionFinding } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { SessionType } from "../handlers/session_type.ts";
-import type { KeyedState } from "../indexes/requests.ts";
+import type { KeyedState } from "../requests/states.ts";
 import { childrenOf, type FieldPath, fieldsOf, hasData, varied } from "./field_paths.ts";
 import { upToDateState } from "./validation.ts";
 

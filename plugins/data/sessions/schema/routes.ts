@@ -1,15 +1,16 @@
 /** The admin route that migrates a type. Its cursor is its only state, so any full node can go on. */
 import { z } from "zod";
 import { type Host, jsonOr, MycnetError, type ReplicationLog } from "../../../../core/mod.ts";
-import type { OpenShards, TypeShards } from "../../shards/requests/requests.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import {
   addCounts,
   emptyCounts,
   type MigrationStep,
 } from "../../../shared/views/migration_views.ts";
+import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
 import { isSameSchema, type SchemaId } from "./history.ts";
 import { type HostSchema, runningSchemas } from "./host_schemas.ts";
+import type { MigrationShards } from "./requests.ts";
 
 /** A request starts no page after this time, in ms. */
 const stepMs = 3000;
@@ -35,7 +36,11 @@ const cursorSchema = z.lazy(() =>
 type Cursor = z.output<typeof cursorSchema>;
 
 /** Returns the route `POST /api/v1/sessions/:type/migrate`. */
-export function migrationRoutes(host: Host, log: ReplicationLog, open: OpenShards) {
+export function migrationRoutes(
+  host: Host,
+  log: ReplicationLog,
+  open: OpenShards<MigrationShards>,
+) {
   const path = "/api/v1/sessions";
   return typedGroup(path, [
     typedRoute("POST", `${path}/:type/migrate`, {
@@ -55,7 +60,7 @@ export function migrationRoutes(host: Host, log: ReplicationLog, open: OpenShard
 
 async function migrateSome(
   host: Host,
-  shards: TypeShards,
+  shards: MigrationShards,
   { schema, shard, after }: Cursor,
   dryRun: boolean,
 ): Promise<MigrationStep> {

@@ -2,12 +2,14 @@
 import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
-import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
-import { recordsAfter, untilCurrent } from "../primary/shard_reads.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
+import type { SessionPrimary } from "../primary/session_runner.ts";
+import type { ShardHandlers } from "../../shards/primary/feature.ts";
+import { checkServing, untilCurrent } from "../../shards/primary/primary.ts";
+import { recordsAfter } from "../../shards/records/reads.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { isSameSchema } from "./history.ts";
 import { schemaOf } from "./host_schemas.ts";
+import type { MigrationRequests } from "./requests.ts";
 import { upToDateState } from "./validation.ts";
 
 const page = { prefix: "", limit: 128, maxBytes: 512 * 1024 };
@@ -28,14 +30,9 @@ interface Outcome {
 }
 
 /** The request of `mycnet sessions migrate`. */
-export const shardMigration: ShardHandlers<"migrate"> = {
+export const shardMigration: ShardHandlers<SessionPrimary, MigrationRequests> = {
   async migrate(primary, { after, schema, dryRun }) {
-    const { type, term, engine } = primary;
-    if (engine !== undefined) {
-      throw new MycnetError("invalid_argument", `"${type.name}" has no states to migrate`, {
-        remedy: "Name a type from defineSession.",
-      });
-    }
+    const { type, term } = primary;
     if (!isSameSchema(schema, schemaOf(type))) {
       throw new MycnetError("conflict", `the schema of "${type.name}" has changed meanwhile`, {
         remedy: "Finish the deploy, and run the migration again.",
@@ -66,7 +63,7 @@ export const shardMigration: ShardHandlers<"migrate"> = {
   },
 };
 
-async function convert({ type }: Primary, key: string, row: Uint8Array): Promise<Outcome> {
+async function convert({ type }: SessionPrimary, key: string, row: Uint8Array): Promise<Outcome> {
   const { stateVersion, state: stored } = decodeRecord(row);
   try {
     const state = await upToDateState(type, { key, stateVersion, state: stored });
@@ -77,7 +74,7 @@ async function convert({ type }: Primary, key: string, row: Uint8Array): Promise
 }
 
 /** Converts and stores a session under its lock. Returns undefined if it has been deleted. */
-async function store(primary: Primary, key: string): Promise<Outcome | undefined> {
+async function store(primary: SessionPrimary, key: string): Promise<Outcome | undefined> {
   const { type, term } = primary;
   await term.copy.untilRoom(recordRow(key));
   using lock = await tryLock(primary, key);
@@ -105,7 +102,10 @@ async function store(primary: Primary, key: string): Promise<Outcome | undefined
 }
 
 /** Waits in line with the session's calls. Returns undefined if its turn does not come in time. */
-async function tryLock({ type, term }: Primary, key: string): Promise<Disposable | undefined> {
+async function tryLock(
+  { type, term }: SessionPrimary,
+  key: string,
+): Promise<Disposable | undefined> {
   const release = (): void => term.locks.release(key);
   const turn = term.locks.acquire(key)?.then(() => true);
   const isHeld = turn === undefined || await raceTimeout(type.host, lockMs, turn, () => false);

@@ -9,12 +9,10 @@ import {
   sessionLimits,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { checkLimit } from "../handlers/draft.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import type { KeyedState } from "../requests/states.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
-import { entriesOf } from "../indexes/entries.ts";
-import type { KeyedState } from "../indexes/requests.ts";
-import { labelOf, specsOf } from "../indexes/spec.ts";
+import { checkLimit } from "../../shards/rows/limits.ts";
 import { fingerprintOf } from "./fingerprint.ts";
 
 /** How long `migrate` and the schema have for one state, in ms. */
@@ -63,10 +61,7 @@ export async function upToDateState(type: SessionType, stored: KeyedState): Prom
   const state = await raceTimeout(type.host, convertMs, converting, () => {
     throw new Error(`migrate or the schema did not return within ${convertMs} ms`);
   });
-  for (const spec of specsOf(type.definition)) {
-    const { problem } = entriesOf(spec, decodeState(state), type.stateVersion);
-    if (problem) throw new Error(`${labelOf(type.name, spec)} cannot hold it: ${problem.message}`);
-  }
+  type.indexing?.check(type, state);
   return state;
 }
 

@@ -29,25 +29,27 @@ import {
   type SuspectSlot,
 } from "../../../shared/calls/suspects.ts";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
-import { isShortage } from "../../../shared/node/memory_shortage.ts";
-import { type Calls, type Counters, idempotencyMs, type KeyedResult } from "../calls/calls.ts";
-import { Effects } from "../handlers/draft.ts";
-import type { Subscriptions } from "../../shards/term/subscriptions.ts";
-import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
 import { strippedFields } from "../../../shared/encoding/unknown_fields.ts";
-import type { Term } from "../../shards/term/term.ts";
-import { TimerLosses } from "./timer_losses.ts";
+import { isShortage } from "../../../shared/node/memory_shortage.ts";
+import { type Calls, idempotencyMs } from "../calls/calls.ts";
+import { Effects } from "../handlers/draft.ts";
+import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
 import {
   afterFailure,
   afterSuccess,
   firstTimer,
   isRepeating,
-  lossesOf,
   mustPark,
   timerBackoff,
-  withLosses,
 } from "../handlers/timer_rules.ts";
+import type { KeyedResult } from "../../shards/rows/row_keys.ts";
+import { lossesOf, withLosses } from "../../shards/rows/stored_timers.ts";
+import type { Counters } from "../../shards/term/shard_type.ts";
+import type { Subscriptions } from "../../shards/term/subscriptions.ts";
+import type { Term } from "../../shards/term/term.ts";
+import type { TermPart } from "../../shards/term/term_part.ts";
 import { logDroppedFields } from "../../shared/dropped_fields.ts";
+import { TimerLosses } from "./timer_losses.ts";
 
 /** The number of a shard's rows that are handled at a time. */
 const maxActive = 128;
@@ -92,7 +94,7 @@ interface FollowUp {
 }
 
 /** The scheduler of one term. It has no host timer while no row has a due time. */
-export class Scheduler {
+export class Scheduler implements TermPart {
   readonly losses: TimerLosses;
   readonly #dependencies: SchedulerDependencies;
   readonly #host: Host;
@@ -111,7 +113,14 @@ export class Scheduler {
     this.#timer = new LazyTimer(this.#host, () => inCleanContext(() => this.#scan()));
     const stop = (): void => this.#timer[Symbol.dispose]();
     dependencies.term.primary.signal.addEventListener("abort", stop, { once: true });
+  }
+
+  resume(): void {
     this.scanAt(1);
+  }
+
+  committed(rows: readonly Row[]): void {
+    for (const row of rows) this.scanAt(row.due);
   }
 
   /** Makes sure of a scan at a wall-clock time. 0 and infinity mean never. */

@@ -8,15 +8,9 @@ import type { StoredTimer } from "@mycnet/protocols/sessions";
 import { raceTimeout } from "../../../../core/mod.ts";
 import { lossesIfLost, lossLimits, type Suspect } from "../../../shared/calls/suspects.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import { latestMs, timerBackoff } from "../handlers/timer_rules.ts";
+import { isParked, type Losses, lossesOf, withLosses } from "../../shards/rows/stored_timers.ts";
 import type { Term } from "../../shards/term/term.ts";
-import {
-  isParked,
-  latestMs,
-  type Losses,
-  lossesOf,
-  timerBackoff,
-  withLosses,
-} from "../handlers/timer_rules.ts";
 
 /** How long a handler that has timed out is blamed for a crash, in ms. */
 const overrunMs = 60_000;

@@ -1,8 +1,9 @@
 /** The admin route that tells what the shards of a type have lost. */
-import { textOf } from "../../../../core/mod.ts";
 import { z } from "zod";
-import type { OpenShards, ShardLoss, TypeShards } from "../requests/requests.ts";
+import { textOf } from "../../../../core/mod.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
+import type { ShardLoss } from "../requests/requests.ts";
+import type { OpenShards, TypeShards } from "../requests/type_shards.ts";
 
 /** How long the route waits for a shard, in ms. Its clients wait for 30 s. */
 const timeoutMs = 15_000;

@@ -7,15 +7,14 @@ import {
   type ResultImage,
   type SessionImage,
 } from "../../../shared/backup/blocks.ts";
-import type { Cut } from "../store/cuts/cut.ts";
-import type { CutRows } from "../store/cuts/cut_rows.ts";
-import { MemoryCut } from "../store/cuts/memory_cut.ts";
-import { recordRows } from "../rows/row_order.ts";
-import type { Primary } from "../hosting/hosted_shard.ts";
+import type { ShardHandlers } from "../primary/feature.ts";
+import { checkServing, type Primary } from "../primary/primary.ts";
+import { eventBytesOf, imageOf, resultOf } from "../records/images.ts";
+import type { BackupRequests } from "../requests/requests.ts";
 import { resultRows } from "../rows/row_keys.ts";
+import { recordRows } from "../rows/row_order.ts";
+import { type Cut, type CutRows, MemoryCut } from "../store/mod.ts";
 import { decodeWork, slotRows } from "../transactions/prepared_store.ts";
-import { eventBytesOf, imageOf, resultOf, unbundledImages } from "./images.ts";
-import { checkServing, type ShardHandlers } from "../primary/request_handlers.ts";
 
 /** The most sessions in a block, which bounds the time that a read blocks the event loop. */
 const blockSessions = 1024;
@@ -31,10 +30,8 @@ const memoryCutMs = 12 * 3_600_000;
 
 const holds = new WeakMap<Primary, DisposableStack>();
 
-type Names = "takesWrites" | "hold" | "holdInMemory" | "release" | "read" | "endCut";
-
 /** The requests of a backup. */
-export const shardBackup: ShardHandlers<Names> = {
+export const shardBackup: ShardHandlers<Primary, BackupRequests> = {
   takesWrites(primary) {
     const { type, term } = primary;
     checkServing(primary);
@@ -143,7 +140,7 @@ function cutOf({ cut }: Primary, id: Cut): CutRows | MemoryCut {
 }
 
 function readBlock(
-  { type, term, engine }: Primary,
+  { type, term, runner }: Primary,
   cut: CutRows | MemoryCut,
   after: string,
 ): ReturnType<typeof shardBackup.read> {
@@ -164,7 +161,7 @@ function readBlock(
       if (range === resultRows) results.push(resultOf(row));
       else {
         const image = imageOf(row, cut);
-        const images = unbundledImages(image, engine?.bundling);
+        const images = runner.imagesOf?.(image) ?? [image];
         sessions.push(...images);
         cost += images.length - 1;
         bytes += eventBytesOf(image);

@@ -1,11 +1,11 @@
 /** Presents a damaged shard to its engine. */
 import { sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
+import { type DamagedRows, namesIn } from "../repair/damaged_rows.ts";
+import { rowPrefix } from "../rows/row_keys.ts";
+import type { RowRange } from "../rows/row_order.ts";
+import { unnamedRows, unreadablePrefix } from "../store/mod.ts";
 import { isBundle, unbundle } from "./bundles.ts";
 import type { Bundling, DamagedShard, EngineShard } from "./engine.ts";
-import { unnamedRows, unreadablePrefix } from "../store/repair/loss_rows.ts";
-import type { RowRange } from "../rows/row_order.ts";
-import { rowPrefix } from "../rows/row_keys.ts";
-import { type DamagedRows, namesIn } from "../repair/damaged_rows.ts";
 
 /** Returns the shard that an engine repairs. */
 export function damagedShard(

@@ -1,22 +1,19 @@
 /**
- * The contract of a feature on shards. A plugin declares a type (placement.ts), hosts its engine
- * through {@linkcode engineHosts}, and reaches it with a client (client.ts) or the outbox
- * (outbox.ts). It is not public.
+ * The contract of an engine: the code of a built-in plugin that keeps its data in shards of its own.
+ * The plugin declares a type (`PlacedType`), hosts it with `Shards.hostEngine`, and reaches it with an
+ * `EngineClient` or the outbox. It is not public.
  *
- * Its rows are stored as sessions, so replication, repair, encryption and backups need nothing new.
+ * Its rows are stored as records, so replication, repair, encryption and backups need nothing new.
  * The group of each row's key must belong to the engine's shard.
  */
-import {
-  type HostSessionOptions,
-  MycnetError,
-  type ReadinessProbe,
-  type SessionCallContext,
-  type SessionContext,
-  type SessionMethods,
-  type Slot,
-  slot,
+import type {
+  HostSessionOptions,
+  ReadinessProbe,
+  SessionCallContext,
 } from "../../../../core/mod.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
+import type { RepairSteps } from "../repair/damaged_rows.ts";
+import type { FollowedRow } from "../term/subscriptions.ts";
 
 /** A call whose result is stored with its changes, so that a retry does not run it again. */
 export interface CallResult {
@@ -135,12 +132,6 @@ export interface DamagedShard extends ShardRows {
   report(text: string): void;
 }
 
-/**
- * A repair. It yields after each small piece of work, and starts again from the beginning after a
- * crash, so each piece must be safe to repeat.
- */
-export type RepairSteps = Generator<void, void>;
-
 /** The logic of one shard. */
 export interface ShardEngine {
   /** Runs a call from outside a transaction. It is answered once all writes so far are committed. */
@@ -152,23 +143,23 @@ export interface ShardEngine {
   prefetch?(method: string, input: unknown, key: string): Promise<unknown> | undefined;
   /** True if a restore would overwrite nothing of value. */
   isEmpty(): boolean;
-  /** A transaction has committed this session. */
+  /** A transaction has committed this key's row. */
   committed(key: string): void;
   /** For a type with `events`: returns the row that a subscriber of a key follows. */
   followedRow?(key: string): FollowedRow;
 }
 
-/** The row whose events a subscriber gets. */
-export interface FollowedRow {
+/** A call that a transaction makes. */
+export interface StagedContext<State> extends Pick<SessionCallContext, "method" | "caller"> {
   readonly key: string;
-  /** Called once it has subscribed. True if no event will follow the committed ones. */
-  hasEnded(): Promise<boolean>;
+  /** The key's row, decoded. A change is stored if the transaction commits. */
+  state: State;
 }
 
-/** The handler of the calls that transactions make. Each key is a session with a `State`. */
+/** The handler of the calls that transactions make. Each key has one row with a `State`. */
 export interface TransactionHandler<State> {
   create(): State;
-  call(input: never, context: SessionContext<State, SessionMethods, never>): unknown;
+  call(input: never, context: StagedContext<State>): unknown;
 }
 
 /** A feature's code for all shards of a type. */
@@ -179,7 +170,7 @@ export interface EngineDefinition<State = unknown> {
   readonly bundling?: Bundling;
   /** Makes the rows consistent after an accepted loss. The engine starts when that is done. */
   readonly repair?: (shard: DamagedShard) => RepairSteps;
-  /** Returns the version of this host's code. Default: that of the type. */
+  /** Returns the version of this host's code. Default: that of the type, plus 1. */
   readonly version?: () => number;
   /** The methods that add work, which are refused for lack of memory or disk space. Default: none. */
   readonly newWork?: readonly string[];
@@ -194,17 +185,7 @@ export type HostEngine = <State>(
   options?: HostSessionOptions,
 ) => AsyncDisposable & ReadinessProbe;
 
-/** The slot through which the sessions plugin hosts engines. */
-export const engineHosts: Slot<HostEngine> = slot("mycnet.engine_hosts");
-
 /** True for the requests with which engines list or count their rows. See `EngineShard.query`. */
 export function isQuery(method: string, input: unknown): boolean {
   return method === "list" || (method === "bulk" && Object(input).action === "count");
-}
-
-/** Returns the error for an attempt to replace one row of an engine. */
-export function rowsAreLinked(type: string): MycnetError {
-  return new MycnetError("invalid_argument", `the rows of ${type} depend on each other`, {
-    remedy: "Use `mycnet queues` or `mycnet workflows`, or restore the whole type.",
-  });
 }

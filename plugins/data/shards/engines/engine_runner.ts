@@ -8,62 +8,68 @@ import {
   type Row,
   sessionOfRow,
   viewRecord,
+  writeRecord,
 } from "@mycnet/protocols/sessions";
 import {
+  allocate,
   CallError,
   raceTimeout,
   type SessionCallContext,
-  type SessionDefinition,
   sessionLimits,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { BundledRows } from "./bundles.ts";
+import type { SessionImage } from "../../../shared/backup/blocks.ts";
+import type { CallRunner, PrimaryBase, TypeCode } from "../primary/primary.ts";
+import type { QueryScheduler } from "../queries/query_scheduler.ts";
+import type { DamagedRows, RepairSteps } from "../repair/damaged_rows.ts";
+import { requestMs } from "../requests/engine_client.ts";
+import { rowPrefix } from "../rows/row_keys.ts";
+import { recordRows } from "../rows/row_order.ts";
+import { receiptOf } from "../term/receipts.ts";
+import type { ShardType } from "../term/shard_type.ts";
+import type { FollowedRow, Subscriptions } from "../term/subscriptions.ts";
+import type { Term } from "../term/term.ts";
+import type { TermPart } from "../term/term_part.ts";
+import type { PendingOutcomes } from "../transactions/pending_outcomes.ts";
+import type { Staging } from "../transactions/staging.ts";
+import { BundledRows, isBundle, unbundle } from "./bundles.ts";
+import { damagedShard } from "./damaged_shard.ts";
 import {
-  type Bundling,
   type CallResult,
   type EngineDefinition,
   type EngineShard,
-  type FollowedRow,
   prefetchMs,
   type RowWrite,
   type ShardEngine,
   type ShardRows,
 } from "./engine.ts";
-import type { QueryScheduler } from "../queries/query_scheduler.ts";
-import { requestMs } from "../requests/engine_client.ts";
-import { recordRows } from "../rows/row_order.ts";
-import type { PendingOutcomes } from "../transactions/pending_outcomes.ts";
-import { receiptOf } from "../../sessions/calls/calls.ts";
-import type { Subscriptions } from "../term/subscriptions.ts";
-import { rowPrefix } from "../rows/row_keys.ts";
-import type {
-  AnyHandlers,
-  SessionMethod,
-  SessionType,
-} from "../../sessions/handlers/session_type.ts";
-import type { Term } from "../term/term.ts";
+import { stageRow } from "./staged_rows.ts";
 
 /** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
 const outcomesMs = 1000;
 /** How many of a row's events are kept for subscribers that resume. */
 const retention = { count: 1000, bytes: sessionLimits.retainedEventBytes };
 
-/** Returns the session handlers of an engine's type. Only the calls of transactions reach them. */
-export function transactionHandlers(
-  type: SessionDefinition,
+/** Returns the code of a type that an engine serves. */
+export function engineCode(
+  base: Pick<ShardType, "definition" | "host" | "format">,
   engine: EngineDefinition,
-): AnyHandlers {
-  const refuse = (): never => {
-    throw new CallError("invalid_argument", `${type.name} cannot be called in a transaction`);
+  queries: QueryScheduler,
+): TypeCode {
+  const { name, version } = base.definition;
+  const write: ShardType["write"] = (key, record, allocateBytes = allocate) =>
+    writeRecord(key, record, Infinity, allocateBytes);
+  return {
+    type: { ...base, name, hasEngine: true, write },
+    version: () => engine.version?.() ?? version + 1,
+    addsWork: (method) => engine.newWork?.includes(method) ?? false,
+    start: (primary) => primary.term.add(new EngineRunner(primary, engine, queries)),
   };
-  const { create, call } = engine.transactions ?? { create: () => null, call: refuse };
-  const methods = Object.keys(type.methods).map((name) => [name, call]);
-  return { ...Object.fromEntries(methods), create };
 }
 
 /** The engine of one term. */
-export class EngineRunner {
-  readonly #type: SessionType;
+export class EngineRunner implements CallRunner, TermPart {
+  readonly #type: ShardType;
   readonly #term: Term;
   readonly #outcomes: PendingOutcomes;
   readonly #subscriptions: Subscriptions;
@@ -74,48 +80,79 @@ export class EngineRunner {
   readonly #turns = new Map<string, Promise<unknown>>();
   #running: { readonly engine: ShardEngine; readonly stopping: AbortController } | undefined;
 
-  constructor(
-    type: SessionType,
-    term: Term,
-    outcomes: PendingOutcomes,
-    subscriptions: Subscriptions,
-    definition: EngineDefinition,
-    queries: QueryScheduler,
-  ) {
+  constructor(primary: PrimaryBase, definition: EngineDefinition, queries: QueryScheduler) {
     this.#queries = queries;
-    this.#type = type;
-    this.#term = term;
-    this.#outcomes = outcomes;
-    this.#subscriptions = subscriptions;
+    this.#type = primary.type;
+    this.#term = primary.term;
+    this.#outcomes = primary.participant.outcomes;
+    this.#subscriptions = primary.subscriptions;
     this.#definition = definition;
-    term.primary.signal.addEventListener("abort", () => this.restart(), { once: true });
-    this.restart();
-  }
-
-  /** See `EngineDefinition.bundling`. */
-  get bundling(): Bundling | undefined {
-    return this.#definition.bundling;
+    primary.term.primary.signal.addEventListener("abort", () => this.close(), { once: true });
   }
 
   /** Stops the engine, and starts another if the shard is serving. */
-  restart(): void {
+  resume(): void {
     const term = this.#term;
-    this.#running?.stopping.abort(term.notOwner(true));
-    this.#running = undefined;
+    this.close();
     if (!term.isOpen || term.needsRepair || term.restore.phase !== "open") return;
     const stopping = new AbortController();
-    const engine = withoutCallContext(() => this.#definition.start(this.shardFor(stopping.signal)));
-    this.#running = { engine, stopping };
+    const shard = this.#shardFor(stopping.signal);
+    this.#running = { engine: withoutCallContext(() => this.#definition.start(shard)), stopping };
+  }
+
+  close(): void {
+    this.#running?.stopping.abort(this.#term.notOwner(true));
+    this.#running = undefined;
+  }
+
+  async callInTransaction(
+    method: string,
+    input: unknown,
+    context: SessionCallContext,
+    staging: Staging,
+  ): Promise<unknown> {
+    const handler = this.#definition.transactions;
+    if (handler === undefined) {
+      const message = `${this.#type.name} cannot be called in a transaction`;
+      throw new CallError("invalid_argument", message);
+    }
+    this.#checkRoom(method, context);
+    return await stageRow(this.#type, handler, input, context, staging);
+  }
+
+  *repair(rows: DamagedRows, signal: AbortSignal): RepairSteps {
+    const { repair, bundling } = this.#definition;
+    const time = Math.floor(this.#type.host.wallTime());
+    if (repair) yield* repair(damagedShard(this.#shardFor(signal), bundling, rows, time));
+  }
+
+  /** A bundle becomes its members, which any release can restore. */
+  imagesOf(image: SessionImage): SessionImage[] {
+    const { bundling } = this.#definition;
+    const [key, stateVersion, state, changedAt] = image;
+    if (bundling === undefined || !isBundle(bundling, key)) return [image];
+    return unbundle(bundling, [key, state])
+      .map(([member, value]) => [member, stateVersion, value, changedAt]);
   }
 
   /** Runs a call once its rows are in memory. The calls of a key run in the order of their arrival. */
-  call({ name }: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+  call(name: string, input: unknown, context: SessionCallContext): Promise<unknown> {
+    this.#checkRoom(name, context);
     const { key } = context.sessionCall;
     const reading = this.#prefetch(name, input, key);
     const previous = this.#turns.size > 0 ? this.#turns.get(key) : undefined;
     if (reading === undefined && previous === undefined) return this.#run(name, input, context);
     const read = reading && raceTimeout<unknown>(this.#type.host, prefetchMs, reading, () => {});
     return this.#runLater(Promise.all([previous, read]), name, input, context);
+  }
+
+  /** Accepted work goes on while a disk is short of space, and so does a retry. */
+  #checkRoom(method: string, { priority, sessionCall }: SessionCallContext): void {
+    const term = this.#term;
+    if (priority === "critical" || !this.#definition.newWork?.includes(method)) return;
+    if (term.resultOf(sessionCall.client, sessionCall.sequence) === undefined) {
+      term.growth.checkRoom();
+    }
   }
 
   #prefetch(method: string, input: unknown, key: string): Promise<unknown> | undefined {
@@ -170,7 +207,7 @@ export class EngineRunner {
     if (this.#term.needsRepair) return this.#term.scan(recordRows, 1).next().done === true;
     using stack = new DisposableStack();
     const { signal } = stack.adopt(new AbortController(), (it) => it.abort());
-    return this.#definition.start(this.shardFor(signal)).isEmpty();
+    return this.#definition.start(this.#shardFor(signal)).isEmpty();
   }
 
   /** See `ShardEngine.followedRow`. */
@@ -188,11 +225,13 @@ export class EngineRunner {
   }
 
   /** Returns the shard as an engine sees it. Its writes throw once the signal has aborted. */
-  shardFor(signal: AbortSignal): EngineShard {
-    const [type, term] = [this.#type, this.#term];
+  #shardFor(signal: AbortSignal): EngineShard {
+    const type = this.#type;
+    const term = this.#term;
+    const { bundling } = this.#definition;
     const work = { readOnly: false, isSynchronous: false, recentMs: 0 };
     const stored = this.#storedRows(signal);
-    const rows = this.bundling ? new BundledRows(stored, this.bundling, type.format) : stored;
+    const rows = bundling ? new BundledRows(stored, bundling, type.format) : stored;
     return {
       signal,
       committed: () => term.answer(null),

@@ -1,5 +1,5 @@
 /** Walks over an engine's rows in the repair after an accepted loss. */
-import type { RepairSteps } from "./engine.ts";
+import type { RepairSteps } from "../repair/damaged_rows.ts";
 import type { Table } from "./table.ts";
 
 /** Visits each key, and appends the writes of each visit as one change. */

@@ -1,14 +1,16 @@
 /** Authorizes, audits and answers requests for the data of this node's shards. */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
+import { isAssembled } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
 import { z } from "zod";
 import {
   codeOf,
   type Databases,
-  type ErrorCode,
-  type ErrorReason,
+  encodeFailure,
+  failureOf,
   type LiveList,
   logLimits,
+  type MessageHandler,
   MycnetError,
   parseCompiled,
   partsOf,
@@ -17,24 +19,22 @@ import {
   statedReason,
   textOf,
 } from "../../../../core/mod.ts";
+import { hasOperatorTag } from "../../../shared/certificates/operator.ts";
 import type { AuditSink } from "../../../shared/node/audit.ts";
-import type { HostFacts, ShardRequests } from "../requests/requests.ts";
+import { holdsOwnRows, type RequestRule } from "../primary/feature.ts";
 import type { QueryScheduler, RunQuery } from "../queries/query_scheduler.ts";
-import { shardWrites } from "../../sessions/bulk/shard_writes.ts";
-import { historyReads, historyWrites } from "../../sessions/history/shard_requests.ts";
+import type { HostFacts } from "../requests/requests.ts";
+import { hostRequest, inspectRequest } from "../requests/wire.ts";
+import type { FeatureRegistry } from "./feature_registry.ts";
 import type { HostedType } from "./hosted_type.ts";
-import type { SessionHost } from "./shard_host.ts";
-import type { IndexRequests, IndexWrites } from "../../sessions/indexes/requests.ts";
-import { indexReads, indexWrites } from "../../sessions/indexes/server.ts";
-import { shardMigration } from "../../sessions/schema/shard_migration.ts";
-import { shardBackup } from "../backups/shard_backup.ts";
-import type { ShardHandlers } from "../primary/request_handlers.ts";
-import { shardReads } from "../../sessions/primary/shard_reads.ts";
-import { shardRestore } from "../backups/shard_restore.ts";
 
 /** The dependencies of {@linkcode answer}. */
 export interface ServerDependencies {
-  readonly hosting: Pick<SessionHost, "find" | "isSettled" | "historyDisk">;
+  readonly hosting: {
+    readonly features: FeatureRegistry;
+    readonly isSettled: boolean;
+    find(type: string): HostedType | undefined;
+  };
   readonly log: ReplicationLog;
   readonly databases: Databases;
   readonly policy: Policy;
@@ -42,33 +42,12 @@ export interface ServerDependencies {
   readonly audits: LiveList<AuditSink>;
 }
 
-const handlers: ShardHandlers<keyof ShardRequests> = {
-  ...shardReads,
-  ...shardBackup,
-  ...shardRestore,
-  ...shardMigration,
-  ...shardWrites,
-  ...historyReads,
-  ...historyWrites,
-  lossReport: ({ term, repair }) => term.answer(repair.report()),
-};
-
-/** The requests that are for the host, and name no shard. */
-const hostRequests = ["inspect", "releaseBallast"] as const;
-/** One of {@linkcode hostRequests}. */
-export type HostRequest = typeof hostRequests[number];
-
 const requestSchema = z.lazy(() =>
   z.object({
     type: z.string().max(100),
     shards: z.array(z.int()).max(logLimits.shards),
-    request: z.enum([
-      ...Object.keys(handlers) as (keyof ShardRequests)[],
-      ...hostRequests,
-      "index",
-    ]),
-    operation: z.enum(Object.keys({ ...indexReads, ...indexWrites }) as (keyof IndexRequests)[])
-      .optional(),
+    request: z.string().max(100),
+    operation: z.string().max(100).default("status"),
     input: z.record(z.string(), z.unknown()).nullable(),
     by: z.string().max(255).optional(),
     // An inspection of a host has none.
@@ -76,72 +55,38 @@ const requestSchema = z.lazy(() =>
     client: z.string().max(512).optional(),
   })
 );
-
-/**
- * The same request for some shards of a type, or one for their host. `index` has one result for all
- * its shards.
- */
-export interface DataRequest {
-  readonly type: string;
-  readonly shards: readonly number[];
-  readonly request: keyof ShardRequests | HostRequest | "index";
-  /** The name of a request about indexes. */
-  readonly operation?: keyof IndexRequests | undefined;
-  readonly input: unknown;
-  readonly by?: string | undefined;
-  /** How long the sender waits for the answer. */
-  readonly timeoutMs?: number | undefined;
-  /** See `ShardsOptions.query`. */
-  readonly client?: string | undefined;
-}
+type Request = z.infer<typeof requestSchema>;
 
 /** The node that asks. */
 type Sender = Principal & { readonly isOperator?: boolean };
 
-/** The result of each shard, or the first error. */
-export type DataResponse =
-  | { readonly results: readonly unknown[] }
-  | {
-    readonly code: ErrorCode;
-    readonly message: string;
-    readonly remedy?: string;
-    readonly reason?: ErrorReason;
+/** {@linkcode answer} with its dependencies. */
+export type AnswerRequest = (
+  from: Sender,
+  body: Uint8Array,
+  signal: AbortSignal,
+) => Promise<Uint8Array>;
+
+const inspectRule: RequestRule = { isOpenToHosts: () => true };
+
+/** Returns the handler of `sessions.data` requests. */
+export function dataHandler(answer: AnswerRequest): MessageHandler {
+  return {
+    request(exchange, _fields, body) {
+      const closed = new AbortController();
+      const owned = isAssembled(body) ? body : new Uint8Array(body);
+      const { peer: { cluster, type, id }, tags } = exchange.link;
+      const from = { cluster, type, id, isOperator: hasOperatorTag(tags) };
+      answer(from, owned, closed.signal)
+        .then(async (response) => {
+          while (exchange.link.full) await exchange.link.writable(undefined, response.length);
+          exchange.respond(response);
+        })
+        .catch((error) => exchange.fail(encodeFailure(failureOf(error, "the request failed"))));
+      return { item() {}, end() {}, writable() {}, closed: () => closed.abort() };
+    },
   };
-
-/** The bounds of a page, which nodes other than full nodes may ask for too. */
-const pageSchema = z.lazy(() =>
-  z.object({ limit: z.int().min(1).max(4096), maxBytes: z.int().max(1024 * 1024) })
-);
-
-/** The requests that the audit log records, with the action and the reason of their lines. */
-const audited: Partial<
-  Record<keyof ShardRequests | keyof IndexRequests, readonly ["read" | "write", string]>
-> = {
-  list: ["read", "listed sessions"],
-  get: ["read", "read a session"],
-  lossReport: ["read", "read the names of lost data"],
-  read: ["read", "took a backup"],
-  replace: ["write", "deleted or restored a session"],
-  retryTimers: ["write", "retried parked timers"],
-  migrate: ["write", "migrated sessions"],
-  clear: ["write", "restored a backup"],
-  history: ["read", "read a session's history"],
-  deletedKeys: ["read", "listed deleted sessions"],
-  claimConsumer: ["read", "followed changes"],
-  writeSessions: ["write", "changed sessions in bulk"],
-  undo: ["write", "undid changes"],
-  revert: ["write", "reverted a session"],
-  trimHistory: ["write", "shortened a history"],
-  dropHistory: ["write", "dropped a history"],
-  setAside: ["write", "set a consumer's key aside"],
-  dropConsumer: ["write", "dropped a consumer"],
-  page: ["read", "queried an index"],
-  count: ["read", "queried an index"],
-  resume: ["read", "queried an index"],
-  check: ["read", "checked an index"],
-  startDrop: ["write", "dropped an index"],
-  rebuild: ["write", "rebuilt an index"],
-};
+}
 
 /**
  * Answers an encoded request with an encoded response. It never rejects.
@@ -172,55 +117,60 @@ async function resultsOf(
   body: Uint8Array,
   signal: AbortSignal,
 ): Promise<unknown[]> {
-  const parsed = parseCompiled(requestSchema, decodeViews(body));
-  const { type, shards, request, operation = "status", input, by, timeoutMs, client } = parsed;
-  const isOfHost = isHostsCheck(dependencies, from, parsed);
-  if (!isOfHost) authorize(dependencies.policy, from, { ...parsed, operation });
-  if (request === "list") pageSchema.parse(input);
-  const hosted = findHosted(dependencies, type);
-  if (request === "inspect") {
-    const freeBytes = dependencies.databases.freeBytes?.();
-    const reserveBytes = dependencies.databases.reserveBytes?.();
-    return [{ ...hosted.facts, freeBytes, reserveBytes } satisfies HostFacts];
+  const request = parseCompiled(requestSchema, decodeViews(body));
+  const { type, shards, by, timeoutMs, client } = request;
+  if (request.request === inspectRequest) return [inspect(dependencies, from, request)];
+  const isForHost = request.request === hostRequest;
+  const name = isForHost ? request.operation : request.request;
+  const feature = dependencies.hosting.features.ownerOf(name);
+  const handlers = isForHost ? feature?.hostHandlers : feature?.handlers;
+  const handler = handlers && Object.hasOwn(handlers, name) ? handlers[name] : undefined;
+  if (feature === undefined || handler === undefined) {
+    throw unknownRequest(dependencies, type, name);
   }
-  if (request === "releaseBallast") {
-    return [await dependencies.hosting.historyDisk.releaseBallast()];
+
+  const rule = feature.rules?.[name] ?? {};
+  const isOfHost = isHostsCheck(dependencies, from, request, rule);
+  if (!isOfHost) authorize(dependencies.policy, from, request, rule);
+  const hostedType = findHosted(dependencies, type);
+  const primaries = shards.map((it) => hostedType.primaryAt(it).featureParts.get(feature));
+  const hosted = hostedType.features.get(feature);
+  const targets = isForHost ? [{ hosted, primaries }] : primaries;
+  if (hosted === undefined) {
+    if (rule.otherwise === undefined) throw holdsOwnRows(type);
+    return targets.map(() => rule.otherwise!(type));
   }
-  const primaries = shards.map((it) => hosted.primaryAt(it));
-  const isDryRun = ["migrate", "undo", "writeSessions", "trimHistory"].includes(request) &&
-    input?.dryRun === true;
-  const noted = isDryRun ? audited.list : audited[request === "index" ? operation : request];
-  if (noted !== undefined && !isOfHost) {
-    const [act, reason] = noted;
-    const key = typeof input?.key === "string" ? `/${input.key.slice(0, 256)}` : "";
-    const line = { node: from.id, type: from.type, act, what: `sessions/${type}${key}`, reason };
-    for (const audit of dependencies.audits) audit.note({ ...line, allowed: true, token: by });
-  }
+  if (!isOfHost) audit(dependencies.audits, from, request, rule);
+
   const runQuery: RunQuery = (kind, query) =>
     dependencies.queries.run(
       { kind, caller: from.id, client: client ?? by, timeoutMs, signal },
       query,
     );
-  if (request === "index") {
-    const target = { shared: hosted.indexes, primaries, from: from.id, runQuery };
-    const handler = isWrite(operation) ? indexWrites[operation] : indexReads[operation];
-    return [await handler(target, input as never)];
-  }
+  const context = { from: from.id, by: by ?? from.id, runQuery };
   return await Promise.all(
-    primaries.map(async (it) =>
-      await handlers[request](it, input as never, runQuery, by ?? from.id)
-    ),
+    targets.map(async (it) => await handler(it as never, request.input as never, context)),
   );
+}
+
+function inspect(dependencies: ServerDependencies, from: Sender, request: Request): HostFacts {
+  const { policy, databases } = dependencies;
+  if (!isHostsCheck(dependencies, from, request, inspectRule)) {
+    authorize(policy, from, request, inspectRule);
+  }
+  const { facts } = findHosted(dependencies, request.type);
+  return { ...facts, freeBytes: databases.freeBytes?.(), reserveBytes: databases.reserveBytes?.() };
 }
 
 /** A host, which may be a worker, can check the states of which it would be sent copies anyway. */
 function isHostsCheck(
   { hosting, log, policy }: ServerDependencies,
   from: Sender,
-  { type, shards, request, input }: DataRequest,
+  { type, shards, input }: Request,
+  rule: RequestRule,
 ): boolean {
-  const isPage = request === "list" && shards.length === 1 && Object(input).isSchemaCheck === true;
-  if (!(isPage || request === "inspect") || hosting.find(type) === undefined) return false;
+  if (shards.length > 1 || !rule.isOpenToHosts?.(input)) return false;
+  if (hosting.find(type) === undefined) return false;
   const isHost = log.routes(type).hosts?.some((it) => it.node === from.id) ?? false;
   return isHost && policy.refusal(from, "serve", type) === undefined;
 }
@@ -229,19 +179,15 @@ function isHostsCheck(
 function authorize(
   policy: Policy,
   from: Sender,
-  { type, shards, request, operation }: DataRequest,
+  { type, shards, request }: Request,
+  { access = "operate" }: RequestRule,
 ): void {
   if (from.isOperator) return;
-  // The hosts of a type maintain its indexes together, and may be workers.
-  const isOpen = (operation === "status" || operation === "convert") &&
-    policy.refusal(from, "read", "sessions") === undefined;
-  if (request === "index" && isWrite(operation!) && !isOpen) {
-    return policy.demand(from, "serve", type);
-  }
-  if (request === "keepHistory") return policy.demand(from, "serve", type);
+  if (access === "read or host" && policy.refusal(from, "read", "sessions") === undefined) return;
+  if (access === "host" || access === "read or host") return policy.demand(from, "serve", type);
   policy.demand(from, "read", "sessions");
-  const isShardRead = request in shardReads || request in historyReads;
-  const isRead = request === "index" || (isShardRead && shards.length === 1);
+  // Each shard has an answer of its own, so only full nodes may ask several at once.
+  const isRead = access === "read" && (request === hostRequest || shards.length === 1);
   if (from.type === "sclerotia" || isRead) return;
   const reason = `"${from.id}" is a ${from.type}, which may only read sessions`;
   const remedy = "Use a full node (sclerotia), or a script with connect({ operator: true }).";
@@ -249,8 +195,27 @@ function authorize(
   throw new MycnetError("permission_denied", reason, { remedy });
 }
 
-function isWrite(operation: keyof IndexRequests): operation is keyof IndexWrites {
-  return operation in indexWrites;
+function audit(
+  audits: Iterable<AuditSink>,
+  from: Sender,
+  { type, input, by }: Request,
+  rule: RequestRule,
+): void {
+  const isDryRun = rule.hasDryRun && input?.dryRun === true;
+  const reason = isDryRun ? "listed sessions" : rule.writes ?? rule.reads;
+  if (reason === undefined) return;
+  const act = isDryRun || rule.writes === undefined ? "read" : "write";
+  const key = typeof input?.key === "string" ? `/${input.key.slice(0, 256)}` : "";
+  const line = { node: from.id, type: from.type, what: `sessions/${type}${key}`, reason };
+  for (const it of audits) it.note({ ...line, act, allowed: true, token: by });
+}
+
+/** A node that stops may have lost the feature together with the type, which is worth a retry. */
+function unknownRequest(dependencies: ServerDependencies, type: string, name: string): MycnetError {
+  findHosted(dependencies, type);
+  return new MycnetError("invalid_argument", `no plugin answers the request "${name}"`, {
+    remedy: "Run the same plugins and the same release on all hosts of the type.",
+  });
 }
 
 function findHosted({ hosting, log }: ServerDependencies, type: string): HostedType {

@@ -8,17 +8,9 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { backOff, CallError, textOf, withoutCallContext } from "../../../../core/mod.ts";
-import {
-  type BatchLimit,
-  type BatchNumber,
-  destinationLabel,
-  itemsOf,
-  type OutboxReceiver,
-  parseDestination,
-  receiverOf,
-} from "./receiver.ts";
-import type { SessionType } from "../../sessions/handlers/session_type.ts";
+import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
+import type { TermPart } from "../term/term_part.ts";
 import {
   destinationOfRow,
   messageOf,
@@ -28,6 +20,15 @@ import {
   type SentMessages,
   type StoredMessage,
 } from "./outbox_rows.ts";
+import {
+  type BatchLimit,
+  type BatchNumber,
+  destinationLabel,
+  itemsOf,
+  type OutboxReceiver,
+  parseDestination,
+  receiverOf,
+} from "./receiver.ts";
 
 const senderRow = "o";
 const retries = { initial: 100, cap: 5000, least: 0.5 };
@@ -44,15 +45,16 @@ interface Delivery {
 }
 
 /** The outbox of one term. */
-export class Outbox {
-  readonly #type: SessionType;
+export class Outbox implements TermPart {
+  readonly #type: ShardType;
+  readonly #receivers: Iterable<OutboxReceiver>;
   readonly #term: Term;
   readonly #deliveries = new Map<string, Delivery>();
 
-  constructor(type: SessionType, term: Term) {
+  constructor(type: ShardType, term: Term, receivers: Iterable<OutboxReceiver>) {
     this.#type = type;
     this.#term = term;
-    this.resume();
+    this.#receivers = receivers;
   }
 
   /** Why messages cannot be delivered, if they cannot. */
@@ -66,7 +68,7 @@ export class Outbox {
       for (let name: string | undefined = undefined; this.#term.isActive;) {
         const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name), 1);
         if (row === undefined) return;
-        this.committed(row);
+        this.#note(row);
         name = destinationOfRow(row.key);
       }
     } catch {
@@ -78,13 +80,8 @@ export class Outbox {
     }
   }
 
-  /** Notes a committed row of any kind. */
-  committed({ key, value }: Row): void {
-    const name = destinationOfRow(key);
-    if (name === undefined) return;
-    const known = this.#deliveries.get(name);
-    if (known !== undefined) known.backlog = Math.max(0, known.backlog + (value ? 1 : -1));
-    else if (value !== undefined) void withoutCallContext(() => this.#run(name));
+  committed(rows: readonly Row[]): void {
+    for (const row of rows) this.#note(row);
   }
 
   /** @throws `overloaded` if too many earlier messages are undelivered. */
@@ -97,6 +94,15 @@ export class Outbox {
       const message = problem ?? `the ${itemsOf(type)} of ${backlog} calls wait for "${key}"`;
       throw new CallError("overloaded", message);
     }
+  }
+
+  /** Notes a committed row of any kind. */
+  #note({ key, value }: Row): void {
+    const name = destinationOfRow(key);
+    if (name === undefined) return;
+    const known = this.#deliveries.get(name);
+    if (known !== undefined) known.backlog = Math.max(0, known.backlog + (value ? 1 : -1));
+    else if (value !== undefined) void withoutCallContext(() => this.#run(name));
   }
 
   async #run(name: string): Promise<void> {
@@ -132,7 +138,7 @@ export class Outbox {
   }
 
   #receiverOf(name: string): OutboxReceiver {
-    return receiverOf(this.#type.receivers, parseDestination(name));
+    return receiverOf(this.#receivers, parseDestination(name));
   }
 
   /** Returns the row of the numbered batch, which it appends if there is none. */

@@ -5,8 +5,9 @@
  * each destination in order, in numbered batches, until the receiver has them.
  */
 import { type Slot, slot } from "../../../../core/mod.ts";
+import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
-import { internalTypes, queuesTypeName } from "../../../shared/shards/internal_types.ts";
+import { internalTypes, unnamedDestinationType } from "../../../shared/shards/internal_types.ts";
 
 /** A key of a session type. */
 export interface Destination {
@@ -23,12 +24,6 @@ export interface BatchLimit<Message> {
   tryAdd(message: Message): boolean;
   /** Counts a message. @throws `too_large`. */
   add(message: Message): void;
-}
-
-/** A format of the cluster, and the name of the feature that needs it. */
-export interface RequiredFormat {
-  readonly format: number;
-  readonly feature: string;
 }
 
 /** Takes the messages for one type. A message is an object without a field `from`. */
@@ -84,15 +79,15 @@ export function receiverOf(
   throw missingPlugin(type, `${itemsOf(type)} need the ${type} plugin on this node`);
 }
 
-/** Returns the stored name of a destination. It has no slash. Format 4 names only a queue. */
+/** Returns the stored name of a destination. It has no slash. It may leave out the type. */
 export function formatDestination({ type, key }: Destination): string {
-  return type === queuesTypeName ? key : `${type}:${encodeURIComponent(key)}`;
+  return type === unnamedDestinationType ? key : `${type}:${encodeURIComponent(key)}`;
 }
 
 /** Reverses {@linkcode formatDestination}. */
 export function parseDestination(name: string): Destination {
   const colon = name.indexOf(":");
-  if (colon < 0) return { type: queuesTypeName, key: name };
+  if (colon < 0) return { type: unnamedDestinationType, key: name };
   return { type: name.slice(0, colon), key: decodeURIComponent(name.slice(colon + 1)) };
 }
 

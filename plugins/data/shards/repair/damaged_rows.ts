@@ -1,23 +1,28 @@
 /** A shard's rows during one attempt to repair them. */
 import type { Row } from "@mycnet/protocols/sessions";
-import type { RepairSteps } from "../engines/engine.ts";
-import { deletionOf, reportRow, unreadablePrefix } from "../store/repair/loss_rows.ts";
 import type { RowRange } from "../rows/row_order.ts";
-import type { SessionType } from "../../sessions/handlers/session_type.ts";
+import { deletionOf, reportRow, unreadablePrefix } from "../store/mod.ts";
+import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
 
 /** The most rows that are read for one page of keys, and the size at which the page ends early. */
 const pageRows = 256;
 const pageBytes = 1024 * 1024;
 
+/**
+ * A repair. It yields after each small piece of work, and starts again from the beginning after a
+ * crash, so each piece must be safe to repeat.
+ */
+export type RepairSteps = Generator<void, void>;
+
 /** Reads and writes rows, and counts the bytes that it reads. */
 export class DamagedRows {
   /** The bytes that were read since the repair last paused. */
   readBytes = 0;
-  readonly #type: SessionType;
+  readonly #type: ShardType;
   readonly #term: Term;
 
-  constructor(type: SessionType, term: Term) {
+  constructor(type: ShardType, term: Term) {
     this.#type = type;
     this.#term = term;
   }

@@ -8,31 +8,20 @@ import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
 import { textOf, withoutCallContext } from "../../../../core/mod.ts";
-import type { LossReport } from "../requests/requests.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
-import type { EngineDefinition, RepairSteps } from "../engines/engine.ts";
+import type { LossReport } from "../requests/requests.ts";
 import {
   readRepairState,
   repairStateRow,
   reportRows,
   textOfReportRow,
   unreadableRows,
-} from "../store/repair/loss_rows.ts";
-import type { PrimaryIndexes } from "../../sessions/indexes/primary_indexes.ts";
-import type { ShardParticipant } from "../transactions/shard_participant.ts";
-import type { EngineRunner } from "../engines/engine_runner.ts";
-import type { Outbox } from "../outbox/outbox.ts";
-import type { SessionType } from "../../sessions/handlers/session_type.ts";
+} from "../store/mod.ts";
+import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
-import type { Scheduler } from "../../sessions/timers/scheduler.ts";
-import { DamagedRows } from "./damaged_rows.ts";
-import { damagedShard } from "../engines/damaged_shard.ts";
-import {
-  repairEvents,
-  reportLostRows,
-  reportOutdatedRows,
-  trimPreparedEvents,
-} from "./lost_rows.ts";
+import type { ShardParticipant } from "../transactions/shard_participant.ts";
+import { DamagedRows, type RepairSteps } from "./damaged_rows.ts";
+import { reportLostRows, reportOutdatedRows } from "./lost_rows.ts";
 
 /** The repair pauses after this many steps, or once it has read or written this many bytes. */
 const sliceSteps = 256;
@@ -41,30 +30,28 @@ const retryMs = 1000;
 /** The most lines in a report. The node's log has all of them. */
 const maxReportLines = 1000;
 
-/** The parts of a primary that a repair needs, or starts when it is done. */
+/** The parts of a primary that a repair needs. */
 interface Parts {
-  readonly type: SessionType;
+  readonly type: ShardType;
   readonly term: Term;
   readonly participant: ShardParticipant;
-  readonly scheduler: Scheduler;
-  readonly outbox: Outbox;
-  readonly engine: EngineRunner | undefined;
-  readonly indexes: PrimaryIndexes;
 }
+
+/** Makes the records of a type consistent with each other. */
+type RepairRecords = (rows: DamagedRows, signal: AbortSignal) => RepairSteps;
 
 /** The repair of one term. It does nothing if the shard needs none. */
 export class ShardRepair {
   readonly #parts: Parts;
-  readonly #repairEngine: EngineDefinition["repair"];
+  readonly #repairRecords: RepairRecords;
   readonly #rows: DamagedRows;
   #failure: string | undefined;
   #running: AbortController | undefined;
 
-  constructor(parts: Parts, repairEngine: EngineDefinition["repair"]) {
+  constructor(parts: Parts, repairRecords: RepairRecords) {
     this.#parts = parts;
-    this.#repairEngine = repairEngine;
+    this.#repairRecords = repairRecords;
     this.#rows = new DamagedRows(parts.type, parts.term);
-    this.restart();
   }
 
   /** Why the shard does not serve, while it is being repaired. */
@@ -139,7 +126,7 @@ export class ShardRepair {
   }
 
   *#repair(signal: AbortSignal): RepairSteps {
-    const { type, term, participant, scheduler, outbox, engine, indexes } = this.#parts;
+    const { type, term } = this.#parts;
     const rows = this.#rows;
     const lineage = term.primary.lineage!;
     if (readRepairState(term.read)?.lineage !== lineage) {
@@ -147,25 +134,11 @@ export class ShardRepair {
       yield* rows.deleteAll(reportRows);
       rows.write(repairStateRow({ lineage, wasEmpty, isDone: false }));
     }
-    yield* reportLostRows(rows, engine !== undefined);
-    yield* reportOutdatedRows(rows, engine !== undefined);
-    if (engine === undefined) {
-      // Prepared transactions come first, because they may commit at any time.
-      for (const id of participant.transactionIds().prepared) {
-        participant.amend(id, (writes) => trimPreparedEvents(writes, rows));
-        yield;
-      }
-      yield* repairEvents(type, rows);
-    } else if (this.#repairEngine !== undefined) {
-      const time = Math.floor(type.host.wallTime());
-      const shard = damagedShard(engine.shardFor(signal), engine.bundling, rows, time);
-      yield* this.#repairEngine(shard);
-    }
+    yield* reportLostRows(rows, type.hasEngine);
+    yield* reportOutdatedRows(rows, type.hasEngine);
+    yield* this.#repairRecords(rows, signal);
     this.#finish();
-    scheduler.scanAt(1);
-    outbox.resume();
-    indexes.resume();
-    engine?.restart();
+    term.resume();
   }
 
   #finish(): void {

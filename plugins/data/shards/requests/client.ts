@@ -1,9 +1,7 @@
 /** Sends requests for data to the primaries of a type's shards. */
 import { decodeViews, encode } from "@mycnet/protocols/codec";
-import { shardOfKey } from "@mycnet/protocols/replication/keys";
 import {
   abortedError,
-  anySignal,
   backOff,
   codeOf,
   type Deadlines,
@@ -27,34 +25,17 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import type {
-  HostFacts,
-  InputOf,
-  ResultOf,
-  ShardRequests,
-  ShardsOptions,
-  TypeShards,
-} from "./requests.ts";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
-import type {
-  ConvertedState,
-  ConvertInput,
-  HostAnswer,
-  IndexHosts,
-  IndexInput,
-  IndexRequests,
-  IndexResult,
-} from "../../sessions/indexes/requests.ts";
-import type { DataRequest, DataResponse, HostRequest } from "../hosting/request_server.ts";
-import { needsNewerCode } from "../../sessions/requests/state_conversion.ts";
+import type { AnyHostOptions, HostAnswer, OpenAnyShards, ShardsOptions } from "./type_shards.ts";
+import { type DataRequest, type DataResponse, hostRequest, inspectRequest } from "./wire.ts";
 
 /** How long a request is retried by default, in ms. */
 export const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
 /** The requests that carry a backup's blocks. They must not delay calls or lease renewals. */
-const bulkRequests: readonly DataRequest["request"][] = ["read", "load"];
+const bulkRequests: readonly string[] = ["read", "load"];
 /** Their timeout, in ms. On a slow link they queue, and a retry would only add to the queue. */
 const bulkMs = 120_000;
 const inspectMs = 5000;
@@ -64,8 +45,8 @@ export const concurrentShards = 32;
 
 const shardNumbers = Array.from({ length: logLimits.shards }, (_, at) => at);
 
-/** For each type: the host that has last converted states. */
-const lastConverters = new WeakMap<LogRoutes, string>();
+/** For each type: the host that has last given `askAnyHost` its answer. */
+const lastAnswering = new WeakMap<LogRoutes, string>();
 
 /** The dependencies of {@linkcode shardOpener}. */
 export interface ClientDependencies {
@@ -81,14 +62,8 @@ export interface ClientDependencies {
   readonly signal: AbortSignal;
 }
 
-/** Like `OpenShards`, for indexes too. */
-export type OpenClient = (
-  type: string,
-  options?: ShardsOptions,
-) => Promise<TypeShards & IndexHosts>;
-
 /** Returns the function that finds the shards of a type. */
-export function shardOpener(dependencies: ClientDependencies): OpenClient {
+export function shardOpener(dependencies: ClientDependencies): OpenAnyShards {
   const { log } = dependencies;
   // A mistyped name must not start a watch, which would last until the node stops.
   const existing = new Set<string>();
@@ -97,7 +72,8 @@ export function shardOpener(dependencies: ClientDependencies): OpenClient {
     const { shards: count, partitioned }: Partial<LogRoutes> = isFollowed ? log.routes(type) : {};
     const layout = count === undefined ? await findLayout(log, type) : { count, partitioned };
     existing.add(type);
-    return new ShardClient(dependencies, type, layout, options);
+    // It sends any request by its name. Only the caller knows the types of a feature's requests.
+    return new ShardClient(dependencies, type, layout, options) as never;
   };
 }
 
@@ -120,10 +96,11 @@ async function findLayout(log: ReplicationLog, type: string): Promise<Layout> {
 /** A request without its address. */
 type Request = Pick<DataRequest, "request" | "operation" | "input">;
 
-class ShardClient implements TypeShards, IndexHosts {
+/** Implements `TypeShards`, `ShardAsker` and `HostAsker`. */
+class ShardClient {
   readonly type: string;
   readonly isPartitioned: boolean;
-  readonly #count: number;
+  readonly count: number;
   readonly #dependencies: ClientDependencies;
   readonly #routes: LogRoutes;
   readonly #options: ShardsOptions;
@@ -139,11 +116,11 @@ class ShardClient implements TypeShards, IndexHosts {
     this.#options = options;
     this.type = type;
     this.isPartitioned = partitioned;
-    this.#count = count;
+    this.count = count;
   }
 
   get all(): readonly number[] {
-    return shardNumbers.slice(0, this.#count);
+    return shardNumbers.slice(0, this.count);
   }
 
   get losses(): string {
@@ -151,11 +128,7 @@ class ShardClient implements TypeShards, IndexHosts {
   }
 
   shardOf(key: string): number {
-    return shardIn(key, this.#count, this.isPartitioned);
-  }
-
-  shardOfTerm(term: string): number {
-    return shardOfKey(term, this.#count);
+    return shardIn(key, this.count, this.isPartitioned);
   }
 
   shardsOf(partition: string | undefined): readonly number[] {
@@ -170,59 +143,68 @@ class ShardClient implements TypeShards, IndexHosts {
     return this.#routes.owner(shard);
   }
 
-  async ask<R extends keyof ShardRequests>(
-    shard: number,
-    request: R,
-    input: InputOf<R>,
-  ): Promise<ResultOf<R>> {
+  async ask(shard: number, request: string, input: unknown): Promise<unknown> {
     const [answer] = await this.#askOwners([shard], () => ({ request, input }), isBulk(request));
-    return answer.result as ResultOf<R>;
+    return answer.result;
   }
 
-  askHosts<R extends keyof IndexRequests>(
+  async askAll(request: string, input: unknown): Promise<unknown[]> {
+    const results: unknown[] = [];
+    await forEachConcurrently(this.all, concurrentShards, async (shard) => {
+      results[shard] = await this.ask(shard, request, input);
+    });
+    return results;
+  }
+
+  async askAllOnce(request: string, input: unknown): Promise<unknown[]> {
+    const results: unknown[] = [];
+    const groups = Map.groupBy(this.all, (it) => this.ownerOf(it)).entries();
+    await Promise.all(groups.map(async ([owner, shards]) => {
+      if (owner === undefined) throw noOwner();
+      const answers = await this.#send(owner, shards, { request, input }, attemptMs);
+      shards.forEach((shard, at) => results[shard] = answers[at]);
+    }));
+    return results;
+  }
+
+  askHosts(
     shards: readonly number[],
-    operation: R,
-    inputFor: (shards: readonly number[], node: string) => IndexInput<R>,
-  ): Promise<HostAnswer<IndexResult<R>>[]> {
+    operation: string,
+    inputFor: (shards: readonly number[], node: string) => unknown,
+  ): Promise<HostAnswer<unknown>[]> {
     const requestFor = (shards: readonly number[], node: string): Request => {
-      return { request: "index", operation, input: inputFor(shards, node) };
+      return { request: hostRequest, operation, input: inputFor(shards, node) };
     };
-    return this.#askOwners(shards, requestFor, false) as Promise<HostAnswer<IndexResult<R>>[]>;
+    return this.#askOwners(shards, requestFor, false);
   }
 
-  async askNode<R extends keyof IndexRequests>(
-    node: string,
-    operation: R,
-    input: IndexInput<R>,
-  ): Promise<IndexResult<R>> {
-    const [result] = await this.#send(node, [], { request: "index", operation, input }, attemptMs);
-    return result as IndexResult<R>;
+  async askNode(node: string, operation: string, input: unknown): Promise<unknown> {
+    const request = { request: hostRequest, operation, input };
+    return (await this.#send(node, [], request, attemptMs))[0];
   }
 
-  async convert(input: ConvertInput, preferred?: string): Promise<ConvertedState[]> {
+  async inspect(node: string): Promise<unknown> {
+    return (await this.#send(node, [], { request: inspectRequest, input: null }, inspectMs))[0];
+  }
+
+  async askAnyHost(request: string, input: unknown, options: AnyHostOptions): Promise<unknown> {
     const { host, identity: { self }, peers, signal } = this.#dependencies;
     const { timeoutMs = defaultTimeoutMs, isOnce } = this.#options;
     const untilMs = host.now() + timeoutMs;
-    const message = `no running host of "${this.type}" has the code of state version ` +
-      `${input.stateVersion}, which has to convert older states`;
-    const remedy = "Deploy the same definition on a host and on this node.";
     for (let failures = 0;; failures++) {
       const all = this.#routes.hosts?.map((it) => it.node) ?? [];
-      const likely = [preferred, self.id, lastConverters.get(this.#routes), ...all]
+      const likely = [options.preferred, self.id, lastAnswering.get(this.#routes), ...all]
         .filter((it) => it !== undefined)
         .filter((it) => all.includes(it) && peers.link(it) !== undefined);
-      let isAnswered = all.length > 0;
+      let isCertain = all.length > 0;
       for (const node of new Set([...likely, ...all])) {
-        const results = await this.askNode(node, "convert", input).catch(() => this.#checkWanted());
-        isAnswered &&= results === null;
-        if (!results) continue;
-        lastConverters.set(this.#routes, node);
-        return results;
+        const result = await this.askNode(node, request, input).catch(() => this.#checkWanted());
+        isCertain &&= result === null;
+        if (!result) continue;
+        lastAnswering.set(this.#routes, node);
+        return result;
       }
-      if (isAnswered) throw needsNewerCode(message, remedy);
-      if (isOnce || host.now() >= untilMs) {
-        throw new MycnetError("unavailable", message, { remedy });
-      }
+      if (isCertain || isOnce || host.now() >= untilMs) throw options.failure(isCertain);
       await backOff(host, retries, failures, signal);
     }
   }
@@ -264,55 +246,6 @@ class ShardClient implements TypeShards, IndexHosts {
     };
     await askAll(shards, 0);
     return answers;
-  }
-
-  async inspect(node: string): Promise<HostFacts> {
-    return await this.#askHost(node, "inspect") as HostFacts;
-  }
-
-  async releaseBallast(node: string): Promise<void> {
-    await this.#askHost(node, "releaseBallast");
-  }
-
-  async #askHost(node: string, request: HostRequest): Promise<unknown> {
-    const { signal } = this.#dependencies;
-    const body = encode(
-      { type: this.type, shards: [], request, input: null } satisfies DataRequest,
-    );
-    const options = { timeout: inspectMs, signal: anySignal(signal, this.#options.signal) };
-    const response = decodeViews(
-      await withoutCallContext(() => this.#deliver(node, body, options)),
-    ) as DataResponse;
-    if ("results" in response) return response.results[0];
-    throw new MycnetError(response.code, `on "${node}": ${response.message}`, {
-      remedy: response.remedy,
-      details: response.reason && { reason: response.reason },
-    });
-  }
-
-  async askAll<R extends keyof ShardRequests>(
-    request: R,
-    input: InputOf<R>,
-  ): Promise<ResultOf<R>[]> {
-    const results: ResultOf<R>[] = [];
-    await forEachConcurrently(this.all, concurrentShards, async (shard) => {
-      results[shard] = await this.ask(shard, request, input);
-    });
-    return results;
-  }
-
-  async askAllOnce<R extends keyof ShardRequests>(
-    request: R,
-    input: InputOf<R>,
-  ): Promise<ResultOf<R>[]> {
-    const results: ResultOf<R>[] = [];
-    const groups = Map.groupBy(this.all, (it) => this.ownerOf(it)).entries();
-    await Promise.all(groups.map(async ([owner, shards]) => {
-      if (owner === undefined) throw noOwner();
-      const answers = await this.#send(owner, shards, { request, input }, attemptMs);
-      shards.forEach((shard, at) => results[shard] = answers[at] as ResultOf<R>);
-    }));
-    return results;
   }
 
   /** Makes one attempt on the owner of some shards. It ends as soon as they have another. */
@@ -390,7 +323,7 @@ class ShardClient implements TypeShards, IndexHosts {
   }
 }
 
-function isBulk(request: DataRequest["request"]): boolean {
+function isBulk(request: string): boolean {
   return bulkRequests.includes(request);
 }
 

@@ -6,16 +6,12 @@ import {
   type SubscribeInput,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { keyInShard, type PlacedType } from "../../../shared/shards/placement.ts";
-import type { RequiredFormat } from "../outbox/receiver.ts";
+import type { RequestAnswer, RequestInput } from "./type_shards.ts";
 
 /** How long a request is tried by default, in ms. */
 export const requestMs = 30_000;
-
-/** The input of a request, which is declared as a method. */
-export type RequestInput<Method> = Method extends (input: infer Input) => unknown ? Input : never;
-/** The answer to a request. */
-export type RequestAnswer<Method> = Method extends (input: never) => infer Answer ? Answer : never;
 
 /** Returns the client of a session, for one of a type's keys. */
 export type OpenSession = Sessions["session"];

@@ -1,4 +1,4 @@
-/** Session clients. The services layer routes and retries their calls. */
+/** The clients of single keys. The services layer routes and retries their calls. */
 import {
   bindSession,
   checkSessionType,

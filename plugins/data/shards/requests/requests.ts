@@ -1,10 +1,7 @@
-/** What the primary of a shard does for listings, backups and restores. Each can be repeated. */
-import { type Coordination, type Slot, slot } from "../../../../core/mod.ts";
-import type { WriteBatch, WriteResult } from "../../sessions/bulk/requests.ts";
-import type { HistoryRequests } from "../../sessions/history/requests.ts";
-import type { MigrationCounts } from "../../../shared/views/migration_views.ts";
+/** The requests that the shards of every type answer. Each can be repeated. */
+import type { Coordination } from "../../../../core/mod.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
-import type { Cut } from "../store/cuts/cut.ts";
+import type { Cut } from "../store/mod.ts";
 
 /** The lock that a backup or restore holds. Its fencing token is the id of that run. */
 export const backupLock = "mycnet.backups";
@@ -96,8 +93,8 @@ export interface ShardLoss extends Omit<LossReport, "state"> {
   readonly reason?: string;
 }
 
-/** The requests, by name. */
-export interface ShardRequests extends HistoryRequests {
+/** The requests that read records. */
+export interface RecordReads {
   isEmpty(input: null): boolean;
   /** True if the rows are those of a `ShardEngine`. */
   hasEngine(input: null): boolean;
@@ -106,33 +103,14 @@ export interface ShardRequests extends HistoryRequests {
   countPartition(input: { partition: string }): number;
   list(input: PageQuery): Page;
   get(input: { key: string }): SessionImage | null;
-  /** Replaces or deletes a session, once for each `id`. Returns true if it existed. */
-  replace(
-    input: {
-      id: string;
-      key: string;
-      image?: SessionImage;
-      results?: readonly ResultImage[];
-      overwrite: boolean;
-      eraseHistory?: boolean;
-    },
-  ): boolean;
-  /** Has a session's parked timers run again, and returns their names. */
-  retryTimers(input: { key: string }): string[];
-  /** Changes sessions without a handler. Release 6 adds it. */
-  writeSessions(input: WriteBatch): WriteResult[];
-  /** Returns what `describeState` does, as JSON. Release 7 adds it. */
-  stateSchema(input: null): { stateVersion: number; schema: string };
-  lossReport(input: null): LossReport;
-  /** Stores the next sessions in this schema, which the primary must have. Release 6 adds it. */
-  migrate(
-    input: { schema: { stateVersion: number; digest: string }; after: string; dryRun: boolean },
-  ): MigrationCounts & { next?: string | undefined };
+}
 
+/** The requests of a backup. */
+export interface BackupRequests {
   /** Starts a cut, and holds back all later changes. Returns the ids of its transactions. */
   hold(input: Cut & { holdMs: number }): { prepared: string[]; decided: string[]; epoch?: number };
   /** Like `hold`, but writes nothing, and also returns its term. Release 5 adds it. */
-  holdInMemory(input: Cut & { holdMs: number }): ResultOf<"hold">;
+  holdInMemory(input: Cut & { holdMs: number }): ReturnType<this["hold"]>;
   /** True if the shard can commit a change within a few seconds. Release 5 adds it. */
   takesWrites(input: null): boolean;
   /** Ends the hold. It fails unless the hold was unbroken and the cut is committed. */
@@ -140,7 +118,10 @@ export interface ShardRequests extends HistoryRequests {
   /** Reads the next block of a cut, which includes the `committed` prepared transactions. */
   read(input: Cut & { after: string; committed: string[] }): PackedBlock & { next?: string };
   endCut(input: Cut): void;
+}
 
+/** The requests of a restore. */
+export interface RestoreRequests {
   /** Stops serving, and waits for running handlers and transactions. */
   close(input: { run: number }): void;
   /** Reads the states of some keys with a prefix, also while the shard is closed. */
@@ -155,59 +136,25 @@ export interface ShardRequests extends HistoryRequests {
   unpause(input: null): void;
 }
 
-/** The input of a request. */
-export type InputOf<R extends keyof ShardRequests> = Parameters<ShardRequests[R]>[0];
-/** The result of a request. */
-export type ResultOf<R extends keyof ShardRequests> = ReturnType<ShardRequests[R]>;
-
-/** Sends requests to the shards of one session type. */
-export interface TypeShards {
-  readonly type: string;
-  /** The numbers of all shards. */
-  readonly all: readonly number[];
-  /** Returns the shard of a session's key, or of the group of an engine's row. */
-  shardOf(key: string): number;
-  readonly isPartitioned: boolean;
-  /** Returns a partition's shard, or all shards. @throws `conflict` if the type has no partitions. */
-  shardsOf(partition: string | undefined): readonly number[];
-  ownerOf(shard: number): string | undefined;
-  /**
-   * Asks a shard's primary, and retries across failovers and moves.
-   * @throws `unavailable` after the timeout; `not_found` for a log that is no session type.
-   */
-  ask<R extends keyof ShardRequests>(
-    shard: number,
-    request: R,
-    input: InputOf<R>,
-  ): Promise<ResultOf<R>>;
-  /** Asks one host, once. @throws `unavailable`. */
-  inspect(node: string): Promise<HostFacts>;
-  /** Has one host delete the file that holds room for shortening a history. @throws `unavailable`. */
-  releaseBallast(node: string): Promise<void>;
-  /** Like `ask`, for every shard. */
-  askAll<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
-  /** Asks all shards at the same moment, without retries. */
-  askAllOnce<R extends keyof ShardRequests>(request: R, input: InputOf<R>): Promise<ResultOf<R>[]>;
+/** The requests about single sessions, which the sessions plugin answers. */
+export interface SessionRequests {
+  /** Replaces or deletes a session, once for each `id`. Returns true if it existed. */
+  replace(
+    input: {
+      id: string;
+      key: string;
+      image?: SessionImage;
+      results?: readonly ResultImage[];
+      overwrite: boolean;
+      eraseHistory?: boolean;
+    },
+  ): boolean;
+  /** Has a session's parked timers run again, and returns their names. */
+  retryTimers(input: { key: string }): string[];
 }
 
-/** The options of all requests to a type. */
-export interface ShardsOptions {
-  readonly signal?: AbortSignal | undefined;
-  /** How long each request is retried, in ms. Default 30 s. */
-  readonly timeoutMs?: number | undefined;
-  /** True for a caller that retries by itself. */
-  readonly isOnce?: boolean | undefined;
-  /**
-   * Set for a program's query, which fails early if a host is overloaded. `client` is the gateway's
-   * client for whom it asks.
-   */
-  readonly query?: { readonly client?: string | undefined } | undefined;
-  /** The admin token on whose behalf this node asks, for the audit log. */
-  readonly by?: string | undefined;
+/** All of them. */
+export interface ShardRequests
+  extends RecordReads, BackupRequests, RestoreRequests, SessionRequests {
+  lossReport(input: null): LossReport;
 }
-
-/** Finds the shards of a type. @throws `not_found` if no node has hosted it. */
-export type OpenShards = (type: string, options?: ShardsOptions) => Promise<TypeShards>;
-
-/** The slot through which the sessions plugin offers its shards. */
-export const sessionShards: Slot<OpenShards> = slot("mycnet.session_shards");

@@ -14,3 +14,15 @@ export function rowPrefix(key: string): string {
 export function keyOrder(key: string): string {
   return sortable(rowPrefix(key));
 }
+
+/**
+ * The value of an idempotency key's row. A repeat matches either fingerprint. That of the parsed
+ * input changes with the schema, but is the only one that release 3 reads and writes.
+ */
+export type KeyedResult = [
+  fingerprint: Uint8Array,
+  result: Uint8Array,
+  expires: number,
+  sentFingerprint?: Uint8Array | null,
+  claimsDigest?: string,
+];

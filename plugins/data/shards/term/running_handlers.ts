@@ -6,10 +6,14 @@
  * finish. Behind a slow handler that would be useless, so they then start as usual. Only an urgent
  * move holds slow handlers back, for as long as their deadlines allow.
  */
-import { CallError, type Deadlines, type Host, type PendingMove } from "../../../../core/mod.ts";
+import {
+  type CallContext,
+  CallError,
+  type Deadlines,
+  type Host,
+  type PendingMove,
+} from "../../../../core/mod.ts";
 import { ChurnSet } from "../../../shared/collections/churn_set.ts";
-import type { SessionMethod } from "../../sessions/handlers/session_type.ts";
-import type { HandlerRun } from "../../sessions/handlers/handler_run.ts";
 
 /** The longest time for which a handler may hold its key, whatever its deadline, in ms. */
 const maxHandlerMs = 10 * 60_000;
@@ -19,7 +23,18 @@ const slowMs = 2000;
 const pendingMs = 1000;
 
 /** A method, or an engine's own work. */
-type Work = Pick<SessionMethod, "readOnly" | "isSynchronous" | "recentMs">;
+export interface Work {
+  readonly readOnly: boolean;
+  /** Undefined until the handler first returns. False once it has returned a promise. */
+  isSynchronous: boolean | undefined;
+  /** How long its slowest recent run took, in ms. */
+  recentMs: number;
+}
+
+/** One run of a handler. */
+interface Run extends Pick<CallContext, "service" | "deadline"> {
+  abort(reason: unknown): void;
+}
 
 /** A class, because each step has one, and an object literal with a computed key is slow to create. */
 class Running implements Disposable {
@@ -63,7 +78,7 @@ export class RunningHandlers {
   }
 
   /** Waits for a handler, but no longer than its deadline or the term. */
-  limit<T>(key: string, method: SessionMethod, run: HandlerRun, work: Promise<T>): Promise<T> {
+  limit<T>(key: string, method: Work, run: Run, work: Promise<T>): Promise<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>();
     const giveUp = (error: unknown): void => {
       reject(error);

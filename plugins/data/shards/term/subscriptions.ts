@@ -14,11 +14,17 @@ import {
   sessionLimits,
   type SubscriptionMarker,
 } from "../../../../core/mod.ts";
-import type { FollowedRow } from "../engines/engine.ts";
 import type { Term } from "./term.ts";
 
 /** An event, or a marker that only tells the subscriber its position. */
 type Item = { sequence: number; value: unknown } | SubscriptionMarker;
+
+/** The row whose events a subscriber gets. */
+export interface FollowedRow {
+  readonly key: string;
+  /** Called once it has subscribed. True if no event will follow the committed ones. */
+  hasEnded(): Promise<boolean>;
+}
 
 /** How far a subscriber may fall behind, as a multiple of what a session retains. */
 const lagFactor = 4;

@@ -20,35 +20,40 @@ import {
   type Deadlines,
   type ErrorCode,
   notOwner,
+  type SessionCall,
   type ShardPrimary,
   textOf,
 } from "../../../../core/mod.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
-import type { PrimaryTerm } from "../store/cuts/primary_term.ts";
-import { readRepairState } from "../store/repair/loss_rows.ts";
-import { bulkFormat, encodeBulk } from "../store/replication/bulk_entry.ts";
+import { type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
 import {
+  bulkBlockOf,
+  bulkFormat,
   ChangeBatch,
+  differencesFormat,
+  encodeBulk,
+  encodeWithDifferences,
   entryBytesOf,
   type PendingChange,
-} from "../store/replication/change_batch.ts";
-import { differencesFormat, encodeWithDifferences } from "../store/replication/differences.ts";
-import { type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
-import type { ShardCopy } from "../store/copy/shard_copy.ts";
-import { WriteHooks } from "../store/copy/write_hooks.ts";
-import type { Cause } from "../../sessions/handlers/causes.ts";
-import { KeyLocks } from "./key_locks.ts";
-import { RunningHandlers } from "./running_handlers.ts";
+  type PrimaryTerm,
+  readRepairState,
+  type ShardCopy,
+  WriteHooks,
+} from "../store/mod.ts";
 import { GrowthLimit } from "./growth_limit.ts";
+import { KeyLocks } from "./key_locks.ts";
 import { readRestoreState, type RestoreState } from "./restore_state.ts";
-import type { SessionType } from "../../sessions/handlers/session_type.ts";
+import { RunningHandlers } from "./running_handlers.ts";
+import type { ShardType } from "./shard_type.ts";
+import type { Cause, TermPart } from "./term_part.ts";
 
 /** The time that an answer gets to reach its caller before the deadline, in ms. */
 const answerMs = 100;
 /** The most memory that the uncommitted rows of a shard may take, in bytes. */
 const maxPendingBytes = 16 * 1024 * 1024;
 /** The most rows, and bytes of rows, that one step of a deletion reads. */
-const [deletedRows, deletedBytes] = [1024, 4 * 1024 * 1024];
+const deletedRows = 1024;
+const deletedBytes = 4 * 1024 * 1024;
 
 /** The errors with which a shard has refused an append. */
 const refusals = new WeakSet<object>();
@@ -72,6 +77,9 @@ export class Term implements PrimaryTerm {
   /** True if changes are recorded in a history, which needs their causes. */
   keepsHistory = false;
   readonly #type: string;
+  readonly #parts: TermPart[] = [];
+  /** Those that follow commits, apart because each change calls them. */
+  readonly #followers: TermPart[] = [];
   readonly #format: () => number;
   readonly #changes = new ChurnMap<number, readonly PendingChange[]>();
   readonly #rows = new ChurnMap<string, Row>();
@@ -80,7 +88,7 @@ export class Term implements PrimaryTerm {
   /** The changes that the log has not asked for yet. */
   #batch: ChangeBatch | undefined;
 
-  constructor(type: SessionType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
+  constructor(type: ShardType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
     this.#type = type.name;
     this.#format = type.format;
     this.primary = primary;
@@ -94,6 +102,36 @@ export class Term implements PrimaryTerm {
     this.locks = new KeyLocks(type.name);
     this.handlers = new RunningHandlers(type.host, deadlines);
     primary.signal.addEventListener("abort", () => this.close(), { once: true });
+  }
+
+  get parts(): readonly TermPart[] {
+    return this.#parts;
+  }
+
+  /** Adds a part for the rest of the term. Call it before the term's first `resume`. */
+  add<Part extends TermPart>(part: Part): Part {
+    this.#parts.push(part);
+    if (part.committed !== undefined) this.#followers.push(part);
+    return part;
+  }
+
+  /** See {@linkcode TermPart.resume}. */
+  resume(): void {
+    for (const part of this.#parts) part.resume?.();
+  }
+
+  /** Applies a committed entry to the copy, and tells the parts of its changes. */
+  apply(entry: Uint8Array, sequence: number): void {
+    // A restore's rows need no attention here, since all of the shard is looked at when it opens.
+    const block = bulkBlockOf(entry);
+    if (block !== undefined) return this.copy.applyBlock(block, sequence);
+    const changes: readonly PendingChange[] = this.take(sequence) ??
+      [this.copy.decode(entry, sequence)];
+    this.copy.applyAll(changes, sequence);
+    for (const { rows, onCommit } of changes) {
+      for (const part of this.#followers) part.committed!(rows);
+      onCommit?.();
+    }
   }
 
   /** Takes no more work, and gives up the running handlers. */
@@ -170,6 +208,16 @@ export class Term implements PrimaryTerm {
   resultOf(client: string, sequence: number): Uint8Array | "gone" | undefined {
     return this.#receipts.get(sequence)?.find((it) => it.client === client)?.result ??
       this.copy.receipts.find(client, sequence);
+  }
+
+  /**
+   * True unless a call is sent ahead of a predecessor that has no stored outcome.
+   *
+   * A stored outcome is earlier in the log, so no owner can run the predecessor again behind this
+   * call. Any other outcome must reach the caller first.
+   */
+  isInOrder({ client, after }: SessionCall): boolean {
+    return after === undefined || this.resultOf(client, after) !== undefined;
   }
 
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */

@@ -10,10 +10,10 @@ import { eventFloorRow, type Receipt, type Row } from "@mycnet/protocols/session
 import { hasDecider } from "@mycnet/protocols/transactions";
 import type { Host } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import type { PendingChange } from "../store/replication/change_batch.ts";
 import type { RowRange } from "../rows/row_order.ts";
-import type { Cause } from "../../sessions/handlers/causes.ts";
+import type { PendingChange } from "../store/mod.ts";
 import type { Term } from "../term/term.ts";
+import type { Cause } from "../term/term_part.ts";
 
 const headerRow = "t";
 const slotRow = (slot: number): string => `t${slot}`;

@@ -9,7 +9,7 @@
  * other data. So a branch that has ended without a decision can never commit.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { decodeRecord, ReceiptTable, recordRow, type Row } from "@mycnet/protocols/sessions";
+import { ReceiptTable, type Row } from "@mycnet/protocols/sessions";
 import {
   deciderOf,
   type GlobalXid,
@@ -20,32 +20,22 @@ import {
 import {
   CallError,
   type Deadline,
-  type Deadlines,
   type DecidingParticipant,
   type LiveList,
   peerDown,
   type SessionCallContext,
   type Transactions,
 } from "../../../../core/mod.ts";
-import type { EngineDefinition } from "../engines/engine.ts";
-import { type Cause, causeOfTransaction } from "../../sessions/handlers/causes.ts";
-import { maxHistoryBytes } from "../../sessions/history/rows.ts";
-import { type Calls, receiptOf } from "../../sessions/calls/calls.ts";
-import { checkLimit, Effects } from "../../sessions/handlers/draft.ts";
-import {
-  hasOutsideEffects,
-  type Invocation,
-  type Outcome,
-  type SessionMethod,
-  type SessionType,
-} from "../../sessions/handlers/session_type.ts";
+import { checkLimit } from "../rows/limits.ts";
+import { receiptOf } from "../term/receipts.ts";
+import type { ShardType } from "../term/shard_type.ts";
 import type { Subscriptions } from "../term/subscriptions.ts";
 import type { Term } from "../term/term.ts";
-import type { ShardIndexes } from "../../sessions/indexes/shard_indexes.ts";
-import type { StagedWork } from "../../sessions/indexes/unique_terms.ts";
+import type { Cause } from "../term/term_part.ts";
 import { PendingOutcomes } from "./pending_outcomes.ts";
 import { type Notice, PreparedStore, type PreparedWork } from "./prepared_store.ts";
 import { ShardLocks } from "./shard_locks.ts";
+import type { StagedCall, StagedWork, TransactionRunner } from "./staging.ts";
 import {
   branchLost,
   type CallHeader,
@@ -76,13 +66,9 @@ export interface TransactionDependencies {
 
 /** The dependencies of a term's participant. */
 export interface ParticipantDependencies extends TransactionDependencies {
-  readonly type: SessionType;
+  readonly type: ShardType;
   readonly term: Term;
-  readonly calls: Calls;
-  readonly engine?: EngineDefinition | undefined;
-  readonly indexes: ShardIndexes;
   readonly subscriptions: Subscriptions;
-  readonly deadlines: Deadlines;
   readonly counters: { changes: number };
   readonly self: () => { readonly cluster: string };
 }
@@ -145,11 +131,16 @@ export class ShardParticipant {
   }
 
   /** Runs a call of a transaction on its branch. */
-  async call(method: SessionMethod, input: unknown, context: SessionCallContext): Promise<unknown> {
+  async call(
+    runner: TransactionRunner,
+    method: string,
+    input: unknown,
+    context: SessionCallContext,
+  ): Promise<unknown> {
     const { term } = this.#dependencies;
     const header = parseHeader(context.sessionCall.transaction);
     if (term.handlers.isMoving && !this.#branches.has(header.id)) {
-      await term.handlers.hold(method, context.deadline());
+      await runner.holdForMove?.(method, context);
       if (!term.isOpen) throw term.notOwner(false);
     }
     const branch = this.#branchOf(header, context) ?? this.#begin(header, context);
@@ -163,7 +154,7 @@ export class ShardParticipant {
     this.#checkCalls(branch, header);
     branch.number = header.number;
     branch.result = undefined;
-    const result = this.#run(branch, method, input, context);
+    const result = this.#run(runner, branch, method, input, context);
     const ended = () => branch.running = undefined;
     branch.running = result.then(ended, ended);
     const value = await result.catch((error) => term.fail(error));
@@ -255,7 +246,7 @@ export class ShardParticipant {
   }
 
   #begin(header: CallHeader, context: SessionCallContext): Branch {
-    const { type, term, deadlines, transactions } = this.#dependencies;
+    const { type, term, transactions } = this.#dependencies;
     const { id, leftMs, previous } = header;
     const { client, sequence, acknowledged } = context.sessionCall;
     checkDurable(type.definition);
@@ -289,7 +280,7 @@ export class ShardParticipant {
       id,
       coordinator: context.caller.id,
       // The coordinator's own deadline passes first, so that it reports the timeout.
-      deadline: deadlines.add(leftMs + 50, () => this.#drop(id, "its deadline has passed")),
+      deadline: term.deadlines.add(leftMs + 50, () => this.#drop(id, "its deadline has passed")),
       endsAtMs: this.#dependencies.type.host.now() + leftMs,
       rows: new Map(),
       notices: [],
@@ -302,70 +293,51 @@ export class ShardParticipant {
   }
 
   async #run(
+    runner: TransactionRunner,
     branch: Branch,
-    method: SessionMethod,
+    method: string,
     input: unknown,
     context: SessionCallContext,
   ): Promise<unknown> {
-    const { term, calls } = this.#dependencies;
+    const { term } = this.#dependencies;
     const { key } = context.sessionCall;
     const turn = this.#locks.acquire(branch.id, key);
     if (turn !== undefined) {
       await turn;
       const nowMs = this.#dependencies.type.host.now();
-      this.#locks.checkTimeLeft(branch.id, method.name, key, branch.endsAtMs - nowMs, nowMs);
+      this.#locks.checkTimeLeft(branch.id, method, key, branch.endsAtMs - nowMs, nowMs);
     }
     const reading = term.prefetch(key);
     if (reading !== undefined) await reading;
-    // A handler that may call others must not tell them about changes that could still be lost.
-    if (hasOutsideEffects(method) && term.isChanging(key)) await term.answer(null);
     this.#checkLive(branch);
-    const stored = this.#read(branch, recordRow(key));
-    const record = stored && decodeRecord(stored);
-    const effects = new Effects(record?.timers ?? []);
-    const invocation = {
-      key,
-      method,
-      input,
-      call: context,
-      record,
-      effects,
-      transaction: branch.id,
-    };
-    const outcome = await calls.run(invocation, context);
-    using _claims = outcome.claims;
-    this.#checkLive(branch);
-    calls.outbox.checkRoom(effects.sent);
-    this.#stage(branch, invocation, outcome);
-    branch.succeeded++;
-    branch.result = { value: outcome.result };
-    return outcome.result;
+    return await runner.callInTransaction(method, input, context, {
+      id: branch.id,
+      cause: branch.cause,
+      read: (row) => this.#read(branch, row),
+      checkLive: () => this.#checkLive(branch),
+      stage: (call) => this.#stage(branch, call),
+    });
   }
 
   #read({ rows }: Branch, key: string): Uint8Array | undefined {
     return rows.has(key) ? rows.get(key)!.value : this.#dependencies.term.read(key);
   }
 
-  #stage(branch: Branch, invocation: Invocation, outcome: Outcome): void {
-    const { type, term, indexes, engine } = this.#dependencies;
+  #stage(branch: Branch, { result, rows, notice, cause }: StagedCall): void {
     const read = (key: string) => this.#read(branch, key);
-    const rows = type.writesOf(invocation, outcome, type.host.wallTime(), read);
-    const { key, effects: { events = [], lastEvent, deleted } } = invocation;
-    const hasNotice = outcome.state !== undefined && (events.length > 0 || deleted);
     let { bytes } = branch;
     for (const row of rows) bytes += sizeOf(row) - sizeOf(branch.rows.get(row.key));
-    bytes += indexes.bytesOfWrites(rows, read);
-    if (term.keepsHistory) bytes += maxHistoryBytes(rows, branch.rows, term.read);
-    if (hasNotice) bytes += events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
-    checkLimit(`the transaction's changes to ${this.#name}`, bytes, maxBranchBytes, "bytes");
-    // An engine's accepted work goes on, and its new work was checked on arrival.
-    if (engine === undefined) term.growth.charge(invocation, rows, read);
-    branch.bytes = bytes;
-    if (term.keepsHistory && outcome.state !== undefined) {
-      branch.cause = causeOfTransaction(invocation, branch.cause);
+    for (const part of this.#dependencies.term.parts) {
+      bytes += part.derivedBytes?.(rows, branch.rows, read) ?? 0;
     }
+    if (notice !== undefined) bytes += sizeOfNotice(notice);
+    checkLimit(`the transaction's changes to ${this.#name}`, bytes, maxBranchBytes, "bytes");
+    branch.bytes = bytes;
+    branch.cause = cause ?? branch.cause;
     for (const row of rows) branch.rows.set(row.key, row);
-    if (hasNotice) branch.notices.push([key, lastEvent, events, deleted]);
+    if (notice !== undefined) branch.notices.push(notice);
+    branch.succeeded++;
+    branch.result = { value: result };
   }
 
   #checkLive(branch: Branch): void {
@@ -537,4 +509,8 @@ export class ShardParticipant {
 
 function sizeOf(row: Row | undefined): number {
   return row === undefined ? 0 : 32 + 3 * row.key.length + (row.value?.length ?? 0);
+}
+
+function sizeOfNotice([key, , events]: Notice): number {
+  return events.reduce((sum, it) => sum + it.length + 8, 3 * key.length + 32);
 }

@@ -1,15 +1,15 @@
 /** Compares a backup's runs with the present ones, before a restore takes them back alone. */
 import { encode } from "@mycnet/protocols/codec";
 import type { SessionImage } from "../../../shared/backup/blocks.ts";
-import type { RestoreComparison } from "../../shared/partial_restores.ts";
-import type { TypeShards } from "../../shards/requests/requests.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
-import { unbundle } from "../../shards/engines/bundles.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
+import { unbundle } from "../../shards/engines/bundles.ts";
+import type { TypeShards } from "../../shards/requests/type_shards.ts";
+import type { RestoreComparison } from "../../shared/partial_restores.ts";
 import { runBundling, runLayout, stepLayout } from "../state/layouts.ts";
-import type { Meta } from "../state/store.ts";
 import { isFinished, type RunRecord, type StepRecord } from "../state/records.ts";
 import { defaultShards, rowGroupOf } from "../state/shard_keys.ts";
+import type { Meta } from "../state/store.ts";
 
 /** The number of runs that a warning names. */
 const maxNamedRuns = 10;

@@ -18,18 +18,18 @@ import {
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
 import { awaitOtherWork } from "../../../shared/calls/suspects.ts";
+import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
-import { changeRuns } from "./bulk.ts";
+import { requestMs } from "../../shards/requests/engine_client.ts";
 import { bulkFormat, isInProgress } from "../requests/bulk_wire.ts";
 import type { Connection } from "../requests/connection.ts";
-import { outlastMove } from "./newer_host.ts";
-import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
-import { requestMs } from "../../shards/requests/engine_client.ts";
-import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
-import { longPoll } from "./long_poll.ts";
-import { restoredError, startRule } from "../state/values.ts";
 import { infoOf, summaryOf } from "../requests/views.ts";
 import { interactionsFormat, type Requests, type SignalRequest } from "../requests/wire.ts";
+import { isFinished, runLabel, runStates, type StepRecord, type Target } from "../state/records.ts";
+import { restoredError, startRule } from "../state/values.ts";
+import { changeRuns } from "./bulk.ts";
+import { longPoll } from "./long_poll.ts";
+import { outlastMove } from "./newer_host.ts";
 
 type Answer = ReturnType<Requests["wait"]>;
 type WaitOptions = NonNullable<Parameters<RunClient["result"]>[0]>;

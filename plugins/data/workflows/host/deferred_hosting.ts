@@ -1,6 +1,6 @@
 /** Hosts a workflow only once the cluster has the format that it needs. */
 import { anySignal, codeOf, type ReadinessProbe, textOf } from "../../../../core/mod.ts";
-import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
+import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import type { Connection } from "../requests/connection.ts";
 
 const retryMs = 1000;

@@ -3,20 +3,19 @@ import { decode } from "@mycnet/protocols/codec";
 import {
   codeOf,
   requestFields,
-  type SessionContext,
-  type SessionMethods,
   textOf,
   withoutCallContext,
   workflowLimits,
 } from "../../../../core/mod.ts";
+import type { StagedContext } from "../../shards/engines/engine.ts";
 import type { RunBatch, RunMessage } from "../../shared/run_messages.ts";
 import { newBatchLimit } from "../client/receiver.ts";
-import { hasEnded, type RunRecord } from "../state/records.ts";
-import { encodeParsed, signalSchema, storedError } from "../state/values.ts";
 import { noSuchRun } from "../requests/wire.ts";
+import { hasEnded, type RunRecord } from "../state/records.ts";
+import type { StagedBatch } from "../state/store.ts";
+import { encodeParsed, signalSchema, storedError } from "../state/values.ts";
 import { type Call, definitionWith, type RunRef } from "./call.ts";
 import type { ShardRuns } from "./shard_runs.ts";
-import type { StagedBatch } from "../state/store.ts";
 import { checkOpen, encodeSignal } from "./signals.ts";
 import { newRun, recordOf, startingVersion, startRun } from "./starts.ts";
 
@@ -29,7 +28,7 @@ const firstArrivalMs = 250;
 const retryMs = 1000;
 
 /** The context of a call in a transaction, whose messages are the state of one session. */
-export type StageContext = SessionContext<StagedBatch | null, SessionMethods, never>;
+export type StageContext = StagedContext<StagedBatch | null>;
 
 /** The messages to the runs of one shard. */
 export class Deliveries {

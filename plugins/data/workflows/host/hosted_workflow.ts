@@ -1,4 +1,5 @@
 /** A workflow on this node: its versions, and the shards of which this node is the primary. */
+import { shardOfKey } from "@mycnet/protocols/replication";
 import {
   CallError,
   type HostWorkflowOptions,
@@ -6,32 +7,25 @@ import {
   markedKeyError,
   MycnetError,
   type SessionCallContext,
-  type SessionContext,
-  type SessionMethods,
   textOf,
   type WorkflowDefinition,
 } from "../../../../core/mod.ts";
-import {
-  type EngineShard,
-  type HostEngine,
-  isQuery,
-  type ShardEngine,
-} from "../../shards/engines/engine.ts";
-import { fromSessions, sumCounts } from "../requests/connection.ts";
-import { codeVersionOf } from "../client/newer_host.ts";
-import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
-import { answerCommit } from "../run/transaction.ts";
+import { authorizeRegistered } from "../../../shared/calls/guarded_names.ts";
 import { servedMethodsChanged } from "../../../shared/calls/served_methods.ts";
 import type { PlacedType } from "../../../shared/shards/placement.ts";
-import { gatewayMethods } from "./gateway_methods.ts";
-import { runBundling } from "../state/layouts.ts";
-import { repairRuns } from "./repair.ts";
-import type { Call } from "./call.ts";
-import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
-import { Deliveries, type StageContext } from "./deliveries.ts";
-import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
-import { shardOfKey } from "@mycnet/protocols/replication";
+import type { Shards } from "../../shards/contract.ts";
+import {
+  type EngineShard,
+  isQuery,
+  type ShardEngine,
+  type StagedContext,
+} from "../../shards/engines/engine.ts";
 import type { RunMessage } from "../../shared/run_messages.ts";
+import { codeVersionOf } from "../client/newer_host.ts";
+import { requireShards, sumCounts } from "../requests/connection.ts";
+import type { NodeParts, Version, WorkflowContext } from "../run/task.ts";
+import { answerCommit } from "../run/transaction.ts";
+import { runBundling } from "../state/layouts.ts";
 import { isFinished } from "../state/records.ts";
 import {
   checkWholeShardKey,
@@ -40,9 +34,14 @@ import {
   rowGroupOf,
   shardsOf,
 } from "../state/shard_keys.ts";
+import { authorizeRuns, type AuthorizingVersion } from "./authorization.ts";
+import type { Call } from "./call.ts";
 import { DeferredHosting, type Hosting } from "./deferred_hosting.ts";
+import { Deliveries, type StageContext } from "./deliveries.ts";
+import { gatewayMethods } from "./gateway_methods.ts";
+import { repairRuns } from "./repair.ts";
+import { prefetchRun, requests, runRequests, shardRequests } from "./requests.ts";
 import { ShardRuns } from "./shard_runs.ts";
-import { authorizeRegistered } from "../../../shared/calls/guarded_names.ts";
 
 /** How long health reports a failed request, in ms. It is sent again within that time. */
 const reportMs = 25_000;
@@ -50,7 +49,7 @@ const reopenMs = 1000;
 
 /** The dependencies of {@linkcode HostedWorkflow}. */
 export interface HostDependencies extends Pick<Call, "policy" | "held"> {
-  readonly engineHosts: Iterable<HostEngine>;
+  readonly shards: Shards | undefined;
   readonly parts: NodeParts;
 }
 
@@ -99,8 +98,7 @@ export class HostedWorkflow implements WorkflowContext {
   }
 
   #host(allow: HostWorkflowOptions["allow"]): Hosting {
-    const [hostEngine] = this.#dependencies.engineHosts;
-    return fromSessions(hostEngine)(this.#type, {
+    return requireShards(this.#dependencies.shards).hostEngine(this.#type, {
       start: (shard) => this.#engineOf(shard),
       newWork: ["start", "execute", "signalOrStart", "stage"],
       bundling: runBundling,
@@ -200,7 +198,7 @@ export class HostedWorkflow implements WorkflowContext {
 
   #answerTransaction(
     input: unknown,
-    context: SessionContext<unknown, SessionMethods, never>,
+    context: StagedContext<unknown>,
   ): unknown {
     if (context.method !== "stage") {
       return answerCommit(this.parts.commitTokens, input as never, context);

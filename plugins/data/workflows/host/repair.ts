@@ -7,9 +7,12 @@
  * Meanwhile `repair/<number>` rows mark the numbers in use, so that memory does not grow with them.
  */
 import { checkFormat } from "../../../shared/storage/formats.ts";
-import type { DamagedShard, RepairSteps } from "../../shards/engines/engine.ts";
+import type { DamagedShard } from "../../shards/engines/engine.ts";
 import { visitKeys } from "../../shards/engines/repair.ts";
 import { ordered, Table } from "../../shards/engines/table.ts";
+import type { RepairSteps } from "../../shards/repair/damaged_rows.ts";
+import type { WorkflowContext } from "../run/task.ts";
+import { layouts } from "../state/layouts.ts";
 import {
   countOutcomes,
   isFinished,
@@ -18,10 +21,8 @@ import {
   runStates,
   type StepRecord,
 } from "../state/records.ts";
-import type { WorkflowContext } from "../run/task.ts";
-import { rowGroupOf } from "../state/shard_keys.ts";
-import { layouts } from "../state/layouts.ts";
 import { expiryRowOf, type Reply } from "../state/replies.ts";
+import { rowGroupOf } from "../state/shard_keys.ts";
 import { type Meta, newMeta, type WatchedQueue } from "../state/store.ts";
 
 /** The length of each of the two numbers with which the key of an index row ends. */

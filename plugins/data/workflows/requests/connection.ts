@@ -5,27 +5,22 @@ import {
   type ReplicationLog,
   type RunState,
   type SessionCallOptions,
-  type Sessions,
   type WorkflowStatus,
 } from "../../../../core/mod.ts";
-import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
-import {
-  EngineClient,
-  KnownFormat,
-  type RequestAnswer,
-  type RequestInput,
-  requestMs,
-} from "../../shards/requests/engine_client.ts";
 import type { Upgrade } from "../../../shared/node/cluster_format.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
+import type { Shards } from "../../shards/contract.ts";
 import { ownQuery, QueryAdmission } from "../../shards/queries/query_admission.ts";
-import { numberAt } from "./bulk_wire.ts";
+import { EngineClient, KnownFormat, requestMs } from "../../shards/requests/engine_client.ts";
+import type { RequestAnswer, RequestInput } from "../../shards/requests/type_shards.ts";
 import { defaultShards, wholeShardKeyOf } from "../state/shard_keys.ts";
+import { numberAt } from "./bulk_wire.ts";
 import { type Requests, type RunHeader, workflowType } from "./wire.ts";
 
-/** Returns what the sessions plugin provides. @throws `plugin_missing`. */
-export function fromSessions<T>(provided: T | undefined): T {
+/** @throws `plugin_missing` if the node runs no shards. */
+export function requireShards(provided: Shards | undefined): Shards {
   if (provided !== undefined) return provided;
-  throw missingPlugin("sessions", "workflows need the sessions plugin");
+  throw missingPlugin("mycnet.shards", "workflows need the mycnet.shards plugin");
 }
 
 /** Adds up counts by their names. */
@@ -39,7 +34,7 @@ export function sumCounts<K extends string>(all: readonly Record<K, number>[]): 
 
 /** The plugins that requests go through. */
 export interface Providers {
-  readonly sessions: Sessions | undefined;
+  readonly shards: Shards | undefined;
   readonly upgrades: Iterable<Upgrade>;
   readonly logs: Iterable<ReplicationLog>;
 }
@@ -75,7 +70,7 @@ export class Connection {
     return this.#clients.getOrInsertComputed(workflow, () =>
       new EngineClient(
         workflowType(workflow),
-        (type, key) => fromSessions(this.#providers.sessions).session(type, key),
+        (type, key) => requireShards(this.#providers.shards).keyClient(type, key),
       ));
   }
 

@@ -12,15 +12,14 @@ import {
   MycnetError,
   onAbort,
   partsOf,
-  type SessionContext,
-  type SessionMethods,
   type StepContext,
   type TransactionBodyContext,
   type Transactions,
 } from "../../../../core/mod.ts";
-import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
-import { type AttemptEnd, attemptsOf, failureOf } from "./failures.ts";
 import { isCommitUnknown } from "../../../shared/calls/unknown_outcome.ts";
+import { missingPlugin } from "../../../shared/node/missing_plugin.ts";
+import type { StagedContext } from "../../shards/engines/engine.ts";
+import { type AttemptEnd, attemptsOf, failureOf } from "./failures.ts";
 import { encodeResult, type Task, type TaskOwner } from "./task.ts";
 
 const polls = { initial: 20, cap: 1000, least: 0.5 };
@@ -37,7 +36,7 @@ interface CommitRow {
 export function answerCommit(
   tokens: ReadonlySet<string>,
   request: { readonly token?: string; readonly row?: unknown } | null,
-  context: SessionContext<unknown, SessionMethods, never>,
+  context: StagedContext<unknown>,
 ): unknown {
   if (!tokens.has(request?.token!)) throw new CallError("conflict", "the run has left its host");
   if (request!.row === undefined) return context.state;

@@ -6,7 +6,7 @@
  * from the first. Callers use the log's number, whatever their definition says.
  */
 import { CallError, type WorkflowDefinition } from "../../../../core/mod.ts";
-import type { RequiredFormat } from "../../shards/outbox/receiver.ts";
+import type { RequiredFormat } from "../../../shared/node/cluster_format.ts";
 import { keyInShard } from "../../../shared/shards/placement.ts";
 
 /** The number of shards by default, and the only one that release 4 knows. */

@@ -1,36 +1,36 @@
 /** Lists, counts and shows the committed sessions of a shard, without caching them. */
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { inCleanContext, raceTimeout } from "../../../../core/mod.ts";
-import type { ListedSession, PageQuery, ResultOf } from "../../shards/requests/requests.ts";
-import { byOrder, type LiveRow, recordRows, sortable } from "../../shards/rows/row_order.ts";
-import type { Primary } from "../../shards/hosting/hosted_shard.ts";
-import type { ShardCopy } from "../../shards/store/copy/shard_copy.ts";
-import { keyOrder, rowPrefix } from "../../shards/rows/row_keys.ts";
-import { isParked } from "../handlers/timer_rules.ts";
-import { imageOf } from "../../shards/backups/images.ts";
-import { checkServing, type ShardHandlers } from "../../shards/primary/request_handlers.ts";
-import { cannotMigrate } from "../requests/state_conversion.ts";
+import { z } from "zod";
+import type { ShardHandlers } from "../primary/feature.ts";
+import { checkServing, type Primary, untilCurrent } from "../primary/primary.ts";
+import type { ListedSession, Page, PageQuery, RecordReads } from "../requests/requests.ts";
+import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
+import { byOrder, type LiveRow, recordRows, sortable } from "../rows/row_order.ts";
+import { isParked } from "../rows/stored_timers.ts";
+import type { ShardCopy } from "../store/mod.ts";
+import { imageOf } from "./images.ts";
 
-/** How long a read waits for prepared transactions, in ms. One in doubt must not block it. */
-const outcomesMs = 5000;
 /** About how long the database takes for one part of a total, in ms. */
 const totalPartMs = 1;
 
 /** The sessions that a count reads in one step. */
 const countedRows = 256;
 
-/** The requests that only read. */
-export const shardReads: ShardHandlers<
-  "isEmpty" | "hasEngine" | "total" | "countPartition" | "list" | "get"
-> = {
-  hasEngine: ({ term, engine }) => term.answer(engine !== undefined),
+/** The bounds of a page, which nodes other than full nodes may ask for too. */
+const pageSchema = z.lazy(() =>
+  z.object({ limit: z.int().min(1).max(4096), maxBytes: z.int().max(1024 * 1024) })
+);
 
-  async isEmpty({ term, engine }) {
+/** The requests that only read. */
+export const recordReads: ShardHandlers<Primary, RecordReads> = {
+  hasEngine: ({ type, term }) => term.answer(type.hasEngine),
+
+  async isEmpty({ term, runner }) {
     await term.answer(null);
-    return engine?.isEmpty() ?? term.copy.scan(recordRows).next().done === true;
+    return runner.isEmpty?.() ?? term.copy.scan(recordRows).next().done === true;
   },
 
-  total: (primary, { of }, runQuery) =>
+  total: (primary, { of }, { runQuery }) =>
     runQuery(`totals of ${primary.type.name}`, async (step) => {
       const { copy } = primary.term;
       await untilCurrent(primary);
@@ -46,7 +46,7 @@ export const shardReads: ShardHandlers<
     }),
 
   // It scans, because `total` first stores a checkpoint of the whole shard.
-  countPartition: (primary, { partition }, runQuery) =>
+  countPartition: (primary, { partition }, { runQuery }) =>
     runQuery(`counts of a partition of ${primary.type.name}`, async (step) => {
       const { copy } = primary.term;
       await untilCurrent(primary);
@@ -65,13 +65,15 @@ export const shardReads: ShardHandlers<
       }
     }),
 
-  list: (primary, query, runQuery) =>
-    runQuery(`listings of ${primary.type.name}`, async (step) => {
+  list(primary, query, { runQuery }) {
+    pageSchema.parse(query);
+    return runQuery(`listings of ${primary.type.name}`, async (step) => {
       await primary.term.copy.prefetchRange(rowPrefix(query.after || query.prefix), query.limit);
       // Later pages need no confirmation: a later term has all that the first page's term had.
       if (query.isFirst) await untilCurrent(primary);
       return await step(() => listPage(primary, query));
-    }),
+    });
+  },
 
   async get(primary, { key }) {
     await untilCurrent(primary);
@@ -80,13 +82,13 @@ export const shardReads: ShardHandlers<
   },
 };
 
-async function listPage(primary: Primary, query: PageQuery): Promise<ResultOf<"list">> {
-  const { type, term } = primary;
+async function listPage(primary: Primary, query: PageQuery): Promise<Page> {
+  const { type, term, runner } = primary;
+  const { stateVersion: hosted = 1 } = type.definition.session;
   checkServing(primary);
   const { rows, hasMore } = recordsAfter(term.copy, query);
   const time = type.host.wallTime();
-  const migrates = query.states === "migrated" &&
-    (query.stateVersion ?? type.stateVersion) === type.stateVersion;
+  const migrates = query.states === "migrated" && (query.stateVersion ?? hosted) === hosted;
   const sessions: ListedSession[] = [];
   for (const row of rows) {
     const record = viewRecord(row.value);
@@ -96,10 +98,8 @@ async function listPage(primary: Primary, query: PageQuery): Promise<ResultOf<"l
     if (query.hasLateTimer && shown.length === 0) continue;
     const key = sessionOfRow(row.key)!;
     const timers = shown.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
-    const { stateVersion, state } = migrates && type.isOlder(record)
-      ? await inCleanContext(() => type.migrate(key, record)).catch((error) =>
-        Promise.reject(cannotMigrate(type.name, key, error))
-      )
+    const { stateVersion, state } = migrates && record.stateVersion < hosted
+      ? await runner.migrate!(key, record)
       : record;
     const bytes = record.state.length;
     const changedAt = record.changedAt ?? 0;
@@ -110,14 +110,6 @@ async function listPage(primary: Primary, query: PageQuery): Promise<ResultOf<"l
     );
   }
   return { sessions, next: hasMore ? sessionOfRow(rows.at(-1)!.key) : undefined };
-}
-
-/** Waits until the committed rows have every change that was answered before. */
-export async function untilCurrent(primary: Primary): Promise<void> {
-  const { type, term, participant } = primary;
-  await raceTimeout<unknown>(type.host, outcomesMs, participant.outcomes.all(), () => {});
-  await term.confirmRead();
-  checkServing(primary);
 }
 
 function recordOf(copy: ShardCopy, key: string): LiveRow | undefined {
@@ -136,13 +128,15 @@ export function recordsAfter(
   const [start, least] = [rowPrefix(prefix), keyOrder(after)];
   const found: { order: string; row: LiveRow }[] = [];
   const from = least > sortable(start) ? rowPrefix(after) : start;
-  let [bytes, hasMore] = [0, false];
+  let bytes = 0;
+  let hasMore = false;
   for (const row of copy.scan([from, recordRows[1]], limit)) {
     if (!row.key.startsWith(start)) break;
     const order = sortable(row.key.slice(0, -1));
     if (order <= least) continue;
     bytes += row.key.length + row.value.length;
-    hasMore = found.push({ order, row }) >= limit || bytes >= maxBytes;
+    found.push({ order, row });
+    hasMore = found.length >= limit || bytes >= maxBytes;
     if (hasMore) break;
   }
   const last = hasMore ? sessionOfRow(found.at(-1)!.row.key)! : "";

@@ -12,12 +12,10 @@ import {
 } from "@mycnet/protocols/sessions";
 import { allocate } from "../../../../core/mod.ts";
 import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
-import { isBundle, unbundle } from "../engines/bundles.ts";
-import type { Bundling } from "../engines/engine.ts";
-import type { KeyedResult } from "../../sessions/calls/calls.ts";
+import type { KeyedResult } from "../rows/row_keys.ts";
 import type { LiveRow, RowRange } from "../rows/row_order.ts";
-import type { SessionType } from "../../sessions/handlers/session_type.ts";
-import { isParked, withLosses } from "../../sessions/handlers/timer_rules.ts";
+import { isParked, withLosses } from "../rows/stored_timers.ts";
+import type { ShardType } from "../term/shard_type.ts";
 
 /** A shard's present rows, or those of a cut. */
 export interface RowSource {
@@ -46,17 +44,6 @@ export function imageOf(row: LiveRow, source: RowSource): SessionImage {
   return [key, stateVersion, state, changedAt, usedAt, timers, stored];
 }
 
-/** Returns the members of an engine's bundle as sessions, which any release can restore. */
-export function unbundledImages(
-  image: SessionImage,
-  bundling: Bundling | undefined,
-): SessionImage[] {
-  const [key, stateVersion, state, changedAt] = image;
-  if (bundling === undefined || !isBundle(bundling, key)) return [image];
-  return unbundle(bundling, [key, state])
-    .map(([member, value]) => [member, stateVersion, value, changedAt]);
-}
-
 /** Returns the size of a session's events, in bytes. */
 export function eventBytesOf(image: SessionImage): number {
   return image[6]?.[2].reduce((sum, it) => sum + it.length, 0) ?? 0;
@@ -69,7 +56,7 @@ export function eventBytesOf(image: SessionImage): number {
  * @param floor a number above all that a lost cluster has used. Later events follow that.
  */
 export function addSession(
-  type: SessionType,
+  type: ShardType,
   image: SessionImage,
   usedEvents: number,
   rows: Row[],

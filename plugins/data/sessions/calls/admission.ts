@@ -1,0 +1,26 @@
+/** The check that a session's new state must pass before it is stored, such as that of unique values. */
+import type { VersionedState } from "../requests/states.ts";
+
+/** A change of one session. */
+export interface StateChange {
+  readonly key: string;
+  readonly before: VersionedState | undefined;
+  readonly after: VersionedState;
+  readonly transaction?: string | undefined;
+  /** The call that makes it. */
+  readonly call: { deadline(): number; readonly signal?: AbortSignal };
+}
+
+/** The checks of one term. */
+export interface Admission {
+  /** False if there is nothing to check. */
+  readonly isNeeded: boolean;
+  /**
+   * Checks a change. If it takes unique values, it returns a promise of their claims. Append or stage
+   * the change as soon as that resolves, and then dispose of them.
+   */
+  admit(change: StateChange): Promise<Disposable> | undefined;
+}
+
+/** Checks nothing. */
+export const admitAll: Admission = { isNeeded: false, admit: () => undefined };

@@ -1,0 +1,21 @@
+/** What the history needs of the plugin that it is part of. */
+import {
+  coordination,
+  databases,
+  identity,
+  live,
+  replicationLog,
+  type Scope,
+  store,
+} from "../../../../core/mod.ts";
+
+export const historyNeeds = {
+  identity,
+  databases,
+  log: replicationLog,
+  engines: live(coordination),
+  stores: live(store),
+};
+
+/** The plugin's scope. */
+export type HistoryScope = Scope<unknown, typeof historyNeeds>;

@@ -1,0 +1,62 @@
+/** What declared indexes add to the checks and conversions of states. */
+import { encode } from "@mycnet/protocols/codec";
+import { inCleanContext, sessionLimits } from "../../../../core/mod.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { SessionType, StateIndexing } from "../handlers/session_type.ts";
+import type { ConvertedState, KeyedState } from "../requests/states.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+import { checkLimit } from "../../shards/rows/limits.ts";
+import { entriesOf, haveSamePlaces } from "./entries.ts";
+import { isSameLevel } from "./projections.ts";
+import { type IndexSpec, labelOf, specsOf } from "./spec.ts";
+
+/** See {@linkcode StateIndexing}. */
+export const stateIndexing: StateIndexing = {
+  check(type, state) {
+    for (const spec of specsOf(type.definition)) {
+      const { problem } = entriesOf(spec, decodeState(state), type.stateVersion);
+      if (problem) {
+        throw new Error(`${labelOf(type.name, spec)} cannot hold it: ${problem.message}`);
+      }
+    }
+  },
+
+  converter(type, { stateVersion, index }) {
+    const level = { ...index!, stateVersion };
+    const spec = specsOf(type.definition)
+      .find((it) => it.signature === level.signature && isSameLevel(it, level));
+    return spec && ((stored) => convertOne(type, stored, spec));
+  },
+};
+
+async function migrateOne(
+  type: SessionType,
+  stored: KeyedState,
+  spec: IndexSpec,
+): Promise<ConvertedState> {
+  const migrate = () => inCleanContext(() => type.migrate(stored.key, stored));
+  const { state } = await migrate();
+  const termsOf = (it: Uint8Array) =>
+    entriesOf(spec, decodeState(it), type.stateVersion).terms.join();
+  const terms = termsOf(state);
+  if (terms === termsOf(stored.state)) return { state };
+  const second = await migrate();
+  return { state, isRandom: terms !== termsOf(second.state) };
+}
+
+async function convertOne(
+  type: SessionType,
+  stored: KeyedState,
+  spec: IndexSpec,
+): Promise<ConvertedState> {
+  if (stored.stateVersion < type.stateVersion) return await migrateOne(type, stored, spec);
+  const schema = type.definition.session.state;
+  const first = decodeState(stored.state);
+  if (!fillDefaults(schema, first)) return { state: stored.state };
+  const state = encode(first, "state");
+  checkLimit("the session's state", state.length, sessionLimits.stateBytes, "bytes");
+  const second = decodeState(stored.state);
+  fillDefaults(schema, second);
+  const placesOf = (it: unknown) => entriesOf(spec, it, type.stateVersion);
+  return { state, isComputed: !haveSamePlaces(placesOf(first), placesOf(second)) };
+}

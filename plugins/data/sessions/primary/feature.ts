@@ -1,0 +1,48 @@
+/** Registers an operator's requests about sessions, and the conversion of states. */
+import { listCulprits } from "../../../shared/calls/suspects.ts";
+import { rowsAreLinked } from "../../../shared/shards/internal_types.ts";
+import { SessionType } from "../handlers/session_type.ts";
+import type { ConvertInput } from "../requests/states.ts";
+import type { HostedFeature, ShardFeature } from "../../shards/primary/feature.ts";
+import { convertHere } from "./local_conversion.ts";
+import { sessionRequests } from "./session_requests.ts";
+import type { SessionPrimary } from "./session_runner.ts";
+
+/** A hosted session type. */
+interface HostedSessions extends HostedFeature<SessionPrimary> {
+  readonly type: SessionType;
+}
+
+/** The feature. */
+export const sessionsFeature: ShardFeature<SessionPrimary, HostedSessions> = {
+  name: "sessions",
+  host({ type, primaries }) {
+    if (!(type instanceof SessionType)) return undefined;
+    return {
+      type,
+      lead: (primary: SessionPrimary) => primary,
+      get problem() {
+        return parkedTimers(type, primaries());
+      },
+    };
+  },
+  handlers: sessionRequests,
+  hostHandlers: { convert: ({ hosted }, input: ConvertInput) => convertHere(hosted.type, input) },
+  rules: {
+    replace: {
+      writes: "deleted or restored a session",
+      otherwise(type) {
+        throw rowsAreLinked(type);
+      },
+    },
+    retryTimers: { writes: "retried parked timers", otherwise: () => [] },
+    convert: { access: "read or host", otherwise: () => null },
+  },
+};
+
+function parkedTimers(type: SessionType, primaries: readonly SessionPrimary[]): string | undefined {
+  const parked = primaries.flatMap((it) => it.runner.scheduler.losses.parked);
+  if (parked.length === 0) return undefined;
+  return `timers that keep killing their host are parked: ${listCulprits(parked)}; ` +
+    `see \`mycnet sessions timers ${type.name}\``;
+}

@@ -1,0 +1,123 @@
+/** Answers an operator's requests about single sessions. */
+import { decode, encode } from "@mycnet/protocols/codec";
+import { restoreEventFloor } from "@mycnet/protocols/coordination";
+import {
+  deleteSession,
+  eventFloor,
+  eventFloorRow,
+  recordRow,
+  type Row,
+  type SessionRecord,
+} from "@mycnet/protocols/sessions";
+import { inCleanContext } from "../../../../core/mod.ts";
+import type { ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
+import type { ShardHandlers } from "../../shards/primary/feature.ts";
+import { checkServing, lockKey, lockWaitMs } from "../../shards/primary/primary.ts";
+import { addSession, resultRow } from "../../shards/records/images.ts";
+import type { SessionRequests } from "../../shards/requests/requests.ts";
+import type { SessionPrimary } from "./session_runner.ts";
+
+/** How long the outcome of `replace` is kept for retries, in ms. */
+const receiptMs = 10 * 60_000;
+const stepRows = 1024;
+
+/** The handlers. */
+export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
+  async replace(
+    primary,
+    { id, key, image: given, results, overwrite, eraseHistory },
+    { by },
+  ) {
+    const { type, term, subscriptions } = primary;
+    const image = given && await indexable(primary, given);
+    using _lock = await lockKey(primary, key);
+    checkServing(primary);
+    const earlier = term.resultOf(id, 1);
+    if (earlier instanceof Uint8Array) return await term.answer(decode(earlier) as boolean);
+    const record = term.recordOf(key);
+    const existed = record !== undefined;
+    if (existed ? overwrite : image !== undefined || eraseHistory) {
+      if (image === undefined && !eraseHistory) term.growth.checkDeletion();
+      using _claims = image && await admitImage(primary, image, record);
+      checkServing(primary);
+      const rows: Row[] = [];
+      deleteSession(key, record?.events, term.read, rows);
+      if (image) restoreSession(primary, image, record?.events?.[2], rows);
+      const time = type.host.wallTime();
+      const [expires, result] = [time + receiptMs, encode(existed)];
+      const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
+      const last = [...new Map(rows.map((it) => [it.key, it])).values()];
+      const name = image ? "restore" : "delete";
+      const cause = { kind: "operator", name, id, by, erased: eraseHistory ? [key] : [] } as const;
+      term.append({ time, rows: last, receipt, onCommit: () => subscriptions.end(key) }, cause);
+      if (results !== undefined) await replaceResults(primary, key, results);
+    }
+    return await term.answer(existed);
+  },
+
+  async retryTimers(primary, { key }) {
+    using _lock = await lockKey(primary, key);
+    checkServing(primary);
+    return await primary.term.answer(primary.runner.scheduler.losses.retry(key));
+  },
+};
+
+/** Migrates an older session for a type with indexes, which must check the values that it will have. */
+async function indexable(
+  { type, runner }: SessionPrimary,
+  image: SessionImage,
+): Promise<SessionImage> {
+  const [key, stateVersion, state, ...rest] = image;
+  if (!runner.calls.admission.isNeeded || stateVersion >= type.stateVersion) return image;
+  const record = { stateVersion, state, usedAt: 0, timers: [], events: undefined };
+  const migrated = await inCleanContext(() => type.migrate(key, record));
+  return [key, migrated.stateVersion, migrated.state, ...rest];
+}
+
+/** @throws `unique_violation` if another session has one of its unique values by now. */
+function admitImage(
+  { runner }: SessionPrimary,
+  [key, stateVersion, state]: SessionImage,
+  before: SessionRecord | undefined,
+): Promise<Disposable> | undefined {
+  const call = { deadline: () => lockWaitMs };
+  return runner.calls.admission.admit({ key, before, after: { state, stateVersion }, call });
+}
+
+/** Takes a session's idempotency keys back too, or a call that was undone would count as done. */
+async function replaceResults(
+  { type, term }: SessionPrimary,
+  key: string,
+  results: readonly ResultImage[],
+): Promise<void> {
+  const prefix = `i${recordRow(key)}`;
+  const kept = results.map(resultRow);
+  const keptKeys = new Set(kept.map((it) => it.key));
+  const append = (rows: Row[]): Promise<unknown> => {
+    term.append({ time: type.host.wallTime(), rows });
+    return term.answer(null);
+  };
+  if (kept.length > 0) await append(kept);
+  for (let after = prefix;;) {
+    const keys = [
+      ...term.scan([after, `${prefix}#`], stepRows).take(stepRows).map((it) => it.key),
+    ];
+    if (keys.length === 0) return;
+    after = keys.at(-1)!;
+    const later = keys.filter((it) => !keptKeys.has(it));
+    if (later.length > 0) await append(later.map((key) => ({ key, value: undefined, due: 0 })));
+  }
+}
+
+/** Adds the writes that restore one session. Its next event follows all that it may have had. */
+function restoreSession(
+  { type, term }: SessionPrimary,
+  image: SessionImage,
+  lastEvent: number | undefined,
+  rows: Row[],
+): void {
+  const used = lastEvent ?? eventFloor(term.read);
+  const floor = Math.max(restoreEventFloor(type.host.wallTime()), used, eventFloor(term.read));
+  addSession(type, image, used, rows, floor);
+  if (image[6] === undefined) rows.push({ key: eventFloorRow, value: encode(floor), due: 0 });
+}

@@ -1,0 +1,122 @@
+/** Runs the calls and timers of a session type on the primaries of its shards. */
+import { idempotencyRow, type SessionRecord } from "@mycnet/protocols/sessions";
+import { inCleanContext, type SessionCall, type SessionCallContext } from "../../../../core/mod.ts";
+import { Calls } from "../calls/calls.ts";
+import { repairEvents } from "../calls/event_repair.ts";
+import { Reads } from "../calls/reads.ts";
+import type { SessionMethod, SessionType } from "../handlers/session_type.ts";
+import { cannotMigrate } from "../requests/state_conversion.ts";
+import type { SessionShards } from "../requests/states.ts";
+import { Scheduler, type SchedulerDependencies } from "../timers/scheduler.ts";
+import type { CallRunner, Primary, PrimaryBase, TypeCode } from "../../shards/primary/primary.ts";
+import type { DamagedRows, RepairSteps } from "../../shards/repair/damaged_rows.ts";
+import type { ShardsOptions } from "../../shards/requests/type_shards.ts";
+import type { Staging } from "../../shards/transactions/staging.ts";
+
+/** A primary of a session type. */
+export type SessionPrimary = Primary<SessionType, SessionRunner>;
+
+/** What the shards of a type share on this node. */
+export interface RunnerDependencies
+  extends Pick<SchedulerDependencies, "log" | "self" | "timerSlots" | "suspects"> {
+  /** Returns the client of the type's shards. */
+  readonly open: (options: ShardsOptions) => Promise<SessionShards>;
+}
+
+/** Returns the code that the shard runtime hosts. */
+export function sessionCode(
+  type: SessionType,
+  dependencies: RunnerDependencies,
+): TypeCode<SessionType> {
+  return {
+    type,
+    version: () => type.deployVersion,
+    // Behind a handler that waits for a commit, calls had better wait at their caller.
+    isPipelined(name, call) {
+      const method = orderedMethod(type, name, call);
+      // Until a handler has run, it may turn out to be synchronous.
+      return method !== undefined && !(method.outsideEffects ?? method.isSynchronous === false);
+    },
+    // Steps of a commit and subscriptions are not among the type's methods.
+    addsWork(name, { transaction }) {
+      const method = type.methods.get(name);
+      return method !== undefined && (!method.readOnly || transaction !== undefined);
+    },
+    start: (primary) => new SessionRunner(primary, dependencies),
+  };
+}
+
+/** The calls and timers of one term. */
+export class SessionRunner implements CallRunner {
+  readonly calls: Calls;
+  readonly scheduler: Scheduler;
+  readonly open: RunnerDependencies["open"];
+  readonly #primary: PrimaryBase<SessionType>;
+  readonly #methods: SessionType["methods"];
+  readonly #reads: Reads;
+
+  constructor(primary: PrimaryBase<SessionType>, dependencies: RunnerDependencies) {
+    const { type, term, participant } = primary;
+    this.#primary = primary;
+    this.#methods = type.methods;
+    this.open = dependencies.open;
+    this.calls = new Calls(primary);
+    this.#reads = new Reads(term, this.calls, participant);
+    this.scheduler = term.add(new Scheduler({ ...primary, ...dependencies, calls: this.calls }));
+  }
+
+  call(name: string, input: unknown, context: SessionCallContext): Promise<unknown> {
+    const method = this.#methods.get(name)!;
+    if (method.readOnly) return this.#reads.call(method, input, context);
+    return this.calls.call(method, input, context);
+  }
+
+  callInTransaction(
+    name: string,
+    input: unknown,
+    context: SessionCallContext,
+    staging: Staging,
+  ): Promise<unknown> {
+    return this.calls.stage(this.#methods.get(name)!, input, context, staging);
+  }
+
+  holdForMove(name: string, context: SessionCallContext): Promise<void> | undefined {
+    return this.#primary.term.handlers.hold(this.#methods.get(name)!, context.deadline());
+  }
+
+  mayRunAhead(name: string, call: SessionCall): boolean {
+    const isOrdered = orderedMethod(this.#primary.type, name, call) !== undefined;
+    return isOrdered && this.calls.mayRunAhead(call);
+  }
+
+  async hasResult(name: string, call: SessionCall): Promise<boolean> {
+    const { type, term } = this.#primary;
+    if (orderedMethod(type, name, call) === undefined) return false;
+    const { key, client, sequence, idempotencyKey } = call;
+    if (term.resultOf(client, sequence) instanceof Uint8Array) return true;
+    if (idempotencyKey === undefined) return false;
+    const row = idempotencyRow(key, idempotencyKey);
+    await term.copy.prefetch(row);
+    return term.read(row) !== undefined;
+  }
+
+  migrate(key: string, record: SessionRecord): Promise<SessionRecord> {
+    const { type } = this.#primary;
+    return inCleanContext(() => type.migrate(key, record))
+      .catch((error) => Promise.reject(cannotMigrate(type.name, key, error)));
+  }
+
+  repair(rows: DamagedRows): RepairSteps {
+    return repairEvents(this.#primary.type, this.#primary.participant, rows);
+  }
+}
+
+/** Returns the method of a call that runs in its caller's order, unlike reads and transactions. */
+function orderedMethod(
+  type: SessionType,
+  name: string,
+  { transaction }: SessionCall,
+): SessionMethod | undefined {
+  const method = type.methods.get(name);
+  return method?.readOnly || transaction !== undefined ? undefined : method;
+}

@@ -1,0 +1,56 @@
+/** Encoded states, and the request that converts them to another version of the code. */
+import { sameBytes } from "@mycnet/protocols/bytes";
+import type { HostAsker, TypeShards } from "../../shards/requests/type_shards.ts";
+
+/** An encoded state with the version of its layout. */
+export interface VersionedState {
+  readonly stateVersion: number;
+  readonly state: Uint8Array;
+}
+
+/** A stored state. */
+export interface KeyedState extends VersionedState {
+  readonly key: string;
+  /** True if its last conversion has failed, so queries do not wait long for this one. */
+  readonly hasFailed?: boolean;
+}
+
+/** States for the code of a version to convert. */
+export interface ConvertInput {
+  readonly stateVersion: number;
+  /** Set if that code must also have an index with these defaults. */
+  readonly index?:
+    | { readonly signature: string; readonly defaulted: readonly string[] }
+    | undefined;
+  /** Set if only a host with this `SessionType.migrateHash` will do. */
+  readonly code?: string | undefined;
+  /** Since release 7. True for the states of a dry run, which are checked like those of a write. */
+  readonly isSupplied?: boolean | undefined;
+  readonly states: readonly KeyedState[];
+}
+
+/** A converted state, or why there is none. */
+export type ConvertedState = string | {
+  readonly state: Uint8Array;
+  /** Of a supplied state, the fields that the schema does not know. */
+  readonly unknownFields?: readonly string[] | undefined;
+  /** True if the index has a default that differs each time, such as a random id. */
+  readonly isComputed?: boolean;
+  /** True if `migrate` gives other values for the index each time. */
+  readonly isRandom?: boolean;
+};
+
+/** The requests, by name. */
+export interface ConversionRequests {
+  /** Returns null if the host has other code. */
+  convert(input: ConvertInput): ConvertedState[] | null;
+}
+
+/** The shards of a session type. */
+export type SessionShards = TypeShards & HostAsker<ConversionRequests>;
+
+/** True if two states are stored alike, or both absent. */
+export function isSameState(a: VersionedState | undefined, b: VersionedState | undefined): boolean {
+  if (a === undefined || b === undefined) return a === b;
+  return a.stateVersion === b.stateVersion && sameBytes(a.state, b.state);
+}

@@ -1,0 +1,107 @@
+/** The contract of a feature that registers with the shards of a node. The README has an example. */
+import { MycnetError } from "../../../../core/mod.ts";
+import type { RunQuery } from "../queries/query_scheduler.ts";
+import type { HostFacts } from "../requests/requests.ts";
+import type { RequestAnswer, RequestInput } from "../requests/type_shards.ts";
+import type { ShardCopy } from "../store/mod.ts";
+import type { ShardType } from "../term/shard_type.ts";
+import type { Primary } from "./primary.ts";
+
+/** Who may send a request, and what the audit log says of it. */
+export interface RequestRule {
+  /**
+   * - `operate`, the default: full nodes that may read sessions.
+   * - `read`: any node that may read sessions.
+   * - `host`: any node that may serve the type.
+   * - `read or host`: either.
+   */
+  readonly access?: "operate" | "read" | "host" | "read or host";
+  /** The reason in the audit log's line, for a request that reads users' data. */
+  readonly reads?: string;
+  /** The same, for one that changes it. */
+  readonly writes?: string;
+  /** True if it changes nothing when its input has `dryRun`. */
+  readonly hasDryRun?: boolean;
+  /** True for an input with which another host checks what it would be sent a copy of anyway. */
+  isOpenToHosts?(input: unknown): boolean;
+  /** Answers for a type that the feature is not part of. Default: `invalid_argument`. */
+  otherwise?(type: string): unknown;
+}
+
+/** What a handler knows of its request. */
+export interface RequestContext {
+  /** The id of the node that asks. */
+  readonly from: string;
+  /** The admin token on whose behalf it asks, or else that node. */
+  readonly by: string;
+  /** Runs a long read in turn with the host's other queries. */
+  readonly runQuery: RunQuery;
+}
+
+/** Handlers that answer for one shard. `Requests` declares each request as a method. */
+export type ShardHandlers<Part, Requests> = {
+  readonly [R in keyof Requests]: (
+    part: Part,
+    input: RequestInput<Requests[R]>,
+    context: RequestContext,
+  ) => RequestAnswer<Requests[R]> | Promise<RequestAnswer<Requests[R]>>;
+};
+
+/** What a handler gets that answers once for all the named shards of its host. */
+export interface HostTarget<Part, Hosted> {
+  readonly hosted: Hosted;
+  readonly primaries: readonly Part[];
+}
+
+/** The shards of one type on this node. */
+export interface TypeContext<Part> {
+  readonly type: ShardType;
+  /** True if its rows are on a disk that has a state key. */
+  readonly isEncrypted: boolean;
+  /** Returns this node's copies, of primaries and backups. */
+  copies(): ShardCopy[];
+  /** Returns what `lead` has returned, for each shard of which this node is the primary. */
+  primaries(): Part[];
+}
+
+/** A feature's part of a hosted type. */
+export interface HostedFeature<Part> extends Partial<Disposable> {
+  /**
+   * Called when this node becomes a shard's primary, before the shard takes any change. It adds
+   * write hooks and parts to `primary.term`, and returns what the handlers of its requests get.
+   */
+  lead(primary: Primary): Part;
+  /** Called once the type is hosted, and whenever its placement or the cluster's format changes. */
+  review?(): void;
+  /** What it adds to the answer to `inspect`. */
+  readonly facts?: Partial<HostFacts>;
+  /** As in a `TermPart`, for all the shards of this node. */
+  readonly problem?: string | undefined;
+  readonly warning?: string | undefined;
+}
+
+/** Something that the shards of a type do besides running its calls. */
+export interface ShardFeature<
+  Part = unknown,
+  Hosted extends HostedFeature<Part> = HostedFeature<Part>,
+> {
+  readonly name: string;
+  /** The start of the keys of its own rows, if it has any. It is part of the stored format. */
+  readonly rowPrefix?: string;
+  /** Called when a type is hosted, which it may refuse. Returns undefined to stay out of the type. */
+  host(context: TypeContext<Part>): Hosted | undefined;
+  /** By request. See `ShardAsker`. */
+  readonly handlers?: Readonly<Record<string, Handler<Part>>>;
+  /** By request. See `HostAsker`. */
+  readonly hostHandlers?: Readonly<Record<string, Handler<HostTarget<Part, Hosted>>>>;
+  readonly rules?: Readonly<Record<string, RequestRule>>;
+}
+
+type Handler<Target> = (target: Target, input: never, context: RequestContext) => unknown;
+
+/** Returns the error for a request about sessions to a type that has none. */
+export function holdsOwnRows(type: string): MycnetError {
+  return new MycnetError("invalid_argument", `"${type}" holds the runtime's own rows`, {
+    remedy: "Name a type from defineSession.",
+  });
+}

@@ -1,0 +1,32 @@
+/** The messages of the frame type `sessions.data`. */
+import type { ErrorCode, ErrorReason } from "../../../../core/mod.ts";
+
+/** The name under which every request of a `HostAsker` is sent. */
+export const hostRequest = "index";
+/** The request for a host's `HostFacts`. */
+export const inspectRequest = "inspect";
+
+/** The same request for some shards of a type, or one for their host. */
+export interface DataRequest {
+  readonly type: string;
+  readonly shards: readonly number[];
+  readonly request: string;
+  /** The name of a request for the host, which has one result for all its shards. */
+  readonly operation?: string | undefined;
+  readonly input: unknown;
+  readonly by?: string | undefined;
+  /** How long the sender waits for the answer. */
+  readonly timeoutMs?: number | undefined;
+  /** See `ShardsOptions.query`. */
+  readonly client?: string | undefined;
+}
+
+/** The result of each shard, or the first error. */
+export type DataResponse =
+  | { readonly results: readonly unknown[] }
+  | {
+    readonly code: ErrorCode;
+    readonly message: string;
+    readonly remedy?: string;
+    readonly reason?: ErrorReason;
+  };

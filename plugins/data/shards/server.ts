@@ -1,0 +1,56 @@
+/** The part of the `mycnet.shards` plugin that hosts types and serves operators. */
+import { messageTypes } from "@mycnet/protocols/frame";
+import {
+  adminRoutes,
+  healthSources,
+  metricFamilies,
+  reloadGuards,
+  transactions,
+} from "../../../core/mod.ts";
+import { nativeMemory } from "../../shared/node/memory_shortage.ts";
+import { isReady } from "../../shared/node/readiness.ts";
+import { dropRoutes } from "./admin/drop.ts";
+import { lossRoutes } from "./admin/losses.ts";
+import { conversionMetric, diskMetric, sessionMetrics, sessionRoutes } from "./admin/telemetry.ts";
+import { dataHandler } from "./hosting/request_server.ts";
+import { ShardHost } from "./hosting/shard_host.ts";
+import { outboxReceivers } from "./outbox/receiver.ts";
+import { QueryScheduler } from "./queries/query_scheduler.ts";
+import { isRunning } from "./requests/requests.ts";
+import type { OpenShards } from "./requests/type_shards.ts";
+import type { ShardsScope } from "./needs.ts";
+
+/** Starts the part. */
+export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
+  const { needs, host, signal, own, contribute } = scope;
+  const { log, identity, control, engines } = needs;
+  const hosting = own(
+    new ShardHost({
+      ...needs,
+      host,
+      signal,
+      self: () => identity.self,
+      queries: new QueryScheduler(host),
+      memoryLimitBytes: needs.settings?.memoryLimitBytes,
+      isRunning: (run) => isRunning([...engines][0], run),
+      isReady: () => control === undefined || isReady(control),
+    }),
+  );
+  const { store } = hosting;
+  own(needs.peers.handle(messageTypes["sessions.data"], dataHandler(hosting.answer)));
+  if (log.onDropped) own(log.onDropped((type, generation) => hosting.erase(type, generation)));
+  contribute(nativeMemory, () => store.memoryBytes);
+  contribute(reloadGuards, {
+    holds: () => hosting.types.length > 0 ? "hosted sessions" : undefined,
+    uses: [outboxReceivers, transactions],
+  });
+  contribute(healthSources, () => hosting.health());
+  const statistics = () => hosting.statistics();
+  contribute(adminRoutes, lossRoutes(open));
+  contribute(adminRoutes, dropRoutes({ ...needs, signal }));
+  contribute(adminRoutes, sessionRoutes(statistics, () => store.diskBytes));
+  contribute(metricFamilies, diskMetric(() => store.diskBytes));
+  contribute(metricFamilies, conversionMetric(() => store.shardsToConvert));
+  for (const family of sessionMetrics(statistics)) contribute(metricFamilies, family);
+  return hosting;
+}

@@ -1,0 +1,208 @@
+/** The databases that hold a node's copies of shards: one file, and memory for types that ask for it. */
+import type { Databases, Host } from "../../../../core/mod.ts";
+import { isNearReserve } from "../../../shared/storage/disk_reserve.ts";
+import { ShardCopy } from "./copy/shard_copy.ts";
+import { fileName, openInMemory, type ShardDatabase } from "./database/database.ts";
+import { compact } from "./files/compaction.ts";
+import { DiskFile } from "./files/disk_file.ts";
+import { encryptAll } from "./files/encryption.ts";
+import { MemoryFile } from "./files/memory_file.ts";
+import { Shrinker } from "./files/shrinker.ts";
+import { RowBudget } from "./memory/row_budget.ts";
+import { DecryptedRows } from "./stored/decrypted_rows.ts";
+import { StoredRows } from "./stored/stored_rows.ts";
+
+/** The dependencies of {@linkcode ShardDatabases}. */
+export interface DatabaseDependencies {
+  readonly host: Host;
+  readonly databases: Databases;
+  /** See `Settings.memoryLimitBytes`. */
+  readonly memoryLimitBytes?: number | undefined;
+  /** Returns the cluster's format. */
+  readonly format: () => number;
+}
+
+/** A type whose shards are in a database. */
+export interface StoredType {
+  readonly isInMemory: boolean;
+  /** True if its rows are mostly read by their keys, and not scanned. */
+  readonly isReadByKey: boolean;
+  /** As `ShardCopy.flushDeletions`, for each of its copies. */
+  flushDeletions(): Promise<void>;
+  /** Closes its copies, and opens them again as after a restart. */
+  reopen(): Promise<void>;
+}
+
+/** Opens the copies of one type. Dispose of it once they are closed. */
+export interface CopySource extends AsyncDisposable {
+  /** @throws `unavailable` while there is no database. */
+  open(name: string, shard: number): Promise<ShardCopy>;
+}
+
+/** Opens no database until the first type is added, and frees the space of deleted rows. */
+export class ShardDatabases implements AsyncDisposable {
+  readonly #node: DatabaseDependencies;
+  readonly #budget: RowBudget;
+  readonly #shrinker: Shrinker;
+  /** Apart from the other, so that changes in memory do not keep the disk from counting as idle. */
+  readonly #memoryShrinker: Shrinker;
+  readonly #durable = new Set<StoredType>();
+  /** The database of each memory-only type. */
+  readonly #memoryFiles = new Map<StoredType, MemoryFile>();
+  /** The database of durable types, and its stand-in on a node that has no folder. */
+  #file: DiskFile | undefined;
+  #standIn: { readonly database: ShardDatabase; readonly reason: string } | undefined;
+  #isStopping = false;
+
+  constructor(node: DatabaseDependencies) {
+    this.#node = node;
+    this.#budget = RowBudget.within(node.memoryLimitBytes);
+    this.#shrinker = new Shrinker(node.host, (isIdle) => this.#shrink(isIdle));
+    this.#memoryShrinker = new Shrinker(node.host, (isIdle) => this.#shrinkMemory(isIdle));
+  }
+
+  /** The size of `sessions.db` and its write-ahead log in bytes, or 0 if it is not open. */
+  get diskBytes(): number {
+    return this.#file?.bytes ?? 0;
+  }
+
+  /** The size of the rows in in-memory databases, in bytes. */
+  get memoryBytes(): number {
+    return this.#inMemory.reduce((sum, it) => sum + it.liveBytes, 0);
+  }
+
+  /** The number of shards that the conversion of `sessions.db` has still to do. */
+  get shardsToConvert(): number {
+    return this.#file?.conversion?.shardsLeft ?? 0;
+  }
+
+  /** Why the file cannot be used or converted, if it cannot. */
+  get problem(): string | undefined {
+    return this.#file?.problem ?? this.#file?.conversion?.problem;
+  }
+
+  /** Why durable types are kept in memory, if they are. */
+  get whyNoDisk(): string | undefined {
+    return this.#standIn?.reason;
+  }
+
+  /** Makes room for a type's copies. */
+  add(type: StoredType): CopySource {
+    const { host } = this.#node;
+    const own = type.isInMemory
+      ? new MemoryFile(this.#budget.bytes, () => type.reopen())
+      : undefined;
+    const current = own ? () => own.current() : this.#openDurable();
+    const changed = own || this.#standIn ? this.#memoryShrinker.changed : this.#changed;
+    if (own === undefined) this.#durable.add(type);
+    else this.#memoryFiles.set(type, own);
+    return {
+      open: async (name, shard) => {
+        const database = current();
+        await encryptAll(database, host.log);
+        const stored = new DecryptedRows(database, name, shard);
+        if (type.isReadByKey) stored.expectReadsByKey();
+        return new ShardCopy(stored, await stored.open(), host, this.#budget, changed);
+      },
+      [Symbol.asyncDispose]: async () => {
+        this.#durable.delete(type);
+        this.#memoryFiles.delete(type);
+        await own?.[Symbol.asyncDispose]();
+      },
+    };
+  }
+
+  /** Deletes the durable copies that are stored under some names. */
+  async erase(isErased: (name: string) => boolean): Promise<void> {
+    const { host, databases } = this.#node;
+    if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
+    const database = this.#openDurable()();
+    await encryptAll(database, host.log); // It would write rows back.
+    for (const rows of StoredRows.allOf(database)) {
+      if (!isErased(rows.name.type)) continue;
+      await rows.erase();
+      this.#shrinker.changed();
+    }
+  }
+
+  /** Ends the work in the background, before the types close their copies. */
+  stopShrinking(): void {
+    this.#isStopping = true;
+    this.#shrinker[Symbol.dispose]();
+    this.#memoryShrinker[Symbol.dispose]();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.stopShrinking();
+    await using _database = this.#file ?? this.#standIn?.database;
+  }
+
+  #openDurable(): () => ShardDatabase {
+    const { host, databases } = this.#node;
+    const reason = this.#file ? undefined : this.#standIn?.reason ?? databases.unavailable;
+    if (reason !== undefined) {
+      const { database } = this.#standIn ??= { database: openInMemory(this.#budget.bytes), reason };
+      return () => database;
+    }
+    const file = this.#file ??= new DiskFile({
+      host,
+      databases,
+      cacheBytes: this.#budget.bytes,
+      format: this.#node.format,
+      converted: this.#shrinker.changed,
+      release: () => Promise.allSettled([...this.#durable].map((it) => it.reopen())),
+    });
+    this.#shrinker.changed(); // An earlier process may have left free space.
+    return () => file.current();
+  }
+
+  readonly #changed = (): void => {
+    this.#shrinker.changed();
+    this.#file?.conversion?.startIfDue();
+  };
+
+  async #shrink(isIdle: boolean): Promise<void> {
+    // A repair writes a compact file anyway.
+    if (this.#file === undefined || this.#file.problem !== undefined) return;
+    const database = this.#file.current();
+    await encryptAll(database, this.#node.host.log); // It needs the file to itself.
+    for (const type of this.#durable) await type.flushDeletions();
+    try {
+      const isThorough = isIdle || isNearReserve(this.#node.databases);
+      const hasMore = await compact(database, this.#node.host, isThorough);
+      if (hasMore && isIdle) this.#shrinker.changed();
+    } finally {
+      await database.shrink(isIdle); // On a full disk, this may make room for the merges.
+    }
+  }
+
+  async #shrinkMemory(isIdle: boolean): Promise<void> {
+    if (this.#standIn !== undefined) {
+      await this.#release(this.#standIn.database, this.#durable, isIdle);
+    }
+    for (const [type, file] of this.#memoryFiles) {
+      await this.#release(file.current(), [type], isIdle);
+    }
+  }
+
+  /** Frees the memory of deleted rows. */
+  async #release(
+    database: ShardDatabase,
+    types: Iterable<StoredType>,
+    isIdle: boolean,
+  ): Promise<void> {
+    for (const type of types) await type.flushDeletions();
+    const hasMore = await compact(database, this.#node.host, isIdle);
+    if (hasMore && isIdle) this.#memoryShrinker.changed();
+    while (this.#inMemory.includes(database) && database.releasePages()) {
+      await this.#node.host.sleep(1);
+    }
+  }
+
+  /** The open in-memory databases. */
+  get #inMemory(): ShardDatabase[] {
+    if (this.#isStopping) return [];
+    const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
+    return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];
+  }
+}

@@ -1,0 +1,17 @@
+/** The stored results by which retries are answered. */
+import type { Receipt } from "@mycnet/protocols/sessions";
+import { type SessionCallContext, sessionLimits } from "../../../../core/mod.ts";
+import { checkLimit } from "../rows/limits.ts";
+
+/** How long a result is kept beyond its call's deadline, to allow for clock skew, in ms. */
+const graceMs = 10_000;
+/** The longest time for which an unacknowledged result is kept, in ms. */
+const maxRetentionMs = 60 * 60_000;
+
+/** Returns the receipt by which a retry of a call gets its result. */
+export function receiptOf(context: SessionCallContext, result: Uint8Array, time: number): Receipt {
+  const { client, sequence, acknowledged } = context.sessionCall;
+  checkLimit("the result", result.length, sessionLimits.resultBytes, "bytes");
+  const expires = time + Math.ceil(Math.min(context.deadline(), maxRetentionMs)) + graceMs;
+  return { client, sequence, acknowledged, expires, result };
+}
