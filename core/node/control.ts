@@ -52,18 +52,28 @@ function aggregateHealth(sources: LiveList<HealthSource>): NodeHealth {
       report = { status: "unhealthy", reason: `its health report failed: ${textOf(error)}` };
     }
     const earlier = reports.get(plugin);
-    if (earlier === undefined || worse(earlier.status, report.status) !== earlier.status) {
-      reports.set(plugin, report);
-    } else if (report.status === earlier.status && report.status !== "healthy") {
-      const reasons = new Set([earlier.reason, report.reason].filter((it) => it !== undefined));
-      if (reasons.size > 0) reports.set(plugin, { ...earlier, reason: [...reasons].join("; ") });
-    }
+    reports.set(plugin, earlier === undefined ? report : mergeReports(earlier, report));
     status = worse(status, report.status);
   }
   const reasons = [...reports]
     .filter(([, it]) => it.status !== "healthy")
     .map(([plugin, it]) => `${plugin}: ${it.reason ?? it.status}`);
   return { status, reasons, reports: Object.fromEntries(reports) };
+}
+
+/** Combines two reports of a plugin. It has the worst reasons, and stops a deploy if either does. */
+function mergeReports(a: HealthReport, b: HealthReport): HealthReport {
+  if (b.status === "healthy") return a;
+  if (a.status === "healthy") return b;
+  const status = worse(a.status, b.status);
+  const worst = [a, b].filter((it) => it.status === status);
+  const reasons = new Set(worst.flatMap((it) => it.reason ?? []));
+  return {
+    status,
+    ...reasons.size > 0 && { reason: [...reasons].join("; ") },
+    ...a.allowsDeploy && b.allowsDeploy && { allowsDeploy: true },
+    ...(a.blocksDeploy || b.blocksDeploy) && { blocksDeploy: true },
+  };
 }
 
 function pendingRestart(recorder: Recorder | undefined): Pick<NodeHealth, "pendingRestart"> {

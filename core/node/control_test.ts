@@ -105,6 +105,30 @@ Deno.test("of several reports of one plugin the worst stands for it", async () =
   assert.deepEqual({ ...reports }, { constructor: { status: "degraded", reason: "slow" } });
 });
 
+Deno.test("no report of a plugin lets a deploy pass another of its problems", async () => {
+  const warning: HealthReport = { status: "degraded", reason: "large", allowsDeploy: true };
+  const problem: HealthReport = { status: "degraded", reason: "slow" };
+  const mismatch: HealthReport = { status: "degraded", reason: "schema", blocksDeploy: true };
+  const failure: HealthReport = { status: "unhealthy", reason: "down" };
+  const cases: [HealthReport, HealthReport, { allows: boolean; blocks: boolean }][] = [
+    [warning, warning, { allows: true, blocks: false }],
+    [warning, { status: "healthy" }, { allows: true, blocks: false }],
+    [warning, problem, { allows: false, blocks: false }],
+    [warning, mismatch, { allows: false, blocks: true }],
+    [failure, mismatch, { allows: false, blocks: true }],
+  ];
+  for (const [one, other, expected] of cases) {
+    await using node = await controlOver({
+      forward: { health: [() => one, () => other] },
+      backward: { health: [() => other, () => one] },
+    });
+    for (const report of Object.values(node.control.health().reports)) {
+      const { allowsDeploy: allows = false, blocksDeploy: blocks = false } = report;
+      assert.deepEqual({ allows, blocks }, expected, report.reason);
+    }
+  }
+});
+
 Deno.test("a report that throws is unhealthy and says so", async () => {
   await using node = await controlOver({
     bad: {
