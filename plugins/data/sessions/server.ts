@@ -36,7 +36,7 @@ export interface SessionServer {
 
 /** Starts the part. */
 export function startServer(scope: SessionsScope, hosting: ShardHost): SessionServer {
-  const { needs, host, own, contribute } = scope;
+  const { needs, host, signal, own, contribute } = scope;
   const { shards: { open }, log, identity, engines, receivers, suspects } = needs;
   const self = (): Principal => {
     const { cluster, type, id } = identity.self;
@@ -64,6 +64,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   contribute(healthSources, () => schemas.health());
   return {
     host(definition, handlers, options = {}) {
+      // The shard runtime may still run, and would host the type without its features.
+      if (signal.aborted) throw new MycnetError("closed", "the sessions plugin has stopped");
       if (!isSessionType(definition)) {
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }

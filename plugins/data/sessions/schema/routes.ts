@@ -48,7 +48,9 @@ export function migrationRoutes(
       query,
       async handler({ params, query, visitor, request: { signal } }): Promise<MigrationStep> {
         const shards = await open(params.type, { signal, by: visitor.name, timeoutMs: shardMs });
-        const schema = commonSchema(shards.type, await runningSchemas(log, shards));
+        const hosts = await runningSchemas(log, shards);
+        await checkHasStates(shards, hosts);
+        const schema = commonSchema(shards.type, hosts);
         const from = query.after
           ? parseCursor(query.after, shards)
           : { schema, shard: 0, after: "" };
@@ -87,6 +89,15 @@ function parseCursor(text: string, shards: TypeShards): Cursor {
   const cursor = cursorSchema.safeParse(jsonOr(text, undefined)).data;
   if (cursor !== undefined && cursor.shard < shards.all.length) return cursor;
   throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
+}
+
+/** @throws `invalid_argument` for the type of an engine, whose hosts report no schema. */
+async function checkHasStates(shards: TypeShards, hosts: readonly HostSchema[]): Promise<void> {
+  if (hosts.every((it) => it.digest !== undefined)) return;
+  if (!await shards.ask(0, "hasEngine", null)) return;
+  throw new MycnetError("invalid_argument", `"${shards.type}" has no states to migrate`, {
+    remedy: "Name a type from defineSession.",
+  });
 }
 
 /** @throws `conflict` unless all running hosts have the same schema. */

@@ -134,13 +134,13 @@ async function resultsOf(
   if (!isOfHost) authorize(dependencies.policy, from, request, rule);
   const hostedType = findHosted(dependencies, type);
   const primaries = shards.map((it) => hostedType.primaryAt(it).featureParts.get(feature));
+  if (!isOfHost) audit(dependencies.audits, from, request, rule);
   const hosted = hostedType.features.get(feature);
   const targets = isForHost ? [{ hosted, primaries }] : primaries;
   if (hosted === undefined) {
     if (rule.otherwise === undefined) throw holdsOwnRows(type);
     return targets.map(() => rule.otherwise!(type));
   }
-  if (!isOfHost) audit(dependencies.audits, from, request, rule);
 
   const runQuery: RunQuery = (kind, query) =>
     dependencies.queries.run(
@@ -206,8 +206,10 @@ function audit(
   if (reason === undefined) return;
   const act = isDryRun || rule.writes === undefined ? "read" : "write";
   const key = typeof input?.key === "string" ? `/${input.key.slice(0, 256)}` : "";
-  const line = { node: from.id, type: from.type, what: `sessions/${type}${key}`, reason };
-  for (const it of audits) it.note({ ...line, act, allowed: true, token: by });
+  const what = `sessions/${type}${key}`;
+  for (const it of audits) {
+    it.note({ node: from.id, type: from.type, act, what, reason, allowed: true, token: by });
+  }
 }
 
 /** A node that stops may have lost the feature together with the type, which is worth a retry. */
