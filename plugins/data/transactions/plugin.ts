@@ -85,8 +85,15 @@ const plugin: Plugin<Transactions> = definePlugin({
         receivers: needs.receivers,
         isRegistered: (participant) => recovery.has(participant),
         sessions: (context) => first(needs.sessions, "sessions")(context),
-        enableKeys: async () =>
-          await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade")),
+        async enableKeys() {
+          if (needs.hosts.size === 0) {
+            throw missingPlugin(
+              "sessions",
+              "a transaction's idempotencyKey needs the sessions plugin",
+            );
+          }
+          await enableKeys(engine(), () => first(needs.upgrades, "mycnet.upgrade"));
+        },
       }),
     );
     own(host.on(peerDown, ({ peer }) => recovery.peerDown(peer.id)));

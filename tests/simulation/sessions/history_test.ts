@@ -268,7 +268,6 @@ scenario("a dropped history frees its space, and does not come back", once, asyn
   for (const text of ["x".repeat(5000), ""]) await cluster.node("a").session(note, "k").write(text);
   await cluster.deploy("a", hosting(typeWith({})));
   const { open } = cluster.node("a").get(shardRuntime);
-  const open = open;
   await (await open("note")).askAll("dropHistory", null);
   await cluster.node("a").session(note, "k").set(1);
   await sim.run(1000);

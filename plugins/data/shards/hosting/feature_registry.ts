@@ -74,11 +74,16 @@ export class FeatureRegistry {
     };
   }
 
-  #checkFree({ name, rowPrefix }: ShardFeature, requests: readonly string[]): void {
+  #checkFree({ name, rowPrefix, rules = {} }: ShardFeature, requests: readonly string[]): void {
     const taken = (what: string): MycnetError =>
       new MycnetError("duplicate_handler", `the feature "${name}" uses ${what}`, {
         remedy: "Choose another one.",
       });
+    const unknown = Object.keys(rules).find((it) => !requests.includes(it));
+    if (unknown !== undefined) {
+      const message = `the feature "${name}" has a rule for "${unknown}", but no such handler`;
+      throw new MycnetError("invalid_argument", message);
+    }
     const request = requests.find((it) => it === inspectRequest || this.#byRequest.has(it));
     if (request !== undefined) throw taken(`the request "${request}", which is taken`);
     if (rowPrefix === undefined) return;
