@@ -8,12 +8,12 @@ import {
   viewRecord,
   writeRecord,
 } from "@mycnet/protocols/sessions";
+import { deletionOf } from "../../shards/rows/row_order.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { type DamagedRows, namesIn, type RepairSteps } from "../../shards/repair/damaged_rows.ts";
 import { sessionLabel } from "../../shards/repair/lost_rows.ts";
 import { eventRows } from "../../shards/rows/row_keys.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
-import { deletionOf } from "../../shards/store/mod.ts";
 import type { ShardParticipant } from "../../shards/transactions/shard_participant.ts";
 
 /** Cuts each record's events off at its last gap, and deletes the events that no record retains. */

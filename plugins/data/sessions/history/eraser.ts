@@ -2,13 +2,14 @@
 import { decodeViews, encode } from "@mycnet/protocols/codec";
 import { recordRow, type Row } from "@mycnet/protocols/sessions";
 import { CallError } from "../../../../core/mod.ts";
+import { deletionOf } from "../../shards/rows/row_order.ts";
+import { type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { idempotencyMs } from "../calls/calls.ts";
 import { encodeError } from "../calls/stored_outcomes.ts";
 import type { KeyedResult } from "../../shards/rows/row_keys.ts";
 import { changesOf } from "./chains.ts";
 import {
   changeRow,
-  deletionOf,
   erasedKeyOf,
   erasureRows,
   headRow,
@@ -19,8 +20,8 @@ import {
 } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
-const stepRows = 512;
-const stepBytes = 1024 * 1024;
+/** One step of deleting from a history. */
+export const trimLimits: StepLimits = { rows: 512, bytes: 1024 * 1024 };
 
 /** The last idempotency key that an erasure has handled, as the keys of both rows. */
 interface Cursor {
@@ -46,16 +47,8 @@ export class Eraser {
 
   /** Returns false if no erasure is left. @throws as `Term.append`. */
   eraseSome(): boolean {
-    const { type, term } = this.#history;
-    const removals: Removal[] = [];
-    let bytes = 0;
-    for (const removal of this.#removals()) {
-      removals.push(removal);
-      bytes += removal.readBytes ?? 0;
-      if (removals.length >= stepRows || bytes >= stepBytes) break;
-    }
-    const rows = removals.flatMap((it) => it.writes);
-    if (rows.length > 0) term.append({ time: type.host.wallTime(), rows });
+    const removals = takeStep(this.#removals(), trimLimits, (it) => it.readBytes ?? 0).items;
+    this.#history.term.write(removals.flatMap((it) => it.writes));
     this.#cursor = removals.at(-1)?.cursor;
     return removals.length > 0;
   }

@@ -111,11 +111,6 @@ export function nextDeletedKey(
   return row?.key.startsWith(start) ? JSON.parse(row.key.slice(1, -positionLength)) : undefined;
 }
 
-/** Returns the write that deletes a row. */
-export function deletionOf(key: string): Row {
-  return { key, value: undefined, due: 0 };
-}
-
 function erasureRow(key: string, position: number): string {
   return erasureRows[0] + recordRow(key) + positionText(position);
 }

@@ -2,9 +2,10 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import { MycnetError } from "../../../../core/mod.ts";
 import type { ConsumerStatus } from "../../../shared/views/application_status.ts";
+import { deletionOf } from "../../shards/rows/row_order.ts";
 import { maxSetAside, type SetAsideKey } from "./consumer_requests.ts";
 import type { ConsumerClaim, ConsumerProgress } from "./requests.ts";
-import { consumerRows, deletionOf, viewChange } from "./rows.ts";
+import { consumerRows, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 const maxConsumers = 64;
@@ -155,8 +156,7 @@ export class ShardConsumers {
   }
 
   drop(name: string): void {
-    const { type, term } = this.#history;
-    term.append({ time: type.host.wallTime(), rows: [deletionOf(consumerRows[0] + name)] });
+    this.#history.term.write([deletionOf(consumerRows[0] + name)]);
     this.#known.delete(name);
   }
 
@@ -207,7 +207,7 @@ export class ShardConsumers {
   #store(stored: StoredConsumer): StoredConsumer {
     const { type: { host }, term } = this.#history;
     const row = { key: consumerRows[0] + stored.name, value: encode(stored), due: 0 };
-    term.append({ time: host.wallTime(), rows: [row] });
+    term.write([row]);
     this.#known.set(stored.name, { latest: stored, stored, storedAtMs: host.now() });
     return stored;
   }

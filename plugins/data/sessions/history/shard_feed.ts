@@ -5,6 +5,7 @@ import { MycnetError, onAbort } from "../../../../core/mod.ts";
 import { checkServing } from "../../shards/primary/primary.ts";
 import { recordsAfter } from "../../shards/records/reads.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
+import { takeStep } from "../../shards/term/scan.ts";
 import { type CurrentSession, maxReasonLength, maxSetAside } from "./consumer_requests.ts";
 import type { HistoryHandlers, HistoryPrimary } from "./history_primary.ts";
 import type { FeedCursor, FeedPage } from "./requests.ts";
@@ -139,15 +140,10 @@ function withRecords(
   wanted: readonly CurrentSession[],
   maxBytes: number,
 ): CurrentSession[] {
-  const sessions: CurrentSession[] = [];
-  let bytes = 0;
-  for (const session of wanted.slice(0, pageRows)) {
-    const record = term.copy.peek(recordRow(session.key));
-    sessions.push({ ...session, record });
-    bytes += record?.length ?? 0;
-    if (bytes >= maxBytes) break;
-  }
-  return sessions;
+  const sessions = wanted.values()
+    .map((it) => ({ ...it, record: term.copy.peek(recordRow(it.key)) }));
+  return takeStep(sessions, { rows: pageRows, bytes: maxBytes }, (it) => it.record?.length ?? 0)
+    .items;
 }
 
 /** Waits for the disk if a page is ready, and otherwise for a change or a task. */

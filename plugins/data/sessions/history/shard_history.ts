@@ -17,6 +17,7 @@ import {
   parseDuration,
 } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
+import { readStep } from "../../shards/term/scan.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { afterSuccess, firstTimer } from "../handlers/timer_rules.ts";
 import { isSameState } from "../requests/states.ts";
@@ -144,7 +145,7 @@ export class ShardHistory {
   update(change: Partial<HistorySettings>, rows: readonly Row[] = []): void {
     const settings = { ...this.settings, ...change };
     const write = { key: settingsRow, value: encode(settings), due: 0 };
-    this.term.append({ time: this.type.host.wallTime(), rows: [...rows, write] });
+    this.term.write([...rows, write]);
     this.settings = settings;
   }
 
@@ -159,15 +160,9 @@ export class ShardHistory {
 
   /** Returns the next committed changes. They end with the one that passes `maxBytes`. */
   changesAfter(position: number, limit: number, maxBytes: number): HistoryRow[] {
-    const changes: HistoryRow[] = [];
-    if (position >= this.committed) return changes;
-    let bytes = 0;
-    for (const row of this.term.copy.scan(changeRows(position), limit)) {
-      changes.push([positionOf(row), row.value]);
-      bytes += row.value.length;
-      if (changes.length >= limit || bytes >= maxBytes) break;
-    }
-    return changes;
+    if (position >= this.committed) return [];
+    const step = readStep(this.term.copy, changeRows(position), { rows: limit, bytes: maxBytes });
+    return step.rows.map((it) => [positionOf(it), it.value]);
   }
 
   /** Returns the change at a position, committed or not. */

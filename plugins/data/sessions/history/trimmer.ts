@@ -1,12 +1,12 @@
 /** Deletes the changes that have expired or were erased. */
-import { inCleanContext, LazyTimer, textOf } from "../../../../core/mod.ts";
+import { textOf } from "../../../../core/mod.ts";
+import { deletionOf } from "../../shards/rows/row_order.ts";
+import { BackgroundTask } from "../../shards/term/background_task.ts";
 import { ChangeAges } from "./ages.ts";
-import { Eraser } from "./eraser.ts";
-import { changeRow, deletionOf, headRow, viewChange } from "./rows.ts";
+import { Eraser, trimLimits } from "./eraser.ts";
+import { changeRow, headRow, viewChange } from "./rows.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
-const stepChanges = 512;
-const stepBytes = 1024 * 1024;
 /** The pause once nothing is left to delete, in ms. */
 const pauseMs = 30_000;
 
@@ -15,37 +15,27 @@ export class Trimmer {
   readonly #history: ShardHistory;
   readonly #ages: ChangeAges;
   readonly #eraser: Eraser;
-  readonly #timer: LazyTimer;
-  #isRunning = false;
+  readonly #task: BackgroundTask;
 
   constructor(history: ShardHistory) {
     this.#history = history;
     this.#ages = new ChangeAges(history);
     this.#eraser = new Eraser(history);
-    this.#timer = new LazyTimer(history.type.host, () => void inCleanContext(() => this.#run()));
-    history.term.primary.signal.addEventListener("abort", () => this.#timer[Symbol.dispose]());
+    this.#task = new BackgroundTask(history.type.host, history.term, () => this.#run());
   }
 
   start(): void {
-    this.#history.onGarbage = () => this.#runIn(0);
-    if (this.#history.exists) this.#runIn(0);
-  }
-
-  #runIn(delayMs: number): void {
-    const { type, term } = this.#history;
-    if (term.isOpen) this.#timer.by(type.host.now() + delayMs, delayMs / 10);
+    this.#history.onGarbage = () => this.#task.wake();
+    if (this.#history.exists) this.#task.wake();
   }
 
   async #run(): Promise<void> {
     const history = this.#history;
     const { type, term } = history;
-    if (this.#isRunning) return;
-    this.#isRunning = true;
     try {
       while (term.isOpen && !term.needsRepair && this.#trimSome()) {
-        await term.answer(null);
-        await term.copy.untilRoom();
-        await term.copy.prefetchRange(changeRow(history.settings.expired), stepChanges);
+        await term.pause();
+        await term.copy.prefetchRange(changeRow(history.settings.expired), trimLimits.rows);
       }
     } catch (error) {
       // The shard reports why it takes no changes.
@@ -54,8 +44,8 @@ export class Trimmer {
         error: textOf(error),
       });
     }
-    this.#isRunning = false;
-    if (history.isKept || history.committed > history.settings.expired) this.#runIn(pauseMs);
+    const mayExpire = history.isKept || history.committed > history.settings.expired;
+    if (mayExpire) this.#task.wake(pauseMs, pauseMs / 10);
   }
 
   /** Returns false if nothing is left to delete. */
@@ -70,7 +60,9 @@ export class Trimmer {
   #expireSome(): boolean {
     const history = this.#history;
     const { expired } = history.settings;
-    const changes = history.changesAfter(expired, stepChanges, stepBytes).map(viewChange);
+    const changes = history.changesAfter(expired, trimLimits.rows, trimLimits.bytes).map(
+      viewChange,
+    );
     const kept = changes.find((it) => !this.#ages.hasExpired(it));
     const old = changes.filter((it) => kept === undefined || it.position < kept.position);
     if (old.length === 0) return false;

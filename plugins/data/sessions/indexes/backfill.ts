@@ -1,6 +1,7 @@
 /** The steps that fill an index from the sessions, and that delete one. Each is safe to repeat. */
 import { type Row, sessionOfRow } from "@mycnet/protocols/sessions";
-import { recordRows } from "../../shards/rows/row_order.ts";
+import { deletionOf, type LiveRow, recordRows } from "../../shards/rows/row_order.ts";
+import { readStep, type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { levelOf, type ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
 import {
@@ -9,13 +10,11 @@ import {
   projectionOfMark,
   rowsOfKind,
   rowsOfSameIndex,
-  writeOf,
 } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 
-/** One step reads or writes about this many rows, or this many bytes. */
-export const stepRows = 256;
-export const stepBytes: number = 256 * 1024;
+/** What one step of the work on an index reads or writes. */
+export const stepLimits: StepLimits = { rows: 256, bytes: 256 * 1024 };
 
 /** What one step of a backfill has appended. */
 export interface BackfillStep {
@@ -27,27 +26,21 @@ export interface BackfillStep {
 
 /** Appends the entries of the next sessions. */
 export function backfillSome(indexes: ShardIndexes, index: ShardIndex): BackfillStep {
-  const { type, term: own } = indexes;
   const rows: Row[] = [];
   const terms: string[] = [];
-  let position: string | undefined;
-  let sessions = 0;
-  let bytes = 0;
-  for (const { key, value } of own.scan([index.position!, recordRows[1]], stepRows)) {
+  const addSession = ({ key, value }: LiveRow): number => {
     const firstRow = rows.length;
     const entries = indexes.entriesOfRow(index, value);
     const found = indexes.addFound(index, sessionOfRow(key)!, entries, rows);
     if (index.spec.unique) terms.push(...found.filter(isExclusive));
-    sessions++;
-    bytes += rows.slice(firstRow).reduce((sum, it) => sum + it.key.length, value.length);
-    if (sessions < stepRows && bytes < stepBytes) continue;
-    position = key;
-    break;
-  }
-  if (rows.length > 0) own.append({ time: type.host.wallTime(), rows });
-  const sessionsRead = index.sessionsRead + sessions;
-  const filled = position === undefined ? levelOf(index.spec) : index.filled;
-  return { terms, progress: { position, sessionsRead, filled } };
+    return rows.slice(firstRow).reduce((bytes, it) => bytes + it.key.length, value.length);
+  };
+  const records = indexes.term.scan([index.position!, recordRows[1]], stepLimits.rows);
+  const { items, last } = takeStep(records, stepLimits, addSession);
+  indexes.term.write(rows);
+  const sessionsRead = index.sessionsRead + items.length;
+  const filled = last === undefined ? levelOf(index.spec) : index.filled;
+  return { terms, progress: { position: last?.key, sessionsRead, filled } };
 }
 
 /**
@@ -55,7 +48,7 @@ export function backfillSome(indexes: ShardIndexes, index: ShardIndex): Backfill
  * @returns the last of them, or undefined if none follows `from`.
  */
 export function deleteSomeGarbage(
-  { type, term, catalog }: ShardIndexes,
+  { term, catalog }: ShardIndexes,
   from: string,
 ): string | undefined {
   for (let after = from;;) {
@@ -66,18 +59,16 @@ export function deleteSomeGarbage(
       after = range[1];
       continue;
     }
-    const keys = term.copy.scan([after, range[1]], stepRows).take(stepRows)
-      .map((it) => it.key).toArray();
-    term.append({ time: type.host.wallTime(), rows: keys.map((it) => writeOf(it, undefined)) });
-    return keys.at(-1);
+    const { rows } = readStep(term.copy, [after, range[1]], stepLimits);
+    term.write(rows.map((it) => deletionOf(it.key)));
+    return rows.at(-1)?.key;
   }
 }
 
 /** Deletes some marks of format 5, or of a former projection. Returns false if there are none. */
-export function deleteSomeMarks({ type, term }: ShardIndexes, index: ShardIndex): boolean {
-  const time = type.host.wallTime();
+export function deleteSomeMarks({ term }: ShardIndexes, index: ShardIndex): boolean {
   for (const kind of ["outdated", "lacksDefault"] as const) {
-    if (term.deleteSome(rowsOfKind(index, kind), time)) return true;
+    if (term.deleteSome(rowsOfKind(index, kind))) return true;
   }
   for (const kind of ["changed", "failed"] as const) {
     const [start, end] = rowsOfKind(index, kind);
@@ -85,7 +76,7 @@ export function deleteSomeMarks({ type, term }: ShardIndexes, index: ShardIndex)
     while (mark !== undefined) {
       const id = projectionOfMark(mark.key);
       const marks = projectionMarks(index, kind, id);
-      if (!index.projections!.some((it) => it.id === id)) return term.deleteSome(marks, time);
+      if (!index.projections!.some((it) => it.id === id)) return term.deleteSome(marks);
       [mark] = term.copy.scan([marks[1], end], 1);
     }
   }

@@ -3,13 +3,14 @@
  * the update of claims, and the deletion of garbage. It has no timer while there is no such work.
  */
 import { decode } from "@mycnet/protocols/codec";
-import { inCleanContext, LazyTimer, textOf } from "../../../../core/mod.ts";
+import { textOf } from "../../../../core/mod.ts";
 import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
-import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepRows } from "./backfill.ts";
+import { BackgroundTask } from "../../shards/term/background_task.ts";
+import { readStep } from "../../shards/term/scan.ts";
+import { backfillSome, deleteSomeGarbage, deleteSomeMarks, stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { claimFound, updateClaims } from "./claim_updates.ts";
 import { Migrator } from "./migrator.ts";
-import { afterStep, currentIndex, stepsOf } from "./pacing.ts";
 import { type Projection, projectionAt } from "./projections.ts";
 import { Projector, type ProjectorDependencies } from "./projector.ts";
 import type { IndexHosts } from "./requests.ts";
@@ -41,10 +42,7 @@ export class Builder {
   warning: string | undefined;
   readonly #dependencies: BuilderDependencies;
   readonly #indexes: ShardIndexes;
-  #timer: LazyTimer | undefined;
-  #isRunning = false;
-  /** When the next pass is due, if it was asked for during this one. */
-  #nextMs = Infinity;
+  readonly #task: BackgroundTask;
   /** For each index by its id: the duplicate that was last looked at again. */
   readonly #lastDuplicate = new Map<string, string>();
   /** The ids of the indexes as of the last search for garbage. */
@@ -55,28 +53,17 @@ export class Builder {
     this.#indexes = dependencies.indexes;
     this.migrator = new Migrator(dependencies.indexes, dependencies.steps);
     this.projector = new Projector(dependencies);
+    this.#task = new BackgroundTask(this.#indexes.type.host, this.#indexes.term, () => this.#run());
   }
 
   /** Makes sure of a pass within some time. */
   wake(delayMs = 0): void {
-    const { term, type: { host } } = this.#indexes;
-    if (!term.isOpen || delayMs === Infinity) return;
-    if (this.#isRunning) {
-      this.#nextMs = Math.min(this.#nextMs, host.now() + delayMs);
-      return;
-    }
-    if (this.#timer === undefined) {
-      const timer = this.#timer = new LazyTimer(host, () => void inCleanContext(() => this.#run()));
-      term.primary.signal.addEventListener("abort", () => timer[Symbol.dispose](), { once: true });
-    }
-    this.#timer.by(host.now() + delayMs);
+    this.#task.wake(delayMs);
   }
 
   async #run(): Promise<void> {
     const indexes = this.#indexes;
     if (!indexes.isWritable) return;
-    this.#isRunning = true;
-    this.#nextMs = Infinity;
     const problems: string[] = [];
     const warnings: string[] = [];
     const attempt = async (label: string, work: () => unknown): Promise<void> => {
@@ -99,14 +86,12 @@ export class Builder {
     await attempt(label, () => this.#sweep());
     this.problem = problems[0];
     this.warning = warnings[0];
-    this.#isRunning = false;
-    if (this.#nextMs < Infinity) this.wake(this.#nextMs - indexes.type.host.now());
   }
 
   async #build(signature: string): Promise<void> {
     const indexes = this.#indexes;
     while (await this.#backfillSome(signature));
-    const index = currentIndex(indexes, signature);
+    const index = indexes.current(signature);
     if (index === undefined) return;
     if (index.projections === undefined) await this.#migrate(index);
     else if (index.filled !== undefined) await this.#project(index);
@@ -116,12 +101,12 @@ export class Builder {
     const indexes = this.#indexes;
     const { signature, unique } = before.spec;
     this.wake(await this.projector.run(before));
-    const index = currentIndex(indexes, signature);
+    const index = indexes.current(signature);
     if (!unique || index?.round === undefined) return;
     const endsRound = index.position === undefined && index.round !== index.claimedRound;
     await this.#updateClaims(index, endsRound && { claimedRound: index.round });
     for (const projection of index.projections!.filter((it) => it.isFilled && !it.hasClaimed)) {
-      const isSame = currentIndex(indexes, signature)?.projections?.includes(projection);
+      const isSame = indexes.current(signature)?.projections?.includes(projection);
       if (isSame) indexes.catalog.updateProjection(index, projection.id, { hasClaimed: true });
       else this.wake();
     }
@@ -149,22 +134,22 @@ export class Builder {
   /** Takes one step of a backfill. Returns false if none is due. */
   async #backfillSome(signature: string): Promise<boolean> {
     const { indexes, unique, steps } = this.#dependencies;
-    const index = currentIndex(indexes, signature);
+    const index = indexes.current(signature);
     // The start of a round would have it begin again.
     if (index?.position === undefined || (index.spec.unique && index.round === undefined)) {
       return false;
     }
     using _step = await steps.acquire();
-    await indexes.term.copy.prefetchRange(index.position, stepRows);
-    if (currentIndex(indexes, signature) !== index) return true;
+    await indexes.term.copy.prefetchRange(index.position, stepLimits.rows);
+    if (indexes.current(signature) !== index) return true;
     // An empty shard writes no entries, so a new type need not wait.
     if (indexes.term.scan(recordRows, 1).some(() => true)) indexes.term.growth.checkRoom();
     const { terms, progress } = backfillSome(indexes, index);
     const todos = terms.length === 0
       ? []
       : await claimFound(indexes, unique, await this.#hosts(), index, terms);
-    if (currentIndex(indexes, signature) === index) indexes.catalog.update(index, progress, todos);
-    await afterStep(indexes);
+    if (indexes.current(signature) === index) indexes.catalog.update(index, progress, todos);
+    await indexes.term.pause();
     return true;
   }
 
@@ -174,18 +159,18 @@ export class Builder {
     // A transaction from before the round may bring a term whose claim was lost.
     if (roundEnd) await transactionsEnded();
     const hosts = await this.#hosts();
-    for await (const rows of stepsOf(indexes, index, rowsOfKind(index, "todo"), stepRows)) {
+    for await (const rows of indexes.scan(index, rowsOfKind(index, "todo"), stepLimits)) {
       if (!await updateClaims(indexes, unique, hosts, index, rows)) this.wake(busyMs);
     }
-    const now = currentIndex(indexes, index.spec.signature);
+    const now = indexes.current(index.spec.signature);
     if (now?.id !== index.id) return;
     if (roundEnd && now === index) indexes.catalog.update(now, roundEnd);
     else if (roundEnd) this.wake();
     // Only another shard may know that a duplicate is gone, so they are all asked about in turn.
     const [first, end] = rowsOfKind(index, "duplicate");
     const range: RowRange = [this.#lastDuplicate.get(index.id) ?? first, end];
-    const rows = indexes.term.scan(range, stepRows).take(stepRows).toArray();
-    this.#lastDuplicate.set(index.id, rows.length < stepRows ? first : rows.at(-1)!.key);
+    const { rows, next } = readStep(indexes.term, range, stepLimits);
+    this.#lastDuplicate.set(index.id, next ?? first);
     if (rows.length > 0) await updateClaims(indexes, unique, hosts, index, rows);
     if (rows.length > 0 || range[0] !== first) this.wake(retryMs);
   }
@@ -199,7 +184,7 @@ export class Builder {
 
   #problemsOf(signature: string): string[] {
     const { type } = this.#indexes;
-    const index = currentIndex(this.#indexes, signature);
+    const index = this.#indexes.current(signature);
     if (index === undefined) return [];
     const label = labelOf(type.name, index.spec);
     const remedy = remedyFor(type.name);
@@ -232,7 +217,7 @@ export class Builder {
 
   #warningsOf(signature: string): string[] {
     const { type, term } = this.#indexes;
-    const index = currentIndex(this.#indexes, signature);
+    const index = this.#indexes.current(signature);
     if (index === undefined) return [];
     const label = labelOf(type.name, index.spec);
     const remedy = remedyFor(type.name);
@@ -258,17 +243,17 @@ export class Builder {
     ).join();
     if (ids === this.#sweptIds || !indexes.catalog.exists) return;
     // Pending rows of an index that has just been given up are garbage too.
-    await afterStep(indexes);
+    await indexes.term.pause();
     for (let after: string | undefined = indexRows[0]; after !== undefined;) {
       using _step = await this.#dependencies.steps.acquire();
       // Building comes first. The next pass goes on with the garbage.
       if (!indexes.isWritable || indexes.catalog.active.some((it) => !ids.includes(it.id))) return;
       after = deleteSomeGarbage(indexes, after);
-      if (after !== undefined) await afterStep(indexes);
-      if (this.#nextMs + retryMs < indexes.type.host.now()) return;
+      if (after !== undefined) await indexes.term.pause();
+      if (this.#task.dueSinceMs + retryMs < indexes.type.host.now()) return;
     }
     for (const { spec } of indexes.catalog.active) {
-      const index = currentIndex(indexes, spec.signature);
+      const index = indexes.current(spec.signature);
       if (index?.lastProjection !== undefined && deleteSomeMarks(indexes, index)) {
         return this.wake();
       }

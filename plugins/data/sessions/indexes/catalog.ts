@@ -249,7 +249,7 @@ export class Catalog {
     const version = this.#hasProjections ? formatVersions["session indexes"] : 1;
     const stored = { version, lineage, indexes };
     const write = writeOf(catalogRow, encode(stored));
-    this.#term.append({ time: this.#type.host.wallTime(), rows: [...rows, write] });
+    this.#term.write([...rows, write]);
     this.#adopt(stored);
   }
 

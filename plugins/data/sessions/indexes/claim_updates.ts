@@ -52,7 +52,7 @@ export async function updateClaims(
   index: ShardIndex,
   rows: readonly LiveRow[],
 ): Promise<boolean> {
-  const { term: own, type } = indexes;
+  const { term: own } = indexes;
   const claimant = { shard: own.primary.shard, isPassive: true };
   const terms = rows.map(termInRow);
   const todos = terms.map((it) => own.peek(termRow(index, "todo", it)));
@@ -90,7 +90,7 @@ export async function updateClaims(
   }
   const isMaintained = indexes.isWritable &&
     indexes.catalog.active.some((it) => it.id === index.id);
-  if (isMaintained && writes.length > 0) own.append({ time: type.host.wallTime(), rows: writes });
+  if (isMaintained) own.write(writes);
   return isSettled;
 }
 

@@ -41,7 +41,7 @@ export function claimsCover(own: ShardIndexes, index: ShardIndex, level: StateLe
 
 /** Appends the claims or releases of some terms. Returns the earlier claimants of each. */
 export async function changeClaims(
-  { type, term: own }: ShardIndexes,
+  { term: own }: ShardIndexes,
   index: ShardIndex,
   terms: readonly string[],
   { from, stamp, isRelease }: Omit<ClaimInput, "terms">,
@@ -59,7 +59,7 @@ export async function changeClaims(
     if (isNew) rows.push(writeOf(key, next.length > 0 ? encode(next) : undefined));
     return claims.map(([shard]) => shard);
   });
-  if (rows.length > 0) own.append({ time: type.host.wallTime(), rows });
+  own.write(rows);
   return claimants;
 }
 

@@ -16,18 +16,16 @@ import {
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
+import type { StepLimits } from "../../shards/term/scan.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
 import { checkLimit } from "../../shards/rows/limits.ts";
 import type { ShardIndex } from "./catalog.ts";
-import { stepsOf } from "./pacing.ts";
 import { rowsOfKind, rowsOfSameIndex, sessionIn, writeOf } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
 import { hasDefaultsOf } from "./spec.ts";
 
-/** Each may have a state of a megabyte in memory. */
-const stepSessions = 64;
-/** Large states must leave room in the log for calls. */
-const maxPendingBytes = 2 * 1024 * 1024;
+/** The marks of one step. Each of their sessions may have a state of a megabyte in memory. */
+const stepLimits: StepLimits = { rows: 64, bytes: Infinity };
 /** With this many failures, a pass ends: the code is wrong, rather than some sessions. */
 const maxFailures = 20;
 /** A session that `migrate` has failed for is tried again, since that may depend on other systems. */
@@ -84,7 +82,7 @@ export class Migrator {
     let isUnfinished = false;
     let failures = 0;
     for (const range of ranges) {
-      for await (const rows of stepsOf(indexes, index, range, stepSessions)) {
+      for await (const rows of indexes.scan(index, range, stepLimits)) {
         indexes.term.growth.checkRoom();
         using _step = await this.#steps.acquire();
         const outcomes = await Promise.all(rows.map((it) => this.#store(it.key)));
@@ -130,10 +128,10 @@ export class Migrator {
     }
     // A handler that is running would store its own view of the session afterwards.
     const isBusy = term.locks.isHeld(key) || !isSameValue(term.read(recordRow(key)), stored);
-    if (isBusy || !this.#indexes.isWritable || term.pendingBytes > maxPendingBytes) return "busy";
+    if (isBusy || !this.#indexes.isWritable || term.isLogBusy) return "busy";
     const rows = [writeOf(mark, undefined)];
     if (current !== undefined && current !== record) rows.push(type.write(key, current));
-    term.append({ time: type.host.wallTime(), rows });
+    term.write(rows);
     return "stored";
   }
 

@@ -8,15 +8,15 @@ import { backoffMs, codeOf, raceTimeout } from "../../../../core/mod.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { IndexFault } from "../../../shared/views/index_views.ts";
+import { readStep, type StepLimits, takeStep } from "../../shards/term/scan.ts";
 import { convertHere } from "../primary/local_conversion.ts";
 import { convertStates } from "../requests/state_conversion.ts";
 import type { ConvertedState, KeyedState } from "../requests/states.ts";
-import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
-import { stepBytes, stepRows } from "./backfill.ts";
+import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import { stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { ConversionStep } from "./conversion_step.ts";
 import { entriesOf, type Places } from "./entries.ts";
-import { afterStep, currentIndex } from "./pacing.ts";
 import { isSameLevel, needsConversion, newPass, type Projection } from "./projections.ts";
 import type { OpenHosts } from "./requests.ts";
 import { projectionMark, projectionMarks, sessionIn } from "./rows.ts";
@@ -38,7 +38,7 @@ const abandonMs = 60_000;
 /** A session that `migrate` has failed for is tried again, since that may depend on other systems. */
 const retries = { initial: 2000, cap: 300_000, least: 0.5 };
 /** The sessions of one retry. If many fail, the code is wrong. */
-const retriedRows = 32;
+const retryLimits: StepLimits = { ...stepLimits, rows: 32 };
 
 /** The dependencies of a {@linkcode Projector}. */
 export interface ProjectorDependencies {
@@ -154,9 +154,9 @@ export class Projector {
     const from = target?.projection.position;
     if (target === undefined || from === undefined) return false;
     using _step = await this.#dependencies.steps.acquire();
-    await term.copy.prefetchRange(from, stepRows);
-    const records = term.scan([from, recordRows[1]], stepRows);
-    const { states, last } = this.#collect(target, records, stepRows, (it) => it);
+    await term.copy.prefetchRange(from, stepLimits.rows);
+    const { rows, next } = readStep(term, [from, recordRows[1]], stepLimits);
+    const states = this.#statesBehind(target, rows);
     if (states.length > 0) term.growth.checkRoom();
     await this.#convertAndRecord(target, states);
     const now = this.#current(target)?.projection;
@@ -168,9 +168,9 @@ export class Projector {
         isSuspect: false,
         ...now.repeats && newPass,
       };
-      catalog.updateProjection(target.index, now.id, last === undefined ? end : { position: last });
+      catalog.updateProjection(target.index, now.id, next === undefined ? end : { position: next });
     }
-    await afterStep(this.#indexes);
+    await this.#indexes.term.pause();
     return true;
   }
 
@@ -180,7 +180,7 @@ export class Projector {
     const [start, end] = projectionMarks(target.index, "changed", target.projection.id);
     let after = await this.#convertMarked(target, [start, end]);
     while (after !== undefined) {
-      await afterStep(this.#indexes);
+      await this.#indexes.term.pause();
       after = await this.#convertMarked(target, [after, end]);
     }
   }
@@ -199,7 +199,7 @@ export class Projector {
       [progress.lastRetried ?? start, end],
       { isRetry: true },
     );
-    await afterStep(this.#indexes);
+    await this.#indexes.term.pause();
     // After a success, the others follow at once.
     if (failed !== undefined && term.peek(failed.key) !== undefined) progress.retryMs = undefined;
     return 0;
@@ -211,44 +211,36 @@ export class Projector {
     marks: RowRange,
     { isRetry = false }: { isRetry?: boolean } = {},
   ): Promise<string | undefined> {
-    const limit = isRetry ? retriedRows : stepRows;
+    const limits = isRetry ? retryLimits : stepLimits;
     const { term } = this.#indexes;
     const target = this.#current(known);
     if (target === undefined) return undefined;
-    const { states, last } = this.#collect(target, term.scan(marks, limit), limit, (mark) => {
-      const key = recordRow(sessionIn(mark.key));
-      return { key, value: term.peek(key) };
+    const records = term.scan(marks, limits.rows).flatMap(({ key: mark }) => {
+      const key = recordRow(sessionIn(mark));
+      const value = term.peek(key);
+      return value === undefined ? [] : [{ mark, key, value }];
     });
+    const { items, last } = takeStep(records, limits, (it) => it.value.length);
+    const states = this.#statesBehind(target, items);
     const hasFailed = (key: string) =>
       term.peek(projectionMark(target.index, "failed", target.projection.id, key)) !== undefined;
     // A retry gives `migrate` all its time, since no query waits for it.
     const given = isRetry ? states : states.map((it) => ({ ...it, hasFailed: hasFailed(it.key) }));
     await this.#convertAndRecord(target, given);
-    return last;
+    return last?.mark;
   }
 
-  /** Returns the states of one step that are behind, and the step's last row unless no more follow. */
-  #collect(
+  /** Returns the states of those records that the projection has to convert. */
+  #statesBehind(
     { index, projection }: Target,
-    rows: Iterable<LiveRow>,
-    limit: number,
-    recordOf: (row: LiveRow) => { key: string; value: Uint8Array | undefined },
-  ): { states: KeyedState[]; last?: string } {
-    const states: KeyedState[] = [];
-    let count = 0;
-    let bytes = 0;
-    for (const row of rows) {
-      const { key, value } = recordOf(row);
-      if (value === undefined) continue;
+    records: readonly { key: string; value: Uint8Array }[],
+  ): KeyedState[] {
+    return records.flatMap(({ key, value }) => {
       const { stateVersion, state } = viewRecord(value);
       const isBehind = stateVersion < projection.stateVersion ||
         needsConversion(projection, this.#indexes.entriesOfRow(index, value));
-      if (isBehind) states.push({ key: sessionOfRow(key)!, stateVersion, state: state.slice() });
-      count++;
-      bytes += value.length;
-      if (count >= limit || bytes >= stepBytes) return { states, last: row.key };
-    }
-    return { states };
+      return isBehind ? { key: sessionOfRow(key)!, stateVersion, state: state.slice() } : [];
+    });
   }
 
   async #convertAndRecord(known: Target, states: readonly KeyedState[]): Promise<void> {
@@ -315,7 +307,7 @@ export class Projector {
 
   /** Returns a projection as it is now, unless the work on it has to stop. */
   #current(known: Target): Target | undefined {
-    const index = currentIndex(this.#indexes, known.index.spec.signature);
+    const index = this.#indexes.current(known.index.spec.signature);
     if (index?.id !== known.index.id) return undefined;
     const projection = index.projections?.find((it) => it.id === known.projection.id);
     return projection && { index, projection };

@@ -3,7 +3,8 @@ import { sameBytes } from "@mycnet/protocols/bytes";
 import { recordRow, sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError } from "../../../../core/mod.ts";
 import { type LiveRow, recordRows, type RowRange } from "../../shards/rows/row_order.ts";
-import { stepBytes, stepRows } from "./backfill.ts";
+import { readStep } from "../../shards/term/scan.ts";
+import { stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { isExclusive } from "./entries.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
@@ -23,7 +24,7 @@ export async function checkSome(
   signature: string,
   after: string,
 ): Promise<CheckStep> {
-  await primary.term.copy.prefetchRange(after || recordRows[0], stepRows);
+  await primary.term.copy.prefetchRange(after || recordRows[0], stepLimits.rows);
   const index = indexOn(primary, signature);
   if (index.filled === undefined) {
     throw new MycnetError(
@@ -39,7 +40,7 @@ export async function checkSome(
   const range: RowRange = isAtSessions
     ? [after || recordRows[0], recordRows[1]]
     : [after, entries[1]];
-  const rows = firstRows(primary, range);
+  const { rows } = readStep(primary.term, range, stepLimits);
   const faults = isAtSessions
     ? await checkSessions(primary, hosts, index, rows)
     : checkEntries(primary, index, rows);
@@ -49,17 +50,6 @@ export async function checkSome(
     faults,
     next: rows.at(-1)?.key ?? (isAtSessions ? entries[0] : undefined),
   });
-}
-
-function firstRows({ term }: IndexedPrimary, range: RowRange): LiveRow[] {
-  const rows: LiveRow[] = [];
-  let bytes = 0;
-  for (const row of term.scan(range, stepRows)) {
-    rows.push(row);
-    bytes += row.value.length;
-    if (rows.length === stepRows || bytes >= stepBytes) break;
-  }
-  return rows;
 }
 
 async function checkSessions(
@@ -85,8 +75,8 @@ async function checkSessions(
   }
   if (claimed.length === 0) return faults;
   // A claim that is being stored or released looks wrong for a moment, so a fault is confirmed.
-  const suspects = await checkClaims(primary, hosts, index, claimed);
-  return [...faults, ...await checkClaims(primary, hosts, index, suspects)]
+  const unconfirmed = await checkClaims(primary, hosts, index, claimed);
+  return [...faults, ...await checkClaims(primary, hosts, index, unconfirmed)]
     .map(({ key, reason, isDuplicate }) => ({ key, reason, isDuplicate }));
 }
 

@@ -13,6 +13,8 @@ import {
 } from "@mycnet/protocols/sessions";
 import { utf8Length } from "@mycnet/protocols/utf8";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { LiveRow, RowRange } from "../../shards/rows/row_order.ts";
+import { scanInSteps, type StepLimits } from "../../shards/term/scan.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
 import type { PendingChange } from "../../shards/store/mod.ts";
@@ -111,6 +113,17 @@ export class ShardIndexes {
     const { term, type } = this;
     return term.isOpen && !term.needsRepair && term.restore.phase === "open" &&
       type.format() >= indexesFormat;
+  }
+
+  /** Returns an index as it is now, unless the work on it has to stop. */
+  current(signature: string): ShardIndex | undefined {
+    return this.isWritable ? this.catalog.find(signature) : undefined;
+  }
+
+  /** Yields the rows of a range in steps, while an index stays the same one. */
+  scan(index: ShardIndex, range: RowRange, limits: StepLimits): AsyncGenerator<LiveRow[]> {
+    const isSame = (): boolean => this.current(index.spec.signature)?.id === index.id;
+    return scanInSteps(this.term, range, limits, isSame);
   }
 
   /** Returns a number that rises within this term. */
@@ -322,7 +335,7 @@ export class ShardIndexes {
       for (const term of this.isWritable ? terms : []) {
         if (this.term.scan(entryRows(index, term), 1).next().done) this.addTodo(index, term, rows);
       }
-      if (rows.length > 0) this.term.append({ time: this.type.host.wallTime(), rows });
+      this.term.write(rows);
     } catch {
       // A claim that is left over does no harm, and the next claimant has it released.
     }

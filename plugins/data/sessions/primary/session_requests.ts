@@ -15,11 +15,12 @@ import type { ShardHandlers } from "../../shards/primary/feature.ts";
 import { checkServing, lockKey, lockWaitMs } from "../../shards/primary/primary.ts";
 import { addSession, resultRow } from "../../shards/records/images.ts";
 import type { SessionRequests } from "../../shards/requests/requests.ts";
+import { deletionOf } from "../../shards/rows/row_order.ts";
+import { deletionLimits, scanInSteps } from "../../shards/term/scan.ts";
 import type { SessionPrimary } from "./session_runner.ts";
 
 /** How long the outcome of `replace` is kept for retries, in ms. */
 const receiptMs = 10 * 60_000;
-const stepRows = 1024;
 
 /** The handlers. */
 export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
@@ -86,26 +87,19 @@ function admitImage(
 
 /** Takes a session's idempotency keys back too, or a call that was undone would count as done. */
 async function replaceResults(
-  { type, term }: SessionPrimary,
+  { term }: SessionPrimary,
   key: string,
   results: readonly ResultImage[],
 ): Promise<void> {
   const prefix = `i${recordRow(key)}`;
   const kept = results.map(resultRow);
   const keptKeys = new Set(kept.map((it) => it.key));
-  const append = (rows: Row[]): Promise<unknown> => {
-    term.append({ time: type.host.wallTime(), rows });
-    return term.answer(null);
-  };
-  if (kept.length > 0) await append(kept);
-  for (let after = prefix;;) {
-    const keys = [
-      ...term.scan([after, `${prefix}#`], stepRows).take(stepRows).map((it) => it.key),
-    ];
-    if (keys.length === 0) return;
-    after = keys.at(-1)!;
-    const later = keys.filter((it) => !keptKeys.has(it));
-    if (later.length > 0) await append(later.map((key) => ({ key, value: undefined, due: 0 })));
+  term.write(kept);
+  if (kept.length > 0) await term.answer(null);
+  for await (const rows of scanInSteps(term, [prefix, `${prefix}#`], deletionLimits)) {
+    const later = rows.map((it) => it.key).filter((it) => !keptKeys.has(it));
+    term.write(later.map(deletionOf));
+    if (later.length > 0) await term.answer(null);
   }
 }
 

@@ -12,10 +12,6 @@ import type { Cause } from "../../shards/term/term_part.ts";
 import type { SessionPrimary } from "./session_runner.ts";
 import { checkState } from "./state_acceptance.ts";
 
-/** Operators' changes leave the rest of the log to calls. */
-const maxPendingBytes = 2 * 1024 * 1024;
-/** Calls may keep the log full, so the wait for room has a bound. */
-const maxWaits = 128;
 const maxReasonLength = 500;
 const refusalCodes: readonly unknown[] = ["invalid_argument", "unique_violation", "too_large"];
 
@@ -53,23 +49,17 @@ export async function writeState(
   const call = { deadline: () => lockWaitMs };
   using _claims = after &&
     await runner.calls.admission.admit({ key, before: term.recordOf(key), after, call });
-  for (let waits = 0; waits < maxWaits && term.pendingBytes > maxPendingBytes; waits++) {
-    await term.answer(null);
-  }
-  checkServing(primary);
-  const record = term.recordOf(key);
-  const time = type.host.wallTime();
-  if (after === undefined) {
-    const rows: Row[] = [];
-    deleteSession(key, record?.events, term.read, rows);
-    return term.append({ time, rows, receipt, onCommit: () => subscriptions.end(key) }, cause);
-  }
-  const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
-  const row = type.write(key, {
-    ...kept,
-    ...after,
-    timers: timers ?? kept.timers,
-    changedAt: time,
+  await term.whenLogHasRoom(() => {
+    checkServing(primary);
+    const record = term.recordOf(key);
+    const time = type.host.wallTime();
+    if (after === undefined) {
+      const rows: Row[] = [];
+      deleteSession(key, record?.events, term.read, rows);
+      return term.append({ time, rows, receipt, onCommit: () => subscriptions.end(key) }, cause);
+    }
+    const kept = record ?? { usedAt: type.expires ? time : 0, timers: [], events: undefined };
+    const changed = { ...kept, ...after, timers: timers ?? kept.timers, changedAt: time };
+    term.append({ time, rows: [type.write(key, changed)], receipt }, cause);
   });
-  term.append({ time, rows: [row], receipt }, cause);
 }

@@ -1,10 +1,10 @@
 /** Stores a page of a shard's sessions as this host's code sees them. */
 import { decodeRecord, recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
-import { MycnetError, raceTimeout, textOf } from "../../../../core/mod.ts";
+import { MycnetError, textOf } from "../../../../core/mod.ts";
 import { emptyCounts } from "../../../shared/views/migration_views.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
 import type { ShardHandlers } from "../../shards/primary/feature.ts";
-import { checkServing, untilCurrent } from "../../shards/primary/primary.ts";
+import { busy, checkServing, lockKey, untilCurrent } from "../../shards/primary/primary.ts";
 import { recordsAfter } from "../../shards/records/reads.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { isSameSchema } from "./history.ts";
@@ -13,10 +13,6 @@ import type { MigrationRequests } from "./requests.ts";
 import { upToDateState } from "./validation.ts";
 
 const page = { prefix: "", limit: 128, maxBytes: 512 * 1024 };
-/** States that `migrate` has enlarged must leave room in the log for calls. */
-const maxPendingBytes = 2 * 1024 * 1024;
-/** How long a handler or transaction may keep a session from being stored, in ms. */
-const lockMs = 4000;
 const maxReasonLength = 500;
 
 /** What has become of a session. */
@@ -77,39 +73,23 @@ async function convert({ type }: SessionPrimary, key: string, row: Uint8Array): 
 async function store(primary: SessionPrimary, key: string): Promise<Outcome | undefined> {
   const { type, term } = primary;
   await term.copy.untilRoom(recordRow(key));
-  using lock = await tryLock(primary, key);
+  using lock = await lockKey(primary, key).catch(() => undefined);
   checkServing(primary);
   const row = term.peek(recordRow(key));
   if (row === undefined) return undefined;
   if (lock === undefined) {
-    const failure = `a handler or transaction has held it for ${lockMs} ms`;
-    return { key, stateVersion: viewRecord(row).stateVersion, failure };
+    return { key, stateVersion: viewRecord(row).stateVersion, failure: busy("it").message };
   }
   const outcome = await convert(primary, key, row);
-  if (outcome.state === undefined) return outcome;
-  // Calls may keep the log full, so the wait has a bound.
-  for (let waits = 0; waits < page.limit && term.pendingBytes > maxPendingBytes; waits++) {
-    await term.answer(null);
-  }
-  checkServing(primary);
-  // The lock covers the state, but not the bookkeeping of timers and expiry.
-  const latest = term.peek(recordRow(key));
-  if (latest === undefined) return undefined;
-  const { stateVersion } = type;
-  const record = { ...decodeRecord(latest), stateVersion, state: outcome.state };
-  term.append({ time: type.host.wallTime(), rows: [type.write(key, record)] });
-  return { ...outcome, stateVersion };
-}
-
-/** Waits in line with the session's calls. Returns undefined if its turn does not come in time. */
-async function tryLock(
-  { type, term }: SessionPrimary,
-  key: string,
-): Promise<Disposable | undefined> {
-  const release = (): void => term.locks.release(key);
-  const turn = term.locks.acquire(key)?.then(() => true);
-  const isHeld = turn === undefined || await raceTimeout(type.host, lockMs, turn, () => false);
-  if (isHeld) return { [Symbol.dispose]: release };
-  void turn.then(release);
-  return undefined;
+  const { state } = outcome;
+  if (state === undefined) return outcome;
+  return await term.whenLogHasRoom(() => {
+    checkServing(primary);
+    // The lock covers the state, but not the bookkeeping of timers and expiry.
+    const latest = term.peek(recordRow(key));
+    if (latest === undefined) return undefined;
+    const { stateVersion } = type;
+    term.write([type.write(key, { ...decodeRecord(latest), stateVersion, state })]);
+    return { ...outcome, stateVersion };
+  });
 }

@@ -125,8 +125,7 @@ export class TimerLosses {
     const record = this.#term.recordOf(key);
     if (record === undefined) return;
     const timers = record.timers.map((it) => it[0] === name ? withLosses(it, losses, due) : it);
-    const rows = [this.#type.write(key, { ...record, timers })];
-    this.#term.append({ time: this.#type.host.wallTime(), rows });
+    this.#term.write([this.#type.write(key, { ...record, timers })]);
   }
 
   #tryStore(key: string, timer: StoredTimer, losses: Losses | undefined): void {

@@ -17,20 +17,19 @@ import { addSession, resultRow } from "../records/images.ts";
 import { recordsAfter } from "../records/reads.ts";
 import type { RestoreRequests } from "../requests/requests.ts";
 import { eventRows, resultRows } from "../rows/row_keys.ts";
-import { groupRows, recordRows, type RowRange } from "../rows/row_order.ts";
+import { deletionOf, groupRows, recordRows, type RowRange } from "../rows/row_order.ts";
 import { restoreRow, type RestoreState } from "../term/restore_state.ts";
+import { deletionLimits, readStep } from "../term/scan.ts";
 
 /** The rows of idempotency results around those of the empty key, which are undelivered messages. */
 const resultsWithoutOutbox: readonly RowRange[] = [
   [resultRows[0], outboxRowsAfter(undefined)[0]],
   [outboxRowsAfter(undefined)[1], resultRows[1]],
 ];
+const pageRows = 1024;
 const entryBytes = 1024 * 1024;
 /** How much a shard loads while it flushes, so that the disk and the CPU work at the same time. */
 const loadedAheadBytes = 2 * entryBytes;
-/** The most records, and bytes of records, that one request deletes. */
-const clearedRows = 1024;
-const clearedBytes = 4 * 1024 * 1024;
 /** Exists while all sessions come from an unfinished restore, so that no subscriber has seen them. */
 const unservedRow = "m.unserved";
 
@@ -49,12 +48,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
 
   async scan({ term }, { prefix, after }) {
     await term.answer(null);
-    const page = recordsAfter(term.copy, {
-      prefix,
-      after,
-      limit: clearedRows,
-      maxBytes: entryBytes,
-    });
+    const page = recordsAfter(term.copy, { prefix, after, limit: pageRows, maxBytes: entryBytes });
     const rows = page.rows.map((
       { key, value },
     ): [string, Uint8Array] => [sessionOfRow(key)!, viewRecord(value).state]);
@@ -66,18 +60,18 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
     await untilIdle(primary);
     if (phaseOf(primary, run) !== "closed") return await term.answer(true);
     for (const part of term.parts) part.clear?.();
-    const time = type.host.wallTime();
     if (
-      deleteRecords(primary, time) ||
-      [eventRows, ...resultsWithoutOutbox].some((it) => term.deleteSome(it, time)) ||
-      deleteMessages(primary, keptReceivers, time)
+      deleteRecords(primary) ||
+      [eventRows, ...resultsWithoutOutbox].some((it) => term.deleteSome(it)) ||
+      deleteMessages(primary, keptReceivers)
     ) {
       await term.answer(null);
       await term.copy.checkpoint(0);
       return false;
     }
     primary.repair.skip();
-    const loading = { phase: "loading", eventFloor: restoreEventFloor(time) } as const;
+    const floor = restoreEventFloor(type.host.wallTime());
+    const loading = { phase: "loading", eventFloor: floor } as const;
     setState(primary, loading, { key: unservedRow, value: encode(true), due: 0 });
     subscriptions.endAll();
     return await term.answer(true);
@@ -105,8 +99,7 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
         Math.max(lastEvent, eventFloor(term.read), term.restore.eventFloor ?? 0),
       );
       const row = { key: eventFloorRow, value: floor, due: 0 };
-      const served = { key: unservedRow, value: undefined, due: 0 };
-      setState(primary, { run, phase: "open", isPaused }, row, served);
+      setState(primary, { run, phase: "open", isPaused }, row, deletionOf(unservedRow));
     } else if (term.restore.run < run) {
       setState(primary, { run }); // Its `close` may still be in flight, and must have no effect.
     }
@@ -120,25 +113,21 @@ export const shardRestore: ShardHandlers<Primary, RestoreRequests> = {
 };
 
 /** Like `Term.deleteSome` for records, but keeps their event numbers from being used again. */
-function deleteRecords({ term }: Primary, time: number): boolean {
-  const rows: Row[] = [];
-  let [bytes, lastEvent] = [0, 0];
-  for (const { key, value } of term.copy.scan(recordRows, clearedRows)) {
-    lastEvent = Math.max(lastEvent, viewRecord(value).events?.[2] ?? 0);
-    rows.push({ key, value: undefined, due: 0 });
-    if (rows.length >= clearedRows || (bytes += value.length) >= clearedBytes) break;
-  }
+function deleteRecords({ term }: Primary): boolean {
+  const records = readStep(term.copy, recordRows, deletionLimits).rows;
+  const lastEvent = Math.max(0, ...records.map((it) => viewRecord(it.value).events?.[2] ?? 0));
+  const rows = records.map((it) => deletionOf(it.key));
   if (lastEvent > eventFloor(term.read) && term.read(unservedRow) === undefined) {
     rows.push({ key: eventFloorRow, value: encode(lastEvent), due: 0 });
   }
-  if (rows.length > 0) term.append({ time, rows });
+  term.write(rows);
   return rows.length > 0;
 }
 
 function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[]): void {
-  const { type, term } = primary;
+  const { term } = primary;
   const state = { ...term.restore, ...change };
-  term.append({ time: type.host.wallTime(), rows: [restoreRow(state), ...rows] });
+  term.write([restoreRow(state), ...rows]);
   term.restore = state;
   primary.repair.restart();
   term.resume();
@@ -162,17 +151,13 @@ async function untilIdle({ term, participant }: Primary): Promise<void> {
 }
 
 /** Deletes some rows of the outbox. Returns false if only those for `keptReceivers` are left. */
-function deleteMessages(
-  { term }: Primary,
-  keptReceivers: readonly string[],
-  time: number,
-): boolean {
+function deleteMessages({ term }: Primary, keptReceivers: readonly string[]): boolean {
   let destination: string | undefined;
   while (true) {
     const [row]: Iterable<Row> = term.copy.scan(outboxRowsAfter(destination), 1);
     if (row === undefined) return false;
     destination = destinationOfRow(row.key)!;
     if (keptReceivers.includes(parseDestination(destination).type)) continue;
-    return term.deleteSome(outboxRowsOf(destination), time);
+    return term.deleteSome(outboxRowsOf(destination));
   }
 }

@@ -8,6 +8,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { backOff, CallError, textOf, withoutCallContext } from "../../../../core/mod.ts";
+import { deletionOf } from "../rows/row_order.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
 import type { TermPart } from "../term/term_part.ts";
@@ -119,7 +120,7 @@ export class Outbox implements TermPart {
         await term.answer(null);
         await this.#deliver(name, row);
         if (term.restore !== restore) continue;
-        term.append({ time: host.wallTime(), rows: [{ key: row.key, value: undefined, due: 0 }] });
+        term.write([deletionOf(row.key)]);
         failures = 0;
         delivery.problem = undefined;
       } catch (error) {
@@ -152,7 +153,7 @@ export class Outbox implements TermPart {
       limit ??= this.#receiverOf(name).newLimit();
       if (!limit.tryAdd(message) && messages.length > 0) break;
       messages.push(message);
-      writes.push({ key: row.key, value: undefined, due: 0 });
+      writes.push(deletionOf(row.key));
     }
     if (messages.length === 0) return undefined;
     const sender = this.#nextSender();
@@ -161,7 +162,7 @@ export class Outbox implements TermPart {
     // The exclamation mark sorts first.
     const batch = outboxRow(name, `!${from[0]}`, { ...merged, from });
     writes.push(batch, { key: senderRow, value: encode(sender), due: 0 });
-    this.#term.append({ time: this.#type.host.wallTime(), rows: writes });
+    this.#term.write(writes);
     return batch;
   }
 

@@ -1,13 +1,12 @@
 /** A shard's rows during one attempt to repair them. */
 import type { Row } from "@mycnet/protocols/sessions";
-import type { RowRange } from "../rows/row_order.ts";
-import { deletionOf, reportRow, unreadablePrefix } from "../store/mod.ts";
+import { deletionOf, type RowRange } from "../rows/row_order.ts";
+import { reportRow, unreadablePrefix } from "../store/mod.ts";
+import { readStep, type StepLimits } from "../term/scan.ts";
 import type { ShardType } from "../term/shard_type.ts";
 import type { Term } from "../term/term.ts";
 
-/** The most rows that are read for one page of keys, and the size at which the page ends early. */
-const pageRows = 256;
-const pageBytes = 1024 * 1024;
+const pageLimits: StepLimits = { rows: 256, bytes: 1024 * 1024 };
 
 /**
  * A repair. It yields after each small piece of work, and starts again from the beginning after a
@@ -36,16 +35,17 @@ export class DamagedRows {
 
   /** Appends writes that commit together. */
   write(...rows: Row[]): void {
-    this.#term.append({ time: this.#type.host.wallTime(), rows });
+    this.#term.write(rows);
   }
 
   /** Returns the keys of a range, page by page. Rows may be written in between. */
   *keys([after, before]: RowRange): Generator<string> {
     for (;;) {
-      const page = this.#firstKeys([after, before]);
-      if (page.length === 0) return;
-      yield* page;
-      after = page.at(-1)!;
+      const { rows } = readStep(this.#term, [after, before], pageLimits);
+      if (rows.length === 0) return;
+      for (const { value } of rows) this.readBytes += value.length;
+      yield* rows.map((it) => it.key);
+      after = rows.at(-1)!.key;
     }
   }
 
@@ -71,18 +71,6 @@ export class DamagedRows {
     this.write(row);
     const fields = { type: this.#type.name, shard: this.#term.primary.shard, lost: text };
     this.#type.host.log.warn("A shard has lost data.", fields);
-  }
-
-  #firstKeys(range: RowRange): string[] {
-    const keys: string[] = [];
-    let bytes = 0;
-    for (const { key, value } of this.#term.scan(range, pageRows)) {
-      keys.push(key);
-      bytes += value.length;
-      if (keys.length === pageRows || bytes >= pageBytes) break;
-    }
-    this.readBytes += bytes;
-    return keys;
   }
 }
 

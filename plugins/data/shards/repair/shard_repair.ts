@@ -8,7 +8,6 @@ import { encode } from "@mycnet/protocols/codec";
 import { restoreEventFloor } from "@mycnet/protocols/coordination";
 import { eventFloor, eventFloorRow } from "@mycnet/protocols/sessions";
 import { textOf, withoutCallContext } from "../../../../core/mod.ts";
-import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import type { LossReport } from "../requests/requests.ts";
 import {
   readRepairState,
@@ -109,12 +108,11 @@ export class ShardRepair {
 
   /** Runs steps no faster than the log and the database take their writes. */
   async #inSlices(steps: RepairSteps, signal: AbortSignal): Promise<void> {
-    const { type, term } = this.#parts;
+    const { term } = this.#parts;
     const rows = this.#rows;
     for (;;) {
-      await term.answer(null);
+      await term.pause();
       if (term.copy.dirtyBytes >= sliceBytes) await term.copy.checkpoint(0);
-      await yieldToEventLoop(type.host);
       signal.throwIfAborted();
       if (!term.isOpen) throw term.notOwner(false);
       rows.readBytes = 0;

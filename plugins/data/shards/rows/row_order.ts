@@ -9,6 +9,11 @@ export interface LiveRow extends Row {
   readonly value: Uint8Array;
 }
 
+/** Returns the write that deletes a row. */
+export function deletionOf(key: string): Row {
+  return { key, value: undefined, due: 0 };
+}
+
 /** The _records_: rows that are mostly read and replaced by key. Their keys are JSON strings. */
 export const recordRows: RowRange = ['"', "#"];
 

@@ -19,13 +19,15 @@ import {
   copyOf,
   type Deadlines,
   type ErrorCode,
+  type Host,
   notOwner,
   type SessionCall,
   type ShardPrimary,
   textOf,
 } from "../../../../core/mod.ts";
+import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
-import { type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
+import { deletionOf, type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
 import {
   bulkBlockOf,
   bulkFormat,
@@ -44,6 +46,7 @@ import { GrowthLimit } from "./growth_limit.ts";
 import { KeyLocks } from "./key_locks.ts";
 import { readRestoreState, type RestoreState } from "./restore_state.ts";
 import { RunningHandlers } from "./running_handlers.ts";
+import { deletionLimits, readStep } from "./scan.ts";
 import type { ShardType } from "./shard_type.ts";
 import type { Cause, TermPart } from "./term_part.ts";
 
@@ -51,9 +54,10 @@ import type { Cause, TermPart } from "./term_part.ts";
 const answerMs = 100;
 /** The most memory that the uncommitted rows of a shard may take, in bytes. */
 const maxPendingBytes = 16 * 1024 * 1024;
-/** The most rows, and bytes of rows, that one step of a deletion reads. */
-const deletedRows = 1024;
-const deletedBytes = 4 * 1024 * 1024;
+/** Above this many uncommitted bytes, background work leaves the rest of the log to calls. */
+const busyLogBytes = 2 * 1024 * 1024;
+/** Calls may keep the log busy, so such work waits for at most this many commits. */
+const maxLogWaits = 128;
 
 /** The errors with which a shard has refused an append. */
 const refusals = new WeakSet<object>();
@@ -77,6 +81,7 @@ export class Term implements PrimaryTerm {
   /** True if changes are recorded in a history, which needs their causes. */
   keepsHistory = false;
   readonly #type: string;
+  readonly #host: Host;
   readonly #parts: TermPart[] = [];
   /** Those that follow commits, apart because each change calls them. */
   readonly #followers: TermPart[] = [];
@@ -90,6 +95,7 @@ export class Term implements PrimaryTerm {
 
   constructor(type: ShardType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
     this.#type = type.name;
+    this.#host = type.host;
     this.#format = type.format;
     this.primary = primary;
     this.copy = copy;
@@ -251,16 +257,34 @@ export class Term implements PrimaryTerm {
     this.#toLog(() => this.primary.append(encodeBulk(rows)));
   }
 
+  /** Like `append`, for rows that no call has caused. It appends nothing if there are none. */
+  write(rows: readonly Row[]): void {
+    if (rows.length > 0) this.append({ time: this.#host.wallTime(), rows });
+  }
+
   /** Deletes the first committed rows of a range. Returns false if it has none. */
-  deleteSome(range: RowRange, time: number): boolean {
-    const rows: Row[] = [];
-    let bytes = 0;
-    for (const { key, value } of this.copy.scan(range, deletedRows)) {
-      rows.push({ key, value: undefined, due: 0 });
-      if (rows.length >= deletedRows || (bytes += value.length) >= deletedBytes) break;
-    }
-    if (rows.length > 0) this.append({ time, rows });
+  deleteSome(range: RowRange): boolean {
+    const { rows } = readStep(this.copy, range, deletionLimits);
+    this.write(rows.map((it) => deletionOf(it.key)));
     return rows.length > 0;
+  }
+
+  /** Waits between two steps of a scan: for their commit, for room, and while calls run. */
+  async pause(): Promise<void> {
+    await this.answer(null);
+    await this.copy.untilRoom();
+    await yieldToEventLoop(this.#host);
+  }
+
+  /** True if background work should append nothing for now. */
+  get isLogBusy(): boolean {
+    return this.pendingBytes > busyLogBytes;
+  }
+
+  /** Calls `append` as soon as the log is not busy, before another waiter can see the same room. */
+  async whenLogHasRoom<T>(append: () => T): Promise<T> {
+    for (let waits = 0; waits < maxLogWaits && this.isLogBusy; waits++) await this.answer(null);
+    return append();
   }
 
   /** Removes and returns the changes that have been committed under this number, if they are ours. */

@@ -99,7 +99,7 @@ export class PreparedStore {
   /** Replaces the stored form of prepared work. */
   replace(work: PreparedWork): void {
     const row = { key: slotRow(this.#slots.get(work.id)!), value: encodeWork(work), due: 0 };
-    this.#term.append({ time: this.#host.wallTime(), rows: [row] });
+    this.#term.write([row]);
   }
 
   /** Stores the header again, if it was lost. */

@@ -105,7 +105,7 @@ export class CutRows {
   /** Sets the value that a row has in the cut. */
   set(key: string, value: Uint8Array | undefined): void {
     this.#markSaved(key);
-    this.#write({ key: this.#prefix + key, value: value ?? absent, due: 0 });
+    this.#term.write([{ key: this.#prefix + key, value: value ?? absent, due: 0 }]);
   }
 
   /** Like `ShardCopy.scan`, as of the cut. Saved rows have no due time. */
@@ -124,7 +124,7 @@ export class CutRows {
   }
 
   #store(marker: Marker | undefined): void {
-    this.#write({ key: markerRow, value: marker && encode(marker), due: 0 });
+    this.#term.write([{ key: markerRow, value: marker && encode(marker), due: 0 }]);
     this.#adopt(marker);
   }
 
@@ -161,10 +161,6 @@ export class CutRows {
     return filter !== undefined && filter[at] !== (filter[at] |= 1 << (hash & 7));
   }
 
-  #write(row: Row): void {
-    this.#term.append({ time: this.#type.host.wallTime(), rows: [row] });
-  }
-
   /** Ends the cut of a backup whose node has failed, and deletes the rows of one that has ended. */
   async #cleanUp(marker: Marker): Promise<void> {
     const term = this.#term;
@@ -177,8 +173,8 @@ export class CutRows {
           if (isCurrent() && !await this.#isRunning(marker.run)) this.end(marker);
           continue;
         }
-        await term.answer(null);
-        if (isCurrent() && !term.deleteSome(savedRows, host.wallTime())) this.#store(undefined);
+        await term.pause();
+        if (isCurrent() && !term.deleteSome(savedRows)) this.#store(undefined);
         waits = false;
       } catch {
         waits = true; // Health reports why the shard or the Raft group does not answer.

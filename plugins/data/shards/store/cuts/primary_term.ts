@@ -1,5 +1,5 @@
 /** What a cut needs of the store's user, which appends the shard's changes to its log. */
-import type { Change, ReadRow } from "@mycnet/protocols/sessions";
+import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { ShardPrimary } from "../../../../../core/mod.ts";
 import type { RowRange } from "../../rows/row_order.ts";
 import type { ShardCopy } from "../copy/shard_copy.ts";
@@ -17,10 +17,10 @@ export interface PrimaryTerm {
   readonly uncommittedKeys: readonly string[];
   /** Returns the latest value of a row, committed or not. */
   readonly read: ReadRow;
-  /** Runs the hooks on a change, and appends it. */
-  append(change: Change): void;
+  /** Runs the hooks on some writes, and appends them. */
+  write(rows: readonly Row[]): void;
   /** Deletes the first committed rows of a range. Returns false if it has none. */
-  deleteSome(range: RowRange, time: number): boolean;
-  /** Resolves with a result once all earlier changes are committed. */
-  answer<T>(result: T): Promise<T>;
+  deleteSome(range: RowRange): boolean;
+  /** Waits between two steps of a deletion. */
+  pause(): Promise<void>;
 }

@@ -69,8 +69,3 @@ export function outdatedNote(range: RowRange): StoredRow {
 export function rangeOfNote(key: string): RowRange {
   return JSON.parse(key.slice(unreadablePrefix.length + unnamedRows.length));
 }
-
-/** Returns the write that deletes a row. */
-export function deletionOf(key: string): Row {
-  return { key, value: undefined, due: 0 };
-}
