@@ -210,7 +210,7 @@ export class IndexAdmission implements Admission {
     if (index === undefined) return;
     const own = levelIn(type.definition, spec);
     for (const projection of [projectionAt(index, own), declaredEqual(index, own)]) {
-      if (typeof projection !== "object" || !projection.hasClaimed) continue;
+      if (typeof projection !== "object" || projection.phase !== "claimed") continue;
       const input = { signature, level: levelOf(projection) };
       const answers = await hosts.askHosts(hosts.all, "hasClaimed", () => input);
       if (answers.some((it) => !it.result)) continue;

@@ -105,9 +105,9 @@ export class Builder {
     if (!unique || index?.round === undefined) return;
     const endsRound = index.position === undefined && index.round !== index.claimedRound;
     await this.#updateClaims(index, endsRound && { claimedRound: index.round });
-    for (const projection of index.projections!.filter((it) => it.isFilled && !it.hasClaimed)) {
+    for (const projection of index.projections!.filter((it) => it.phase === "filled")) {
       const isSame = indexes.current(signature)?.projections?.includes(projection);
-      if (isSame) indexes.catalog.updateProjection(index, projection.id, { hasClaimed: true });
+      if (isSame) indexes.catalog.updateProjection(index, projection.id, { phase: "claimed" });
       else this.wake();
     }
   }

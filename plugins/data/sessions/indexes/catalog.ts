@@ -13,6 +13,7 @@ import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { Term } from "../../shards/term/term.ts";
 import {
+  fromStoredProjection,
   isSameLevel,
   maxProjections,
   needsProjection,
@@ -20,6 +21,8 @@ import {
   type Projection,
   projectionAt,
   projectionsFormat,
+  type StoredProjection,
+  toStoredProjection,
 } from "./projections.ts";
 import { catalogRow, idLength, rowsOfKind, type RowSpace, writeOf } from "./rows.ts";
 import { covers, type IndexSpec, labelOf, levelIn, mergeSpecs, type StateLevel } from "./spec.ts";
@@ -60,12 +63,17 @@ export interface ShardIndex extends RowSpace {
   readonly convertedAt?: readonly number[] | undefined;
 }
 
-interface StoredCatalog {
+/** The catalog, with its projections in the form for memory or for its row. */
+interface CatalogOf<Form> {
   readonly version: number;
   /** The history that its entries belong to. Undefined if it is void. */
   readonly lineage: number | undefined;
-  readonly indexes: readonly ShardIndex[];
+  readonly indexes: readonly IndexOf<Form>[];
 }
+
+type IndexOf<Form> = Omit<ShardIndex, "projections"> & {
+  readonly projections?: readonly Form[] | undefined;
+};
 
 /** The catalog of one term. Writes throw as `Term.append`, and change nothing then. */
 export class Catalog {
@@ -74,7 +82,7 @@ export class Catalog {
   readonly #type: SessionType;
   readonly #term: Term;
   readonly #secret: () => string;
-  #stored: StoredCatalog | undefined;
+  #stored: CatalogOf<Projection> | undefined;
 
   /** @param secret returns the secret for a new index. */
   constructor(type: SessionType, term: Term, secret: () => string) {
@@ -83,9 +91,9 @@ export class Catalog {
     this.#secret = secret;
     const value = term.read(catalogRow);
     if (value === undefined) return;
-    const stored = decode(value) as StoredCatalog;
+    const stored = decode(value) as CatalogOf<StoredProjection>;
     checkFormat("session indexes", `shard ${term.primary.shard}`, stored.version);
-    this.#adopt(stored);
+    this.#adopt(mapProjections(stored, fromStoredProjection));
   }
 
   /** True if the shard has ever had an index. */
@@ -248,12 +256,12 @@ export class Catalog {
   ): void {
     const version = this.#hasProjections ? formatVersions["session indexes"] : 1;
     const stored = { version, lineage, indexes };
-    const write = writeOf(catalogRow, encode(stored));
-    this.#term.write([...rows, write]);
+    const value = encode(mapProjections(stored, toStoredProjection));
+    this.#term.write([...rows, writeOf(catalogRow, value)]);
     this.#adopt(stored);
   }
 
-  #adopt(stored: StoredCatalog): void {
+  #adopt(stored: CatalogOf<Projection>): void {
     this.#stored = stored;
     this.active = this.isVoid ? [] : stored.indexes.filter((it) => !it.isDropping);
   }
@@ -274,6 +282,16 @@ export function levelOf({ stateVersion, defaulted, unchangedSince }: StateLevel)
 /** Returns the change after which no unique term is handed out until all sessions are migrated. */
 export function beforeMigration({ migrations }: ShardIndex): Partial<ShardIndex> {
   return { migrations: migrations + 1, awaitsMigration: false, hasAllClaims: false };
+}
+
+function mapProjections<From, To>(
+  catalog: CatalogOf<From>,
+  convert: (it: From) => To,
+): CatalogOf<To> {
+  const indexes = catalog.indexes.map((it) =>
+    it.projections ? { ...it, projections: it.projections.map(convert) } : it as IndexOf<never>
+  );
+  return { ...catalog, indexes };
 }
 
 function tooManyIndexes(type: string, spec: IndexSpec): MycnetError {

@@ -20,22 +20,29 @@ export interface Projection extends StateLevel {
   readonly id: number;
   /** The host that has last started with this level. */
   readonly source: ProjectionSource | undefined;
-  /** The record after which the pass over all sessions continues. Undefined between passes. */
-  readonly position: string | undefined;
-  /** True if another pass follows this one. */
-  readonly repeats: boolean;
-  /** True during a pass with a changed `migrate`. Its first other result makes queries wait. */
-  readonly isSuspect: boolean;
+  /** Undefined between passes. */
+  readonly pass: Pass | undefined;
   /** False if the last pass found every session up to date, and none was converted since. */
   readonly hasConverted: boolean;
-  /** True once a pass has ended, so that the projection answers. */
-  readonly isFilled: boolean;
-  /** For a unique index: true once this shard has claimed the terms which that pass has found. */
-  readonly hasClaimed: boolean;
-  /** The index's round in which all shards were seen to have done so. */
+  /**
+   * It answers once a pass has `filled` it. For a unique index, this shard then claims the terms
+   * which that pass has found.
+   */
+  readonly phase: "filling" | "filled" | "claimed";
+  /** The index's round in which all shards were seen to have claimed their terms. */
   readonly confirmedRound: string | undefined;
   /** A session that contradicts `unchangedSince`. */
   readonly counterexample: string | undefined;
+}
+
+/** A pass over all sessions. */
+export interface Pass {
+  /** The record after which it continues. */
+  readonly position: string;
+  /** In a pass with a changed `migrate`, the first other result makes queries wait. */
+  readonly kind: "routine" | "changedMigrate";
+  /** True if another pass follows this one. */
+  readonly repeats: boolean;
 }
 
 /** A host that can convert states for a projection. */
@@ -43,6 +50,15 @@ export interface ProjectionSource {
   readonly node: string;
   /** The hash of the source text of its `migrate`. */
   readonly code: string;
+}
+
+/** A projection as the catalog's row has it. */
+export interface StoredProjection extends Omit<Projection, "pass" | "phase"> {
+  readonly position: string | undefined;
+  readonly repeats: boolean;
+  readonly isSuspect: boolean;
+  readonly isFilled: boolean;
+  readonly hasClaimed: boolean;
 }
 
 /** The part of a shard's index that these functions read. */
@@ -68,24 +84,29 @@ export function newProjection(id: number, level: StateLevel, isFilled: boolean):
     defaulted: level.defaulted,
     unchangedSince: level.unchangedSince,
     source: undefined,
-    position: isFilled ? undefined : recordRows[0],
-    repeats: false,
-    isSuspect: false,
+    pass: isFilled ? undefined : newPass("routine").pass,
     hasConverted: false,
-    isFilled,
-    hasClaimed: isFilled,
+    phase: isFilled ? "claimed" : "filling",
     confirmedRound: undefined,
     counterexample: undefined,
   };
 }
 
-/** The change that begins another pass. */
-export const newPass: Partial<Projection> = {
-  position: recordRows[0],
-  repeats: false,
-  hasConverted: false,
-  counterexample: undefined,
-};
+/** Returns the change that begins another pass. */
+export function newPass(kind: Pass["kind"]): Partial<Projection> {
+  const pass = { position: recordRows[0], kind, repeats: false };
+  return { pass, hasConverted: false, counterexample: undefined };
+}
+
+/** Returns the change after a step of a pass. @param next undefined after its last step. */
+export function afterStep(
+  { pass, phase }: Projection,
+  next: string | undefined,
+): Partial<Projection> {
+  if (next !== undefined) return { pass: { ...pass!, position: next } };
+  const following = pass!.repeats ? newPass("routine") : { pass: undefined };
+  return { ...following, phase: phase === "filling" ? "filled" : phase };
+}
 
 /**
  * Returns the change for a host that has started. `migrate` may call code that has changed, so every
@@ -98,11 +119,12 @@ export function afterStart(
 ): Partial<Projection> {
   const known = { source, unchangedSince };
   if (!projection.hasConverted) return known;
-  const isFirstPass = projection.source === undefined && !projection.isFilled;
+  const isFirstPass = projection.source === undefined && projection.phase === "filling";
   if (!isFirstPass && projection.source?.code !== source.code) {
-    return { ...known, ...newPass, isSuspect: true };
+    return { ...known, ...newPass("changedMigrate") };
   }
-  return projection.position === undefined ? { ...known, ...newPass } : { ...known, repeats: true };
+  if (projection.pass === undefined) return { ...known, ...newPass("routine") };
+  return { ...known, pass: { ...projection.pass, repeats: true } };
 }
 
 /** Returns the projection of a level, whether it is filled or not. */
@@ -120,7 +142,7 @@ export function newestProjection({ projections = [] }: Projected): Projection | 
 export function answering(index: Projected, level: StateLevel): Projection | "stored" | undefined {
   if (index.projections === undefined || !needsProjection(level)) return "stored";
   const own = projectionAt(index, level);
-  return own?.isFilled ? own : declaredEqual(index, level);
+  return own === undefined || own.phase === "filling" ? declaredEqual(index, level) : own;
 }
 
 /** Returns the entries of earlier code that `unchangedSince` declares to be those of a level. */
@@ -133,7 +155,7 @@ export function declaredEqual(
   if (projectionAt(index, level)?.counterexample !== undefined) return undefined;
   if (!needsProjection({ ...level, stateVersion: unchangedSince })) return "stored";
   return index.projections?.findLast((it) =>
-    it.isFilled && it.stateVersion >= unchangedSince && it.stateVersion < stateVersion &&
+    it.phase !== "filling" && it.stateVersion >= unchangedSince && it.stateVersion < stateVersion &&
     isSameLevel({ ...it, stateVersion }, level)
   );
 }
@@ -148,4 +170,32 @@ export function needsConversion(level: StateLevel, stored: Entries): boolean {
 /** True if any projection of the index, past or present, may have converted a stored state. */
 export function isBehind({ isOutdated, lacksDefault }: Entries): boolean {
   return isOutdated || lacksDefault;
+}
+
+/** Returns the stored form, with its fields in the order in which every release writes them. */
+export function toStoredProjection(projection: Projection): StoredProjection {
+  const { pass, hasConverted, phase, confirmedRound, counterexample, ...identity } = projection;
+  return {
+    ...identity,
+    position: pass?.position,
+    repeats: pass?.repeats ?? false,
+    isSuspect: pass?.kind === "changedMigrate",
+    hasConverted,
+    isFilled: phase !== "filling",
+    hasClaimed: phase === "claimed",
+    confirmedRound,
+    counterexample,
+  };
+}
+
+/** The inverse of {@linkcode toStoredProjection}. */
+export function fromStoredProjection(stored: StoredProjection): Projection {
+  const { position, repeats, isSuspect, isFilled, hasClaimed, ...rest } = stored;
+  const kind = isSuspect ? "changedMigrate" : "routine";
+  const filledPhase = hasClaimed ? "claimed" : "filled";
+  return {
+    ...rest,
+    pass: position === undefined ? undefined : { position, kind, repeats },
+    phase: isFilled ? filledPhase : "filling",
+  };
 }

@@ -17,7 +17,13 @@ import { stepLimits } from "./backfill.ts";
 import type { ShardIndex } from "./catalog.ts";
 import { ConversionStep } from "./conversion_step.ts";
 import { entriesOf, type Places } from "./entries.ts";
-import { isSameLevel, needsConversion, newPass, type Projection } from "./projections.ts";
+import {
+  afterStep,
+  isSameLevel,
+  needsConversion,
+  newPass,
+  type Projection,
+} from "./projections.ts";
 import type { OpenHosts } from "./requests.ts";
 import { projectionMark, projectionMarks, sessionIn } from "./rows.ts";
 import type { ShardIndexes } from "./shard_indexes.ts";
@@ -151,7 +157,7 @@ export class Projector {
   async #passSome(known: Target): Promise<boolean> {
     const { term, catalog } = this.#indexes;
     const target = this.#current(known);
-    const from = target?.projection.position;
+    const from = target?.projection.pass?.position;
     if (target === undefined || from === undefined) return false;
     using _step = await this.#dependencies.steps.acquire();
     await term.copy.prefetchRange(from, stepLimits.rows);
@@ -161,14 +167,8 @@ export class Projector {
     await this.#convertAndRecord(target, states);
     const now = this.#current(target)?.projection;
     // A host with another `migrate` may have begun the pass again.
-    if (now?.position === from && now.source?.code === target.projection.source?.code) {
-      const end = {
-        position: undefined,
-        isFilled: true,
-        isSuspect: false,
-        ...now.repeats && newPass,
-      };
-      catalog.updateProjection(target.index, now.id, next === undefined ? end : { position: next });
+    if (now?.pass?.position === from && now.source?.code === target.projection.source?.code) {
+      catalog.updateProjection(target.index, now.id, afterStep(now, next));
     }
     await this.#indexes.term.pause();
     return true;
@@ -259,8 +259,9 @@ export class Projector {
     if (counterexample !== undefined && projection.counterexample === undefined) {
       update({ counterexample });
     }
-    if (hasOtherResult && projection.isSuspect && projection.isFilled) {
-      update({ isFilled: false, hasClaimed: false, confirmedRound: undefined });
+    const isContradicted = hasOtherResult && projection.pass?.kind === "changedMigrate";
+    if (isContradicted && projection.phase !== "filling") {
+      update({ phase: "filling", confirmedRound: undefined });
     }
   }
 
@@ -293,7 +294,7 @@ export class Projector {
 
   #forgetSource(target: Target): void {
     this.#progressOf(target).missingSinceMs = undefined;
-    const change = { ...newPass, source: undefined, isSuspect: true };
+    const change = { ...newPass("changedMigrate"), source: undefined };
     this.#indexes.catalog.updateProjection(target.index, target.projection.id, change);
   }
 

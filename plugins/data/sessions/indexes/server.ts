@@ -118,7 +118,7 @@ export const indexWrites: Handlers<IndexWrites> = {
   async hasClaimed({ primaries }, { signature, level }) {
     const projections = primaries.map((it) => projectionAt(indexFor(it, signature, level), level));
     await Promise.all(primaries.map((it) => it.term.answer(null)));
-    return projections.every((it) => it?.hasClaimed);
+    return projections.every((it) => it?.phase === "claimed");
   },
 
   startRound: ({ primaries }, { signature, ids }) =>

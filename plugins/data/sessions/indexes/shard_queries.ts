@@ -181,7 +181,7 @@ function untilDecided(
 function checkUnchanged({ primary, index, within }: Part): void {
   const { id, projections } = indexOn(primary, index.spec.signature);
   const isKept = within === "stored" ||
-    projections!.some((it) => it.id === within.id && it.isFilled);
+    projections!.some((it) => it.id === within.id && it.phase !== "filling");
   if (id === index.id && isKept) return;
   throw new MycnetError("unavailable", "the index is being built again");
 }

@@ -55,8 +55,7 @@ export class PreparedStore {
   readonly #free: number[] = [];
   #slotCount = 0;
   #commits = 0;
-  #hasHeader = false;
-  #isCreating = false;
+  #header: "absent" | "appended" | "committed" = "absent";
 
   constructor(term: Term, host: Pick<Host, "wallTime">) {
     this.#term = term;
@@ -73,7 +72,7 @@ export class PreparedStore {
     if (header === undefined) return undefined;
     const [version, slots, commits] = decode(header) as number[];
     checkFormat("prepared sessions", `shard ${this.#term.primary.shard}`, version);
-    this.#hasHeader = stored !== undefined;
+    if (stored !== undefined) this.#header = "committed";
     this.#slotCount = slots;
     this.#commits = commits;
     const found: PreparedWork[] = [];
@@ -130,18 +129,18 @@ export class PreparedStore {
 
   /** True while the header is not committed for the first time. */
   get isCreating(): boolean {
-    return this.#isCreating;
+    return this.#header === "appended";
   }
 
   /** Stores the header, if the shard has none, so that later terms take part in recovery. */
   create(): void {
-    if (this.#hasHeader) return;
+    if (this.#header !== "absent") return;
     this.#term.append({
       time: this.#host.wallTime(),
       rows: [header(this.#slotCount, this.#commits)],
-      onCommit: () => this.#isCreating = false,
+      onCommit: () => this.#header = "committed",
     });
-    this.#hasHeader = this.#isCreating = true;
+    this.#header = "appended";
   }
 
   /** Applies prepared work and frees its slot, in one entry. */
