@@ -3,6 +3,7 @@ import { encode } from "@mycnet/protocols/codec";
 import { isPlain } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { VersionedState } from "../requests/states.ts";
+import { itemsOf } from "../state/state_defaults.ts";
 
 /**
  * Returns the given state with the stored value of each field that the type has added to it. If the
@@ -29,9 +30,4 @@ function copyAddedFields(given: unknown, accepted: unknown, stored: unknown): vo
   const acceptedItems = itemsOf(accepted);
   const storedItems = itemsOf(stored);
   itemsOf(given).forEach((it, at) => copyAddedFields(it, acceptedItems[at], storedItems[at]));
-}
-
-function itemsOf(value: unknown): readonly unknown[] {
-  if (Array.isArray(value)) return value;
-  return value instanceof Set || value instanceof Map ? [...value.values()] : [];
 }

@@ -143,7 +143,7 @@ export class Builder {
     await indexes.term.copy.prefetchRange(index.position, stepLimits.rows);
     if (indexes.current(signature) !== index) return true;
     // An empty shard writes no entries, so a new type need not wait.
-    if (indexes.term.scan(recordRows, 1).some(() => true)) indexes.term.growth.checkRoom();
+    if (!indexes.term.isEmpty(recordRows)) indexes.term.growth.checkRoom();
     const { terms, progress } = backfillSome(indexes, index);
     const todos = terms.length === 0
       ? []
@@ -232,7 +232,7 @@ export class Builder {
       return [`${label} has sessions of state version ${newest}, which this code lacks; ${remedy}`];
     }
     const hasDuplicates = index.spec.unique &&
-      !term.scan(rowsOfKind(index, "duplicate"), 1).next().done;
+      !term.isEmpty(rowsOfKind(index, "duplicate"));
     return hasDuplicates ? [`${label} is unique, but has duplicates; ${remedy}`] : [];
   }
 

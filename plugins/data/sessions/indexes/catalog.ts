@@ -9,7 +9,7 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { indexLimits, MycnetError } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import type { Term } from "../../shards/term/term.ts";
 import {
@@ -173,7 +173,7 @@ export class Catalog {
     const evicted = isFull ? index.projections.find((it) => !isSameLevel(it, own)) : undefined;
     const id = (index.lastProjection ?? 0) + 1;
     const kept = index.projections.filter((it) => it !== evicted);
-    const projections = [...kept, newProjection(id, level, this.#hasNone(recordRows))];
+    const projections = [...kept, newProjection(id, level, this.#term.isEmpty(recordRows))];
     this.update(index, { projections, lastProjection: id });
   }
 
@@ -202,17 +202,13 @@ export class Catalog {
     return this.#type.format() >= projectionsFormat || (this.#stored?.version ?? 1) > 1;
   }
 
-  #hasNone(rows: RowRange): boolean {
-    return this.#term.scan(rows, 1).next().done === true;
-  }
-
   /** Takes an index from format 5 to projections. One whose migration had ended keeps answering. */
   #upgraded(index: ShardIndex): ShardIndex {
     if (index.projections !== undefined || !this.#hasProjections) return index;
     const { spec, filled, round, hasAllClaims } = index;
     const isMigrated = filled !== undefined && covers(filled, spec) &&
-      this.#hasNone(rowsOfKind(index, "outdated")) &&
-      this.#hasNone(rowsOfKind(index, "lacksDefault"));
+      this.#term.isEmpty(rowsOfKind(index, "outdated")) &&
+      this.#term.isEmpty(rowsOfKind(index, "lacksDefault"));
     const confirmedRound = isMigrated && hasAllClaims ? round : undefined;
     const first = { ...newProjection(1, spec, isMigrated), confirmedRound };
     const projections = needsProjection(spec) ? [first] : [];
@@ -220,7 +216,7 @@ export class Catalog {
   }
 
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
-    const isEmpty = this.#hasNone(recordRows);
+    const isEmpty = this.#term.isEmpty(recordRows);
     return {
       spec,
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })

@@ -333,7 +333,7 @@ export class ShardIndexes {
     try {
       const rows: Row[] = [];
       for (const term of this.isWritable ? terms : []) {
-        if (this.term.scan(entryRows(index, term), 1).next().done) this.addTodo(index, term, rows);
+        if (this.term.isEmpty(entryRows(index, term))) this.addTodo(index, term, rows);
       }
       this.term.write(rows);
     } catch {

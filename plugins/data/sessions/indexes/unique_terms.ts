@@ -106,7 +106,7 @@ export class UniqueTerms {
 
   /** True if any code sees a session with a term, committed or not. */
   isHeld(index: ShardIndex, term: string): boolean {
-    return !this.#indexes.term.scan(entryRows(index, term), 1).next().done;
+    return !this.#indexes.term.isEmpty(entryRows(index, term));
   }
 
   /** Returns the sessions that have a term as far as a claimant is concerned, committed or not. */

@@ -234,7 +234,8 @@ function isKeptIn(item: unknown, parsed: unknown): boolean {
   );
 }
 
-function itemsOf(value: unknown): readonly unknown[] {
+/** Returns the values of an array, set or map, and otherwise none. */
+export function itemsOf(value: unknown): readonly unknown[] {
   if (Array.isArray(value)) return value;
   return value instanceof Set || value instanceof Map ? [...value.values()] : [];
 }

@@ -204,7 +204,7 @@ export class EngineRunner implements CallRunner, TermPart {
   /** See `ShardEngine.isEmpty`. A shard that is closed for a restore has no engine to ask. */
   isEmpty(): boolean {
     if (this.#running !== undefined) return this.#running.engine.isEmpty();
-    if (this.#term.needsRepair) return this.#term.scan(recordRows, 1).next().done === true;
+    if (this.#term.needsRepair) return this.#term.isEmpty(recordRows);
     using stack = new DisposableStack();
     const { signal } = stack.adopt(new AbortController(), (it) => it.abort());
     return this.#definition.start(this.#shardFor(signal)).isEmpty();

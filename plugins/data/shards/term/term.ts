@@ -171,6 +171,11 @@ export class Term implements PrimaryTerm {
     return overlay(this.copy.scan(range, expected), writes);
   }
 
+  /** True if a range has no row, committed or not. */
+  isEmpty(range: RowRange): boolean {
+    return !this.scan(range, 1).some(() => true);
+  }
+
   /** Like `scan`, from the end of the range. */
   scanBackward(range: RowRange): Generator<LiveRow> {
     const writes = sortedKeys(this.#rows.keys(), range).map((it) => this.#rows.get(it)!);

@@ -177,7 +177,7 @@ export class PreparedStore {
     for (const { key } of this.#term.scan(slotRows, 16)) {
       slots = Math.max(slots, Number(key.slice(headerRow.length)) + 1);
     }
-    const hasCommits = !this.#term.scan(commitRows, 1).next().done;
+    const hasCommits = !this.#term.isEmpty(commitRows);
     if (slots === 0 && !hasCommits) return undefined;
     return header(slots, hasCommits ? rememberedCommits : 0).value;
   }
