@@ -2,6 +2,7 @@
  * All repository rules over a set of files, each as the sentence that must
  * hold. The workspace's own deno.json files are among the files.
  */
+import { checkClientImports } from "./client_imports.ts";
 import { checkCoreImports } from "./core_module.ts";
 import { checkFeatureNames } from "./feature_names.ts";
 import { checkFileReferences } from "./file_references.ts";
@@ -43,6 +44,7 @@ export function repositoryRules(
     "every imported name is exported": () => checkImportedNames(code, members),
     "nothing imports in a circle": () => checkCycles(code, members),
     "no folders of the data layer import each other in a circle": () => checkFolderCycles(code),
+    "a client loads no code that hosts shards": () => checkClientImports(code),
     "clocks, timers and randomness are read in one file, and protocols/ is pure": () =>
       code.filter(needsPlugin).flatMap(({ path, text }) =>
         Deno.lint.runPlugin(house, path, text).map(({ message, range }) => ({

@@ -4,7 +4,7 @@ import { type ReadRow, recordRow, type Row, type StoredTimer } from "@mycnet/pro
 import { type ChangeCause, copyOf } from "../../../../core/mod.ts";
 import { rowPrefix } from "../../shards/rows/row_keys.ts";
 import { recordRows, type RowRange } from "../../shards/rows/row_order.ts";
-import { joinParts, type Part, partsOf } from "../../shards/store/mod.ts";
+import { joinParts, type Part, partsOf } from "../../shards/rows/value_parts.ts";
 import type { HistoryRow, RecordedChange } from "./requests.ts";
 
 export const settingsRow = "h";

@@ -7,12 +7,6 @@ export { type CopySource, ShardDatabases, type StoredType } from "./databases.ts
 export * from "./repair/loss_rows.ts";
 export { bulkBlockOf, bulkFormat, encodeBulk } from "./replication/bulk_entry.ts";
 export { ChangeBatch, entryBytesOf, type PendingChange } from "./replication/change_batch.ts";
-export {
-  differencesFormat,
-  encodeWithDifferences,
-  joinParts,
-  type Part,
-  partsOf,
-} from "./replication/differences.ts";
+export { differencesFormat, encodeWithDifferences } from "./replication/differences.ts";
 export type { ShardCopy } from "./copy/shard_copy.ts";
 export { WriteHooks } from "./copy/write_hooks.ts";

@@ -5,7 +5,6 @@
  * prefix `d`. A difference is the MessagePack array `[base checksum, ...parts]`. Each part is new
  * bytes, or the `[start, end]` of a range of the base.
  */
-import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { joinBytes } from "@mycnet/protocols/bytes";
 import { decode, encode } from "@mycnet/protocols/codec";
@@ -16,6 +15,7 @@ import {
   type ReadRow,
   type Row,
 } from "@mycnet/protocols/sessions";
+import { joinParts, type Part, partsOf } from "../../rows/value_parts.ts";
 
 /** The cluster's format from which entries may hold differences and several results. */
 export const differencesFormat = 4;
@@ -24,13 +24,6 @@ const entryVersion = 2;
 const prefix = "d";
 /** Smaller rows are sent whole, which saves each backup the read of the base. */
 const minRowBytes = 4096;
-/** The length of the sample by which unchanged bytes are found between two changes. */
-const anchorBytes = 32;
-/** Bounds the CPU time for a value that has changed throughout. */
-const maxSearches = 32;
-
-/** New bytes, or a range of the base. */
-export type Part = Uint8Array | [start: number, end: number];
 
 /** A decoded entry. `unmatched` is the key of a row whose base was not found, which is left out. */
 export interface ResolvedChange extends Change {
@@ -75,41 +68,4 @@ export function decodeWithDifferences(entry: Uint8Array, read: ReadRow): Resolve
 /** Returns true for a write that may be sent as a difference. */
 export function isLargeRecord({ key, value }: Row): boolean {
   return value !== undefined && value.length >= minRowBytes && key.startsWith('"');
-}
-
-/** Reverses {@linkcode partsOf}. */
-export function joinParts(base: Uint8Array, parts: readonly Part[]): Uint8Array {
-  return joinBytes(parts.map((it) => Array.isArray(it) ? base.subarray(...it) : it));
-}
-
-/** Copies the ends that two ranges share, and splits the rest at a sample that both contain. */
-export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
-  const parts: Part[] = [];
-  let searches = 0;
-  const compare = (start: number, end: number, from: number, to: number): void => {
-    const [first, last] = [start, end];
-    for (; start < end && from < to && base[start] === value[from]; from++) start++;
-    for (; start < end && from < to && base[end - 1] === value[to - 1]; to--) end--;
-    if (start > first) parts.push([first, start]);
-    const split = to - from < 4 * anchorBytes ? undefined : findAnchor(start, end, from, to);
-    if (split !== undefined) {
-      compare(start, split[0], from, split[1]);
-      compare(split[0], end, split[1], to);
-    } else if (to > from) parts.push(value.subarray(from, to));
-    if (end < last) parts.push([end, last]);
-  };
-  const findAnchor = (start: number, end: number, from: number, to: number) => {
-    for (const fraction of [0.5, 0.25, 0.75]) {
-      if (++searches > maxSearches) return undefined;
-      const offset = Math.floor((to - from) * fraction);
-      const anchor = value.subarray(from + offset, from + offset + anchorBytes);
-      // Data may repeat, so the search starts where insertions alone would have left the sample.
-      const earliest = Math.max(0, offset - Math.max(0, to - from - (end - start)));
-      const searched = Buffer.from(base.buffer, base.byteOffset + start, end - start);
-      const found = searched.indexOf(anchor, earliest);
-      if (found >= 0) return [start + found, from + offset] as const;
-    }
-  };
-  compare(0, base.length, 0, value.length);
-  return parts;
 }
