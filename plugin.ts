@@ -84,6 +84,7 @@ export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
 export { defineService } from "./core/kit/define_service.ts";
 export { defineSession } from "./core/kit/define_session.ts";
+export { defineTable } from "./core/kit/define_table.ts";
 export {
   CallError,
   type CallFailure,
@@ -122,6 +123,7 @@ export * from "./core/contracts/replication_log.ts";
 export * from "./core/contracts/services.ts";
 export * from "./core/contracts/session_indexes.ts";
 export * from "./core/contracts/sessions.ts";
+export type * from "./core/contracts/tables.ts";
 export * from "./core/contracts/shared_stores.ts";
 export * from "./core/contracts/spores.ts";
 export * from "./core/contracts/store.ts";

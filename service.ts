@@ -46,6 +46,7 @@ export type {
   SessionDefinition,
   SessionEntry,
   SessionEvent,
+  SessionExistence,
   SessionHandlers,
   SessionJobs,
   SessionListOptions,
@@ -82,6 +83,18 @@ export type {
   IndexValue,
   SessionIndexes,
 } from "./core/contracts/session_indexes.ts";
+export type {
+  AnyTable,
+  RecordChanges,
+  RecordsOf,
+  TableDefinition,
+  TableHandlers,
+  TableMethods,
+  TableOf,
+  TableParts,
+  TableReadOptions,
+  TableRecords,
+} from "./core/contracts/tables.ts";
 export type {
   AddedJob,
   AddOptions,
@@ -134,6 +147,7 @@ export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
 export { defineService } from "./core/kit/define_service.ts";
 export { defineSession } from "./core/kit/define_session.ts";
+export { defineTable } from "./core/kit/define_table.ts";
 export { defineWorkflow } from "./core/kit/define_workflow.ts";
 export {
   CallError,

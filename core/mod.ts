@@ -249,6 +249,7 @@ export {
 } from "./contracts/spores.ts";
 export type * from "./contracts/store.ts";
 export { databases, store, storeLimits } from "./contracts/store.ts";
+export type * from "./contracts/tables.ts";
 export type * from "./contracts/telemetry.ts";
 export { healthSources, metricFamilies, metricsSources, tracer } from "./contracts/telemetry.ts";
 export type * from "./contracts/transactions.ts";
@@ -326,6 +327,7 @@ export {
   serviceName,
 } from "./kit/define_service.ts";
 export { defineSession } from "./kit/define_session.ts";
+export { defineTable, isTable, stateVersionOf, type TableMethodName } from "./kit/define_table.ts";
 export { checkWorkflow, defineWorkflow, isWorkflow } from "./kit/define_workflow.ts";
 export { exitOnOldDeno, unsupportedDeno } from "./kit/deno_version.ts";
 export { type ErrorReason, statedReason } from "./kit/error_reason.ts";
@@ -416,6 +418,7 @@ export {
   type SessionCallContext,
   type SubscriptionMarker,
 } from "./kit/session_call.ts";
+export { checkTable, noRecord, type TableCalls, tableRecords } from "./kit/table_client.ts";
 export { shortLived } from "./kit/short_lived.ts";
 export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./kit/slab.ts";
 export {

@@ -83,6 +83,7 @@ const handleFactories: ReadonlySet<PropertyKey> = new Set([
   "client",
   "session",
   "sessions",
+  "table",
   "store",
   "queue",
   "workflow",

@@ -4,6 +4,8 @@
  * An error about the argument would print the type of every handler twice. So `serve` and `host`
  * name the missing ones in the type of `this`, which the compiler checks first.
  */
+import type { AnySchema } from "./services.ts";
+import type { TableMethods } from "./tables.ts";
 
 /**
  * Infers the names of the given handlers, and accepts no value itself.
@@ -25,7 +27,9 @@ export type MissingHandler<Name> = {
  * @internal
  */
 export type SessionHandlerName<D> = D extends { session: unknown; methods: infer M }
-  ? (0 extends 1 & D ? never : "create" | MethodName<M>)
+  ? (0 extends 1 & D ? never
+    : D extends { isTable: true } ? Exclude<MethodName<M>, keyof TableMethods<AnySchema>>
+    : "create" | MethodName<M>)
   : never;
 
 /**

@@ -38,6 +38,8 @@ export interface MethodDescription {
   readonly streamItem?: JsonSchema;
   /** True for a session's method that is declared `readOnly`. */
   readonly readOnly?: boolean;
+  /** For a method that every table has: the layout of the records that it takes and returns. */
+  readonly stateVersion?: number;
   /** The schemas that JSON Schema cannot express exactly. A date, for example, has no type. */
   readonly approximate?: {
     readonly input?: JsonSchema;

@@ -189,6 +189,12 @@ export interface DeleteSessionOptions {
   readonly eraseHistory?: boolean | undefined;
 }
 
+/** The part of a handler's context that tells a stored session from a new one. */
+export interface SessionExistence {
+  /** True if the session was stored before this call. Otherwise `state` is the result of `create`. */
+  readonly exists: boolean;
+}
+
 /** The part of a handler's context that starts and signals runs of workflows. */
 export interface SessionRuns {
   /** Returns a run that is started or signalled if this handler's changes are committed. */
@@ -205,8 +211,8 @@ export interface SessionJobs {
 
 /**
  * The implementation of a session type: `create`, and one handler per method. For handlers that add
- * jobs, start runs or log, `Extra` is {@linkcode SessionJobs}, {@linkcode SessionRuns} or
- * `HandlerLog`.
+ * jobs, start runs, read `exists` or log, `Extra` is {@linkcode SessionJobs}, {@linkcode SessionRuns},
+ * {@linkcode SessionExistence} or `HandlerLog`.
  */
 export type SessionHandlers<D, Extra = unknown> = D extends
   SessionDefinition<infer S, infer M, infer _E, infer V> ?

@@ -9,6 +9,7 @@ import { type Capability, capability, type Slot, slot } from "../kernel/plugin.t
 import type { JobInput, JobOptions, QueueDefinition } from "./queues.ts";
 import type { RunSender, WorkflowDefinition } from "./workflow_definitions.ts";
 import type { SessionClient, SessionDefinition } from "./sessions.ts";
+import type { AnyTable, RecordsOf } from "./tables.ts";
 
 /** The limits of transactions. */
 export const transactionLimits = {
@@ -65,6 +66,8 @@ export interface TransactionContext extends TransactionAttempt {
 
 /** The argument of a transaction's body. */
 export interface TransactionBodyContext extends TransactionContext {
+  /** Returns a table whose reads and writes belong to the transaction. Each locks its key. */
+  table<D extends AnyTable>(definition: D): RecordsOf<D>;
   /** Returns a queue whose jobs are added if the transaction commits. It locks nothing. */
   queue<D extends QueueDefinition>(
     definition: D,

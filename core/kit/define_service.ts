@@ -225,7 +225,7 @@ export function isSessionType(definition: ServiceDefinition): boolean {
  */
 export function describeMethod(
   name: string,
-  method: MethodDefinition & { readonly readOnly?: boolean },
+  method: MethodDefinition & Pick<MethodDescription, "readOnly" | "stateVersion">,
   isSession: boolean,
   isCompared = true,
 ): MethodDescription {
@@ -255,6 +255,7 @@ export function describeMethod(
     ...(uploadItem && { uploadItem }),
     ...(streamItem && { streamItem }),
     ...(isSession && method.readOnly && { readOnly: true }),
+    ...(isSession && method.stateVersion && { stateVersion: method.stateVersion }),
     ...(Object.keys(approximate).length > 0 && { approximate }),
   };
 }

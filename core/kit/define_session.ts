@@ -74,7 +74,22 @@ export function defineSession<
     readonly indexes?: NoInfer<IndexesOfSchema<S, I>>;
   },
 ): SessionDefinition<S, M, E, V, I> {
-  validateStrictly<AnyParts>("defineSession", parts as AnyParts, partRules);
+  return defineSessionAs("defineSession", name, parts);
+}
+
+/** Implements {@linkcode defineSession}. @param caller names the function in errors. */
+export function defineSessionAs<
+  S extends AnySchema,
+  M extends SessionMethods,
+  E extends ErrorSchemas,
+  V extends AnySchema | undefined,
+  I extends SessionIndexes,
+>(
+  caller: string,
+  name: string,
+  parts: SessionParts<S, M, E, V, I>,
+): SessionDefinition<S, M, E, V, I> {
+  validateStrictly<AnyParts>(caller, parts as AnyParts, partRules);
   const { version, methods: given, errors, httpStatuses, retiredFields, ...session } = parts;
   const methods = withoutSubscribe(given);
   const serviceParts = { version, methods, errors, httpStatuses, retiredFields };
@@ -158,7 +173,11 @@ function subscribeMethod(events: AnySchema): StreamMethod {
   return method;
 }
 
-function schemaOf(validate: AnySchema["~standard"]["validate"], json: () => JsonSchema): AnySchema {
+/** Returns a Standard Schema. `json` throws if there is no JSON Schema. */
+export function schemaOf(
+  validate: AnySchema["~standard"]["validate"],
+  json: (options: { target: "draft-2020-12" }) => JsonSchema,
+): AnySchema {
   const jsonSchema = { input: json, output: json };
   return { "~standard": { version: 1, vendor: "mycnet", validate, jsonSchema } };
 }

@@ -28,6 +28,12 @@ export interface SessionCall {
   readonly transaction: string | undefined;
   /** The lowest `version` of the type that may run the call. Absent: any. */
   readonly version?: number | undefined;
+  /** For a method that every table has: the layout of the caller's records. Absent: the host's. */
+  readonly stateVersion?: number | undefined;
+  /** For a table's `get`: further keys on the same host. The answer has a result for each key. */
+  readonly otherKeys?: readonly string[] | undefined;
+  /** Set by the host for such a read: how many bytes of states its answer may still take. */
+  readonly room?: { bytes: number } | undefined;
   /** The number of the client's previous call to the key, if that is unfinished. */
   readonly after?: number | undefined;
   /** True if the client's next call to the key may be sent before this one is answered. */
@@ -137,6 +143,10 @@ export function partitionProblem(name: unknown): string | undefined {
 export interface SessionAddress {
   readonly key: string;
   readonly transaction?: string | undefined;
+  /** Reads of a table that are made together with the same object share a request for each host. */
+  readonly batch?: object | undefined;
+  /** See {@linkcode SessionCall.otherKeys}. */
+  readonly otherKeys?: readonly string[] | undefined;
 }
 
 /** The client of all sessions of a type, as `services.client` returns it with the option `keyed`. */

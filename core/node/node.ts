@@ -8,6 +8,7 @@
 import type { NodeDescription } from "@mycnet/protocols/identity";
 import {
   admin,
+  type AnyTable,
   bindAndCacheMethods,
   bindSession,
   type BootReport,
@@ -86,6 +87,7 @@ import {
   type Serving,
   type SessionClient,
   type SessionDefinition,
+  type SessionExistence,
   type SessionHandlerName,
   type SessionHandlers,
   type SessionJobs,
@@ -96,6 +98,8 @@ import {
   type SharedStores,
   sharedStores,
   type StoreOptions,
+  type TableHandlers,
+  type TableOf,
   type TransactionBodyContext,
   type TransactionOptions,
   transactions,
@@ -112,6 +116,7 @@ import { type NodeEvent, NodeEvents } from "./events.ts";
 import { NodeMessages } from "./messages/node_messages.ts";
 import type { ChosenPlugins } from "./chosen_plugins.ts";
 import { type MethodContext, requirePlugin } from "./methods/context.ts";
+import { tableClient } from "./methods/tables.ts";
 import * as rules from "./option_rules.ts";
 import { type Attach, Joiner, type Program, programMembership } from "./program.ts";
 import { type ClusterControl, clusterControl } from "./cluster_control.ts";
@@ -135,6 +140,9 @@ import {
   sessionTypeClient,
 } from "./methods/sessions.ts";
 import { hostWorkflow, runClient, runCollection } from "./methods/workflows.ts";
+
+/** What the context of a session's handler has beyond `SessionContext`. */
+type HandlerExtras = SessionJobs & SessionRuns & SessionExistence & HandlerLog;
 
 /** Options of {@linkcode Node.serve}. */
 export interface NodeServeOptions extends ServeOptions {
@@ -189,6 +197,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
   readonly #reconfigure: NodeDependencies["reconfigure"];
   readonly #membership: Membership;
   readonly #sessionClients = new WeakMap<SessionDefinition, KeyedClient>();
+  readonly #tables = new WeakMap<AnyTable, unknown>();
   #self: NodeDescription | undefined;
   /** Kept, because a store may be opened after a stop. Its operations then fail. */
   #stores: SharedStores | undefined;
@@ -436,6 +445,11 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return serviceClient(this.#context, definition, options);
   }
 
+  /** Hosts a table that has no methods of its own. See the other form for options and `migrate`. */
+  host<D extends AnyTable>(
+    this: void | MissingHandler<SessionHandlerName<D>>,
+    definition: D,
+  ): Serving;
   /**
    * Hosts a session type, or one version of a workflow, until disposed. The hosts share its keys or
    * runs, and replicate their state. Disposal moves this node's share to the other hosts.
@@ -488,12 +502,19 @@ export class Node extends NodeMessages implements AsyncDisposable {
     // With overloads, the literal types that handlers return would widen.
     handlers:
       | NoInfer<
-        SessionHandlers<D, SessionJobs & SessionRuns & HandlerLog> | WorkflowBody<D, HandlerLog>
+        | SessionHandlers<D, HandlerExtras>
+        | TableHandlers<D, HandlerExtras>
+        | WorkflowBody<D, HandlerLog>
       >
       | GivenHandlers<Given>,
-    options: NoInfer<WithAuthorize<HostSessionOptions, D>> = {},
+    options?: NoInfer<WithAuthorize<HostSessionOptions, D>>,
+  ): Serving;
+  host(
+    definition: SessionDefinition | WorkflowDefinition,
+    handlers?: unknown,
+    options: object = {},
   ): Serving {
-    const context = (this as Node).#context;
+    const context = this.#context;
     const untyped = options as HostSessionOptions;
     if (isWorkflow(definition)) return hostWorkflow(context, definition, handlers, untyped);
     return hostSessionType(context, definition, handlers, untyped);
@@ -529,6 +550,33 @@ export class Node extends NodeMessages implements AsyncDisposable {
       this.#sessionClients.set(definition, client);
     }
     return bindSession(client, { key }) as SessionClient<D>;
+  }
+
+  /**
+   * Returns the client of a table, to read and write its records, list them or query its indexes.
+   *
+   * @example
+   * ```ts
+   * import { defineTable, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const notes = defineTable("note", { state: z.object({ text: z.string(), views: z.int() }) });
+   *
+   * async function app(node: Node) {
+   *   node.host(notes);
+   *   await node.table(notes).insert("first", { text: "Hello", views: 0 });
+   *   await node.table(notes).update("first", (it) => ({ views: it.views + 1 }));
+   * }
+   * ```
+   * @throws `plugin_missing` without the sessions plugin.
+   */
+  table<D extends AnyTable>(definition: D): TableOf<D> {
+    let client = this.#tables.get(definition);
+    if (client === undefined) {
+      client = tableClient(this.#context, definition, (...args) => this.transaction(...args));
+      this.#tables.set(definition, client);
+    }
+    return client as TableOf<D>;
   }
 
   /**

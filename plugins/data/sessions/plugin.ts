@@ -46,7 +46,9 @@ const plugin: Plugin<Sessions> = definePlugin({
           checkHandlers(definition, handlers);
           policy.demand(identity.self, "serve", definition.name);
         }
-        return server.register((it) => it.host(definition, handlers as AnyHandlers, options));
+        return server.register((it) =>
+          it.host(definition, (handlers ?? {}) as AnyHandlers, options)
+        );
       },
       bulkOf: (definition) => Promise.resolve(bulkOf(bulk, definition)),
       ...startHistoryClient(scope, open),

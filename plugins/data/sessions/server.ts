@@ -24,6 +24,7 @@ import { sessionCode } from "./primary/session_runner.ts";
 import { dataRoutes } from "./requests/routes.ts";
 import { SchemaChecks } from "./schema/feature.ts";
 import { migrationRoutes } from "./schema/routes.ts";
+import { tableHandlers } from "./tables/handlers.ts";
 import type { Hosting, ShardHost } from "../shards/hosting/shard_host.ts";
 import { outboxReceivers } from "../shards/outbox/receiver.ts";
 import type { ShardType } from "../shards/term/shard_type.ts";
@@ -70,7 +71,13 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
         throw new MycnetError("invalid_argument", "host: expected a definition from defineSession");
       }
       const format = hosting.formatOf(definition.name);
-      const dependencies = { host, format, receivers, indexing: stateIndexing };
+      const dependencies = {
+        host,
+        format,
+        receivers,
+        indexing: stateIndexing,
+        standardHandlers: tableHandlers,
+      };
       const code = sessionCode(new SessionType(definition, handlers, dependencies), {
         self,
         suspects,

@@ -21,12 +21,13 @@ import {
   type TransactionBodyContext,
   transactionLimits,
 } from "../../../core/mod.ts";
-import { runInTransaction } from "../shared/run_messages.ts";
-import { addJobInTransaction } from "../shared/jobs.ts";
 import type { OutboxReceiver } from "../shards/outbox/receiver.ts";
+import { addJobInTransaction } from "../shared/jobs.ts";
+import { runInTransaction } from "../shared/run_messages.ts";
 import { BodyCalls, notAwaited } from "./body_calls.ts";
 import { watchRejections } from "./body_rejections.ts";
 import type { Receipted } from "./failover.ts";
+import { tableInTransaction } from "./tables.ts";
 
 /** How long the first attempt may wait for a participant while it holds locks elsewhere, in ms. */
 const beginTimeoutMs = 1000;
@@ -244,20 +245,22 @@ export class Attempt implements RemoteBranchContext {
 
   #context(): TransactionBodyContext {
     const { id, attempt, deadline, signal } = this;
+    const session: TransactionBodyContext["session"] = (definition, key) => {
+      try {
+        this.#session ??= this.#setup.sessions(this);
+        return this.#session(definition, key);
+      } catch (error) {
+        this.reportRefusal(error);
+        throw error;
+      }
+    };
     return {
       id,
       attempt,
       deadline,
       signal,
-      session: (definition, key) => {
-        try {
-          this.#session ??= this.#setup.sessions(this);
-          return this.#session(definition, key);
-        } catch (error) {
-          this.reportRefusal(error);
-          throw error;
-        }
-      },
+      session,
+      table: (definition) => tableInTransaction(session, definition, (it) => this.track(it)),
       queue: (definition) => ({
         add: (input, options) => this.track(this.#add(definition, input, options)),
       }),

@@ -52,6 +52,7 @@ const method = z.object({
   uploadItem: jsonSchema,
   streamItem: jsonSchema,
   readOnly: flag,
+  stateVersion: count.optional().catch(undefined),
   approximate: z.object({
     input: jsonSchema,
     output: jsonSchema,

@@ -1,9 +1,16 @@
 /** The steps that only an incoming call from a gateway has. */
-import { BackgroundCall, CallError, runIn, type SchemaResult } from "../../../../core/mod.ts";
-import { type CallCheck, lacksAuthorize } from "./call_check.ts";
+import {
+  BackgroundCall,
+  CallError,
+  type Failure,
+  isTable,
+  runIn,
+  type SchemaResult,
+} from "../../../../core/mod.ts";
+import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/recheck.ts";
 import { undeclaredFailure } from "../server/call_failures.ts";
 import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";
-import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/recheck.ts";
+import { type CallCheck, lacksAuthorize } from "./call_check.ts";
 
 /** Authorizes one request, and checks it again for as long as it streams. */
 export class GatewayRequest {
@@ -19,8 +26,9 @@ export class GatewayRequest {
 
   /** Lets the call proceed, or answers it. */
   start(input: unknown): void {
-    const { check } = this.#call.method;
-    if (check === undefined) this.#proceedUnchecked(input);
+    const { check, service } = this.#call.method;
+    if (check === undefined && isTable(service)) this.#call.fail(unpublishedTable(service.name));
+    else if (check === undefined) this.#proceedUnchecked(input);
     else if (this.#call.terms?.isRecheck) this.#answerRecheck(check, input);
     else runIn(this.#call, () => this.#authorize(check, input));
   }
@@ -101,6 +109,16 @@ export class GatewayRequest {
     }
     this.#call.sessionCall = { ...sessionCall, refusal };
   }
+}
+
+/** Anyone could otherwise overwrite any record, where a session's handlers guard its rules. */
+function unpublishedTable(name: string): Failure {
+  return {
+    code: "permission_denied",
+    message: `the table "${name}" has no \`authorize\` function, so gateways cannot reach it`,
+    mayHaveRun: false,
+    remedy: "Pass one to node.host, or serve the table's records through a service.",
+  };
 }
 
 /** Copies arrays and plain objects deeply. `structuredClone` would drop a schema's own classes. */

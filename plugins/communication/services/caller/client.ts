@@ -39,28 +39,29 @@ import {
   textOf,
   validateOptions,
 } from "../../../../core/mod.ts";
-import { adaptiveExponents, byCost } from "../../../shared/calls/balancing.ts";
-import * as optionRules from "../../../../core/node/option_rules.ts";
 import type { ProgramClientOptions, TakeOver } from "../../../../core/node/program.ts";
+import { adaptiveExponents, byCost } from "../../../shared/calls/balancing.ts";
 import { checkRelation } from "../../../shared/calls/relation.ts";
-import { type CallArguments, type CallPlan, type MethodTarget, takenOver } from "./attempts.ts";
-import { type Failover, failoverOf } from "./failover.ts";
-import { hedgedCall } from "./hedged_call.ts";
+import { CallerFields } from "../fields/comparison.ts";
 import { ItemQueue } from "../items.ts";
 import type { MiddlewareChain } from "../middleware.ts";
-import { StreamCall } from "./stream_call.ts";
-import { startUnaryCall } from "./observed_call.ts";
 import { routingTarget } from "../routing/ranking.ts";
 import { RouteProbe } from "../routing/route_probe.ts";
 import type { RouteRules } from "../routing/route_rules.ts";
+import { isRuntimeService } from "../runtime_services.ts";
 import type { SessionCallDependencies } from "../sessions/outgoing_session_call.ts";
+import { readInBatch } from "../sessions/read_batch.ts";
 import { resumeAfterReload, Subscription, UnarySessionCall } from "../sessions/session_calls.ts";
 import { sessionTarget } from "../sessions/session_target.ts";
-import { encodeInput, encodeMetadata, invalid } from "../wire.ts";
-import { isRuntimeService } from "../runtime_services.ts";
-import { attemptsOf, checkSessionOptions, hedgeOf, keyOf, merged } from "./call_options.ts";
 import { subscriptionCheck } from "../sessions/subscription_check.ts";
-import { CallerFields } from "../fields/comparison.ts";
+import { encodeInput, encodeMetadata, invalid } from "../wire.ts";
+import { type CallArguments, type CallPlan, type MethodTarget, takenOver } from "./attempts.ts";
+import { attemptsOf, checkSessionOptions, hedgeOf, keyOf, merged } from "./call_options.ts";
+import { type Failover, failoverOf } from "./failover.ts";
+import { hedgedCall } from "./hedged_call.ts";
+import { startUnaryCall } from "./observed_call.ts";
+import { StreamCall } from "./stream_call.ts";
+import * as optionRules from "../../../../core/node/option_rules.ts";
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
@@ -251,6 +252,7 @@ export class Caller {
   }
 
   #begin(plan: CallPlan, args: CallArguments): Promise<unknown> {
+    if (args.session?.batch !== undefined) return readInBatch(this.#deps, plan, args);
     if (args.session !== undefined) return new UnarySessionCall(this.#deps, plan, args).result;
     const body = encodeInput(args.input);
     return plan.hedge === undefined

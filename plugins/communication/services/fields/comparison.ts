@@ -6,6 +6,7 @@ import {
   type JsonSchema,
   type MethodDefinition,
   type MethodDescription,
+  stateVersionOf,
 } from "../../../../core/mod.ts";
 import {
   type FieldPath,
@@ -54,7 +55,10 @@ export class FieldComparison {
       return retiredFields.some((it) => full.endsWith(`.${it}`));
     };
     this.#version = hosted.version;
-    this.#callers = callers.map(shapesOf);
+    // A table's host converts or refuses the records of another layout.
+    const isConverted = ({ stateVersion }: MethodDescription): boolean =>
+      stateVersion !== undefined && stateVersion !== (method.stateVersion ?? stateVersion);
+    this.#callers = callers.filter((it) => !isConverted(it)).map(shapesOf);
     let dropped: FieldPath | undefined;
     let demanded: FieldPath | undefined;
     let omitted: FieldPath | undefined;
@@ -102,7 +106,8 @@ export class CallerFields {
 
   /** For a typed client. The schemas are read at the method's first call. */
   static ofDefinition(name: string, method: MethodDefinition): CallerFields {
-    const describe = (): MethodDescription[] => [describeMethod(name, method, false)];
+    const isOfTable = stateVersionOf(method) !== undefined;
+    const describe = (): MethodDescription[] => [describeMethod(name, method, isOfTable)];
     return ofDefinitions.getOrInsertComputed(method, () => new CallerFields(describe, true));
   }
 

@@ -12,11 +12,11 @@ import {
   type SessionCall,
   type SessionCallContext,
 } from "../../../../core/mod.ts";
-import { ParsedUpload } from "../items.ts";
+import type { ParsedUpload } from "../items.ts";
 import type { ServedMethod } from "./served_method.ts";
 
 /** The fields of a served call that its contexts expose. */
-interface ContextSource extends ParentCall, Omit<CallContext, "service" | "method"> {
+export interface ContextSource extends ParentCall, Omit<CallContext, "service" | "method"> {
   readonly method: ServedMethod;
   readonly metadata: CallContext["metadata"];
   readonly priority: Priority;

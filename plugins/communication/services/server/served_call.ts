@@ -16,6 +16,7 @@ import type { MessageFields, Priority, TraceContext } from "@mycnet/protocols/fr
 import type { Principal } from "@mycnet/protocols/identity";
 import {
   abortSafely,
+  type AnySchema,
   asPromise,
   CallError,
   codeOf,
@@ -32,6 +33,7 @@ import {
   inputError,
   isNotOwner,
   type Logger,
+  type MethodDefinition,
   type NestedCall,
   type ParentCall,
   parseValue,
@@ -44,18 +46,24 @@ import {
 import type { IntrusiveSetMember } from "../../../shared/collections/intrusive_set.ts";
 import { isFromGateway } from "../authorization/call_check.ts";
 import { GatewayRequest } from "../authorization/gateway_request.ts";
-import { badOutput, failureOf } from "./call_failures.ts";
-import { CallStreams } from "./call_streams.ts";
-import type { IncomingCall, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
+import type { ParsedUpload } from "../items.ts";
+import { readEach } from "../sessions/served_batch.ts";
 import { ServedSessionCall } from "../sessions/served_session_call.ts";
 import { isSessionCall } from "../sessions/session_wire.ts";
-import { ParsedUpload } from "../items.ts";
 import { decodeBody, encodeBodyShared, responseQueueFull } from "../wire.ts";
+import { badOutput, failureOf } from "./call_failures.ts";
+import { CallStreams } from "./call_streams.ts";
 import { contextOf, middlewareCallOf } from "./handler_context.ts";
+import type { IncomingCall, ServedCallOwner, ServerExchange } from "./incoming_call.ts";
 import { isEndless, type ServedMethod } from "./served_method.ts";
 
 /** The retry budget for nested calls if the caller sent none. */
 const defaultRetryBudget = 2;
+
+const anyValue: AnySchema = {
+  "~standard": { version: 1, vendor: "mycnet", validate: (value) => ({ value }) },
+};
+const unchecked = { input: anyValue, output: anyValue };
 
 /** An incoming call, from decoding to response. Its exchange and its handler end independently. */
 export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetMember {
@@ -178,7 +186,8 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   }
 
   proceed(input: unknown, parsed?: SchemaResult<unknown>): void {
-    if (this.#owner.chain.wraps(this.method.service.name)) {
+    if (this.sessionCall?.otherKeys !== undefined) this.#readEach();
+    else if (this.#owner.chain.wraps(this.method.service.name)) {
       this.#runThroughMiddleware(input, parsed);
     } else if (parsed === undefined) this.#parse(input);
     else this.#invoke(parsed);
@@ -313,6 +322,17 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
 
   // Processing steps.
 
+  get #schemas(): Pick<MethodDefinition, "input" | "output"> {
+    return this.#session?.hasOtherLayout ? unchecked : this.method.definition;
+  }
+
+  #readEach(): void {
+    this.started = true;
+    readEach(this, this.#owner.chain, this.#schemas.output!).then((value) =>
+      this.#answer({ value })
+    );
+  }
+
   async #runThroughMiddleware(input: unknown, known?: SchemaResult<unknown>): Promise<void> {
     const { method } = this;
     // Middleware may add to it, for the handler and for the calls that it makes.
@@ -323,7 +343,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     const unwrapped = streams && (() => void (streams.isWrapped = false));
     try {
       const result = await this.#owner.chain.run(call, async () => {
-        const parsed = known ?? await parseValue(method.definition.input, input);
+        const parsed = known ?? await parseValue(this.#schemas.input, input);
         if (parsed.issues !== undefined) throw inputError(parsed.issues);
         this.started = true;
         return await method.handler(parsed.value, contextOf(this));
@@ -335,7 +355,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
   }
 
   #parse(input: unknown): void {
-    const parsed = parseValue(this.method.definition.input, input);
+    const parsed = parseValue(this.#schemas.input, input);
     if (parsed instanceof Promise) {
       // The continuation runs on another stack, so the call context must be restored.
       parsed.then((result) => serveWithin(this, (it) => it.#invoke(result), true));
@@ -369,7 +389,7 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
       );
     }
     if (this.over) return this.finish();
-    const parsed = parseValue(definition.output!, result);
+    const parsed = parseValue(this.#schemas.output!, result);
     if (parsed instanceof Promise) parsed.then((late) => this.#answer(late));
     else this.#answer(parsed);
   }

@@ -31,6 +31,8 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { type Isolation, isolationOf, lossLimits } from "../../../shared/calls/suspects.ts";
+import { placementKey } from "../../../shared/shards/placement.ts";
+import type { GuardedNames } from "../authorization/guarded_names.ts";
 import {
   type CallArguments,
   type CallDependencies,
@@ -39,16 +41,14 @@ import {
   failureOfReset,
   wireDeadline,
 } from "../caller/attempts.ts";
-import type { Interruptions, Losses } from "./call_losses.ts";
 import { CallReport } from "../caller/call_report.ts";
+import { callErrorOf } from "../wire.ts";
+import type { Interruptions, Losses } from "./call_losses.ts";
 import type { RoutedCall } from "./session_lane.ts";
 import type { KnownHost, SessionRouter, SessionType } from "./session_router.ts";
 import { canAnswer } from "./session_versions.ts";
 import { decodeSessionCall, encodeSessionCall, noChain, withPredecessor } from "./session_wire.ts";
 import { Turn } from "./suspect_turns.ts";
-import { callErrorOf } from "../wire.ts";
-import { placementKey } from "../../../shared/shards/placement.ts";
-import type { GuardedNames } from "../authorization/guarded_names.ts";
 
 const callType = messageTypes["service.call"];
 const backoff = { initial: 10, cap: 200, least: 0.5 };
@@ -132,10 +132,20 @@ export abstract class OutgoingSessionCall implements ExchangeHandlers, NestedCal
   protected sessionCall(sequence: number): SessionCall {
     const { client, acknowledged } = this.deps.sessions;
     const { ambient, idempotencyKey } = this.plan;
-    const { key, transaction } = this.args.session!;
-    const chain = ambient?.sessions ?? noChain;
-    const { version } = this.plan.target.session!;
-    return { key, client, sequence, acknowledged, chain, idempotencyKey, transaction, version };
+    const { key, transaction, otherKeys } = this.args.session!;
+    const { version, stateVersion } = this.plan.target.session!;
+    return {
+      key,
+      otherKeys,
+      client,
+      sequence,
+      acknowledged,
+      chain: ambient?.sessions ?? noChain,
+      idempotencyKey,
+      transaction,
+      version,
+      stateVersion,
+    };
   }
 
   /** Returns the session fields of one attempt to subscribe. */

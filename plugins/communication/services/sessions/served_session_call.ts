@@ -1,6 +1,7 @@
 /** The steps that only an incoming call of a session has. */
+import { outOfTurn, serveOnStack, type SessionCall, stateVersionOf } from "../../../../core/mod.ts";
 import { inputBytes } from "../../../shared/calls/keyed.ts";
-import { outOfTurn, serveOnStack, type SessionCall } from "../../../../core/mod.ts";
+import { isFromGateway } from "../authorization/call_check.ts";
 import type { IncomingCall, ServedCallOwner } from "../server/incoming_call.ts";
 import type { CallTurn } from "./call_turns.ts";
 import { decodeSessionCall, isSessionCall } from "./session_wire.ts";
@@ -16,6 +17,8 @@ export class ServedSessionCall {
   #hasTurnEnded = false;
   /** True once a session call that was sent ahead of its turn has been let through. */
   hasRunAhead = false;
+  /** True if the caller's records have another `stateVersion`, so that no schema here fits them. */
+  hasOtherLayout = false;
 
   constructor(call: IncomingCall, owner: ServedCallOwner) {
     this.#call = call;
@@ -34,6 +37,10 @@ export class ServedSessionCall {
     }
     const { call, input } = decoded;
     this.#call.sessionCall = call;
+    if (call.stateVersion !== undefined || call.otherKeys !== undefined) {
+      const message = this.#tableProblem(call);
+      if (message) return this.#call.fail({ code: "invalid_argument", message, mayHaveRun: false });
+    }
     const predecessor = this.#owner.callTurns.predecessorOf(call);
     if (predecessor === undefined) this.#takeTurn(call, input);
     else if (!this.#owner.mayWaitForTurn(this.#call.caller)) this.#call.threw(outOfTurn());
@@ -43,6 +50,20 @@ export class ServedSessionCall {
     ) {
       this.#turn = this.#owner.callTurns.begin(call);
     }
+  }
+
+  /** Notes the layout of a table's caller. Returns why the call cannot be served, if it cannot. */
+  #tableProblem({ stateVersion, otherKeys, transaction }: SessionCall): string | undefined {
+    const { name, definition } = this.#call.method;
+    const own = stateVersionOf(definition);
+    this.hasOtherLayout = own !== undefined && (stateVersion ?? own) !== own;
+    // `authorize` takes one key, and an input that this host's schema has parsed.
+    const isAuthorized = isFromGateway(this.#call);
+    if (this.hasOtherLayout && isAuthorized) {
+      return `the caller has state version ${stateVersion}, but the host has version ${own}`;
+    }
+    const takesBatch = own !== undefined && name === "get" && transaction === undefined;
+    if (otherKeys !== undefined && (!takesBatch || isAuthorized)) return "the call takes one key";
   }
 
   #takeTurn(call: SessionCall, input: unknown): void {

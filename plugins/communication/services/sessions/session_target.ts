@@ -4,6 +4,7 @@ import {
   describeMethod,
   type MethodDescription,
   type ServiceDefinition,
+  stateVersionOf,
 } from "../../../../core/mod.ts";
 import {
   type CallLabel,
@@ -23,6 +24,8 @@ export interface SessionTarget {
   readonly runsUserCode: boolean;
   /** The version that the call is written for. An older host gets it only if it can answer. */
   readonly version: number;
+  /** See `SessionCall.stateVersion`. */
+  readonly stateVersion?: number | undefined;
   /** No host of a lower version gets the call. */
   readonly minVersion: number;
   /** Returns the method's schemas in `version`. */
@@ -42,6 +45,7 @@ export function sessionTarget(definition: ServiceDefinition, name: string): Sess
       ? ["start", "execute", "signal", "request", "signalOrStart"].includes(name)
       : name !== controlMethod && !definition.name.startsWith("mycnet."),
     version,
+    stateVersion: stateVersionOf(methods[name]),
     minVersion: 1,
     schemas: () => schemas ??= describeMethod(name, methods[name], true),
   };

@@ -22,11 +22,12 @@ interface Schema {
 /** The schemas of a method. */
 export type MethodSchemas = Pick<
   MethodDescription,
-  "input" | "output" | "streamItem" | "approximate"
+  "input" | "output" | "streamItem" | "approximate" | "stateVersion"
 >;
 
 /** Returns true if the `older` method can answer a call of the `newer` one with this input. */
 export function canAnswer(older: MethodSchemas, newer: MethodSchemas, input: unknown): boolean {
+  if (older.stateVersion !== newer.stateVersion) return false;
   const [oldInput, newInput] = [older, newer].map((it) => it.input ?? it.approximate?.input);
   const [oldOutput, newOutput] = [older, newer].map((it) =>
     it.output ?? it.streamItem ?? it.approximate?.output

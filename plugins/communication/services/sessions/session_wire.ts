@@ -3,14 +3,15 @@
  *
  * The body is the byte 0xc1 and then the MessagePack array
  * `[key, client, sequence, acknowledged, extras, input]`. `extras` is nil or
- * `[chain, idempotencyKey, transaction, version?]`, and an undefined input is left out. MessagePack
+ * `[chain, idempotencyKey, transaction, version?, stateVersion?]`, and an undefined input is left
+ * out. A read of several keys has their list in place of the key, which release 6 refuses. MessagePack
  * never uses 0xc1, so no input of an ordinary call can be mistaken for a session call. A call that
  * is sent ahead of its turn has `after` as a MessagePack float 64 between the marker and the array.
  * The first call of a pipeline has 0 there.
  */
 import { keyProblem, type SessionCall, storedKeyOf } from "../../../../core/mod.ts";
-import { encodeBody, encodeInput } from "../wire.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
+import { encodeBody, encodeInput } from "../wire.ts";
 
 const marker = 0xc1;
 const float64 = 0xcb;
@@ -18,6 +19,12 @@ const scratch = new DataView(new ArrayBuffer(8));
 const maxIdLength = 256;
 const maxChainLength = 1000;
 const maxChainEntryLength = 512;
+
+/** The most keys that one call reads. */
+export const maxBatchKeys = 1000;
+
+/** For one key of a batch: its result in a list, which is empty for undefined, or null if it has none. */
+export type BatchResult = [] | [unknown] | null;
 
 /** The chain of a call that no session made. */
 export const noChain: readonly string[] = Object.freeze([]);
@@ -30,14 +37,21 @@ export interface DecodedSessionCall {
 
 /** Encodes a session call. @throws what `encodeInput` throws for the input. */
 export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array {
-  const { key, client, sequence, acknowledged, chain, idempotencyKey, transaction } = call;
-  const version = (call.version ?? 1) > 1 ? [call.version] : [];
+  const { key, client, sequence, acknowledged, chain, idempotencyKey, transaction, otherKeys } =
+    call;
+  const version = versionsOf(call);
   const extras =
     chain.length + version.length === 0 && (idempotencyKey ?? transaction) === undefined
       ? null
       : [chain, idempotencyKey ?? null, transaction ?? null, ...version];
   const sentKey = call.isKeyMarked ? `\ufeff${key}` : key;
-  const fields: unknown[] = [sentKey, client, sequence, acknowledged, extras];
+  const fields: unknown[] = [
+    otherKeys ? [sentKey, ...otherKeys] : sentKey,
+    client,
+    sequence,
+    acknowledged,
+    extras,
+  ];
   if (input !== undefined) fields.push(input);
   try {
     // The header of the outer array is one byte, which the marker replaces.
@@ -48,6 +62,11 @@ export function encodeSessionCall(call: SessionCall, input: unknown): Uint8Array
     encodeInput(input); // Throws with a path that starts at the input.
     throw error;
   }
+}
+
+function versionsOf({ version = 1, stateVersion }: SessionCall): number[] {
+  if (stateVersion !== undefined) return [version, stateVersion];
+  return version > 1 ? [version] : [];
 }
 
 /** Returns a copy of an encoded call with `SessionCall.isPipelined`, and `after` unless 0. */
@@ -77,7 +96,10 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
   const after = predecessorOf(body);
   const fields = tryDecode(body.subarray(after === undefined ? 1 : 10));
   if (!Array.isArray(fields)) return undefined;
-  const [key, client, sequence, acknowledged, extras, input] = fields;
+  const [keys, client, sequence, acknowledged, extras, input] = fields;
+  const otherKeys: unknown[] | undefined = Array.isArray(keys) ? keys.slice(1) : undefined;
+  const key = otherKeys === undefined ? keys : keys[0];
+  if (otherKeys !== undefined && !areOtherKeys(otherKeys)) return undefined;
   if (keyProblem(key) !== undefined || !isId(client)) return undefined;
   if (!Number.isSafeInteger(sequence) || !Number.isSafeInteger(acknowledged)) return undefined;
   if (sequence < 1 || acknowledged < 0 || acknowledged > sequence) return undefined;
@@ -93,16 +115,24 @@ export function decodeSessionCall(body: Uint8Array): DecodedSessionCall | undefi
     transaction: extras?.[2] ?? undefined,
     ...(Number.isSafeInteger(extras?.[3]) && { version: extras![3] }),
   };
+  if (Number.isSafeInteger(extras?.[4])) Object.assign(call, { stateVersion: extras![4] });
+  if (otherKeys !== undefined) Object.assign(call, { otherKeys });
   if (after !== undefined) Object.assign(call, { after: after || undefined, isPipelined: true });
   if (call.key !== key) Object.assign(call, { isKeyMarked: true });
   return { call, input };
+}
+
+function areOtherKeys(keys: readonly unknown[]): boolean {
+  return keys.length < maxBatchKeys && keys.every((it) => keyProblem(it) === undefined);
 }
 
 function isId(value: unknown): value is string {
   return typeof value === "string" && value !== "" && value.length <= maxIdLength;
 }
 
-function areExtras(value: unknown): value is [string[], string | null, string | null, number?] {
+function areExtras(
+  value: unknown,
+): value is [string[], string | null, string | null, number?, number?] {
   if (!Array.isArray(value)) return false;
   const [chain, idempotencyKey, transaction] = value;
   return Array.isArray(chain) && chain.length <= maxChainLength &&

@@ -137,6 +137,13 @@ export class Calls {
     if (record !== undefined && type.isNewer(record) && term.primary.requestNewerHost?.()) {
       throw notOwner(`${type.name}/${key} has a newer state, and waits for a newer host`, false);
     }
+    const isForNewer = (context?.sessionCall.stateVersion ?? 0) > type.stateVersion;
+    if (isForNewer && term.primary.requestNewerHost?.()) {
+      throw notOwner(
+        `the caller of ${type.name} has newer records, and waits for a newer host`,
+        false,
+      );
+    }
     if (record === undefined && context?.sessionCall.isKeyMarked) throw markedKeyError();
     this.#credit.checkHandler(invocation);
     const chain = context?.sessionCall.chain ?? [];

@@ -2,7 +2,7 @@
 import { encode } from "@mycnet/protocols/codec";
 import type { Priority } from "@mycnet/protocols/frame";
 import type { Principal } from "@mycnet/protocols/identity";
-import type { StoredTimer } from "@mycnet/protocols/sessions";
+import type { SessionRecord, StoredTimer } from "@mycnet/protocols/sessions";
 import {
   bindMethods,
   type CallContext,
@@ -17,8 +17,10 @@ import {
   type QueueDefinition,
   type RepeatingSessionTimer,
   requestIdOf,
+  type SessionCallContext,
   type SessionContext,
   type SessionDefinition,
+  type SessionExistence,
   sessionLimits,
   type SessionMethods,
   type SessionTimer,
@@ -68,8 +70,19 @@ export interface DraftOwner {
   format(): number;
 }
 
+/** The call and the session that a draft is for. */
+export interface DraftSubject {
+  readonly key: string;
+  /** That of a timer has no `sessionCall`. */
+  readonly call: CallContext & Partial<Pick<SessionCallContext, "sessionCall">>;
+  /** The session before the call, or undefined if it does not exist. */
+  readonly record: SessionRecord | undefined;
+  readonly effects: Effects;
+}
+
 /** The context that a handler gets. */
-export class Draft implements SessionContext<unknown, SessionMethods, unknown>, HandlerLog {
+export class Draft
+  implements SessionContext<unknown, SessionMethods, unknown>, SessionExistence, HandlerLog {
   static {
     bindMethods(this);
   }
@@ -79,13 +92,24 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown>, 
   readonly #owner: DraftOwner;
   readonly #call: CallContext;
   readonly #effects: Effects;
+  readonly #subject: DraftSubject;
 
-  constructor(owner: DraftOwner, call: CallContext, key: string, state: unknown, effects: Effects) {
-    this.key = key;
-    this.state = state;
+  constructor(owner: DraftOwner, call: CallContext, subject: DraftSubject) {
+    this.key = subject.key;
+    this.state = undefined;
     this.#owner = owner;
     this.#call = call;
-    this.#effects = effects;
+    this.#effects = subject.effects;
+    this.#subject = subject;
+  }
+
+  /** Returns what only the runtime's own handlers see of a call. */
+  static subjectOf(draft: Draft): DraftSubject {
+    return draft.#subject;
+  }
+
+  get exists(): boolean {
+    return this.#subject.record !== undefined;
   }
 
   get service(): string {
@@ -220,6 +244,21 @@ export class Draft implements SessionContext<unknown, SessionMethods, unknown>, 
     if (!this.#effects.closed) return this.#effects;
     throw new TypeError(`${what} was called after ${this.service}/${this.method} had ended`);
   }
+}
+
+/** Makes reading a draft's state throw until one is assigned. */
+export function requireAssignment(draft: Draft, effects: Effects, error: () => unknown): void {
+  let state: unknown;
+  Object.defineProperty(draft, "state", {
+    get() {
+      if (effects.creates) return state;
+      throw error();
+    },
+    set(assigned: unknown): void {
+      state = assigned;
+      effects.creates = true;
+    },
+  });
 }
 
 /** Makes an assignment to a new session's state count as a change, whatever its value. */

@@ -24,10 +24,12 @@ import {
   copyOf,
   formatIssues,
   type Host,
+  noRecord,
   parseDuration,
   parseValue,
   type SessionDefinition,
   sessionLimits,
+  stateVersionOf,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import {
@@ -49,7 +51,14 @@ import { isParked } from "../../shards/rows/stored_timers.ts";
 import type { Work } from "../../shards/term/running_handlers.ts";
 import type { ShardType } from "../../shards/term/shard_type.ts";
 import { checkHandlers } from "./check_handlers.ts";
-import { Draft, type Effects, noteAssignments, readOnlyError } from "./draft.ts";
+import {
+  Draft,
+  type DraftSubject,
+  type Effects,
+  noteAssignments,
+  readOnlyError,
+  requireAssignment,
+} from "./draft.ts";
 import { parkedCheckMs } from "./timer_rules.ts";
 
 /** A value that is only a promise if a handler or schema is asynchronous. */
@@ -66,18 +75,15 @@ export interface SessionMethod extends Work {
   readonly timeout: number | string | undefined;
   /** As declared. See {@linkcode hasOutsideEffects}. */
   readonly outsideEffects: boolean | undefined;
+  /** True for a method that every table has. */
+  readonly isStandard: boolean;
   readonly handler: (input: unknown, draft: Draft) => unknown;
 }
 
 /** One run of a handler. */
-export interface Invocation {
-  readonly key: string;
+export interface Invocation extends DraftSubject {
   readonly method: SessionMethod;
   readonly input: unknown;
-  readonly call: CallContext;
-  /** The session before the call, or undefined if it does not exist. */
-  readonly record: SessionRecord | undefined;
-  readonly effects: Effects;
   /** True for a repeating timer, which must not keep its session from expiring. */
   readonly keepsExpiry?: boolean;
   /** The id of the transaction that it is part of. */
@@ -104,6 +110,9 @@ export interface StateIndexing {
 /** Returns a stored state as this host's code sees it. */
 export type StateConverter = (stored: KeyedState) => Promise<ConvertedState>;
 
+/** The handler of a method that every table has. It assigns only states that it has parsed. */
+export type StandardHandler = (type: SessionType, input: unknown, draft: Draft) => unknown;
+
 /** What a session type needs of the node. */
 export interface TypeDependencies {
   readonly host: Host;
@@ -111,6 +120,8 @@ export interface TypeDependencies {
   readonly format: () => number;
   readonly receivers?: Iterable<OutboxReceiver>;
   readonly indexing?: StateIndexing;
+  /** The handlers of the methods that every table has. */
+  readonly standardHandlers?: Readonly<Record<string, StandardHandler>>;
 }
 
 /** A state that cannot be decoded or migrated. */
@@ -125,6 +136,8 @@ const retention: Retention = {
 /** A read records its time only once in this fraction of `expireAfter`, to save writes. */
 const touchFraction = 0.1;
 const hashLength = 12;
+/** The state of a draft that has none until its handler assigns one. */
+const noState = new Uint8Array();
 
 /** True if a handler may tell others about the state, which must then not be rolled back. */
 export function hasOutsideEffects(method: SessionMethod): boolean {
@@ -157,7 +170,7 @@ export class SessionType implements ShardType {
   constructor(
     definition: SessionDefinition,
     handlers: AnyHandlers,
-    { host, format, receivers = [], indexing }: TypeDependencies,
+    { host, format, receivers = [], indexing, standardHandlers }: TypeDependencies,
   ) {
     const { stateVersion = 1, expireAfter } = definition.session;
     this.name = definition.name;
@@ -174,8 +187,20 @@ export class SessionType implements ShardType {
     this.migrateHash = hash("sha256", String(handlers.migrate), "base64url").slice(0, hashLength);
     this.methods = new Map(declared.map(([name, declaration]) => {
       const { input, output, timeout, readOnly = false, outsideEffects } = declaration;
-      const handler = handlers[name]!.bind(handlers);
-      const method = { name, input, output, timeout, readOnly, outsideEffects, handler };
+      const isStandard = stateVersionOf(declaration) !== undefined;
+      const handler = isStandard
+        ? standardHandlers![name].bind(undefined, this)
+        : handlers[name]!.bind(handlers);
+      const method = {
+        name,
+        input,
+        output,
+        timeout,
+        readOnly,
+        outsideEffects,
+        isStandard,
+        handler,
+      };
       return [name, { ...method, isSynchronous: undefined, recentMs: 0 }];
     }));
   }
@@ -212,6 +237,12 @@ export class SessionType implements ShardType {
     throw state.error;
   }
 
+  /** Converts a decoded state of an earlier version, and does not validate the result. */
+  convert(state: unknown, stateVersion: number): Eventual<unknown> {
+    const migrated = this.#handlers.migrate!(state, stateVersion);
+    return asPromise(migrated) ?? migrated;
+  }
+
   /** Validates a state that no handler has made, and returns it as stored. Unknown fields are kept. */
   accept(key: string, given: VersionedState): Eventual<Uint8Array> {
     if (given.stateVersion !== this.#version) {
@@ -222,7 +253,10 @@ export class SessionType implements ShardType {
 
   /** Runs a handler. It throws if the handler does, or if any of its output is invalid. */
   run(invocation: Invocation, call: CallContext): Eventual<Outcome> {
-    const { record } = invocation;
+    const { record, method } = invocation;
+    // A table's own handlers read the record themselves, since its layout may be the caller's.
+    const startsEmpty = method.isStandard || (record === undefined && !this.#handlers.create);
+    if (startsEmpty) return this.#runOn(noState, invocation, call);
     if (record?.stateVersion === this.#version) return this.#runOn(record.state, invocation, call);
     const state = record === undefined
       ? this.#created(invocation)
@@ -290,12 +324,8 @@ export class SessionType implements ShardType {
       throw new CallError("unavailable", message, { remedy });
     }
     try {
-      const migrated = this.#handlers.migrate!(decodeState(state), stateVersion);
-      const encoded = this.#encodeState(
-        asPromise(migrated) ?? migrated,
-        "the state from migrate",
-        state,
-      );
+      const migrated = this.convert(decodeState(state), stateVersion);
+      const encoded = this.#encodeState(migrated, "the state from migrate", state);
       return encoded instanceof Promise ? encoded.catch((error) => ({ error })) : encoded;
     } catch (error) {
       return { error };
@@ -308,9 +338,9 @@ export class SessionType implements ShardType {
     call: CallContext,
   ): Eventual<Outcome> {
     const { key, method, input, effects } = invocation;
-    const draft = new Draft(this, call, key, undefined, effects);
+    const draft = new Draft(this, call, invocation);
     let hasNewDefaults = false;
-    if (before instanceof Uint8Array) {
+    if (before instanceof Uint8Array && before !== noState) {
       try {
         draft.state = decodeState(before);
         hasNewDefaults = fillDefaults(this.definition.session.state, draft.state);
@@ -319,7 +349,8 @@ export class SessionType implements ShardType {
         before = { error };
       }
     }
-    if (!(before instanceof Uint8Array)) forbidState(draft, before);
+    if (before === noState) requireAssignment(draft, effects, () => noRecord(this.name, key));
+    else if (!(before instanceof Uint8Array)) forbidState(draft, before);
     else if (invocation.record === undefined && !method.readOnly) noteAssignments(draft, effects);
     const result = method.handler(input, draft);
     const later = asPromise(result);
@@ -337,9 +368,11 @@ export class SessionType implements ShardType {
     hasNewDefaults: boolean,
     draft: Draft,
     result: unknown,
-    { method, record, effects }: Invocation,
+    invocation: Invocation,
   ): Eventual<Outcome> {
+    const { method, record, effects } = invocation;
     effects.closed = true;
+    if (stored === noState && !effects.deleted) return this.#finishEmpty(draft, result, invocation);
     const state = effects.deleted ? undefined : draft.state;
     const before = stored instanceof Uint8Array ? stored : record!.state;
     const timers = record?.timers;
@@ -365,6 +398,32 @@ export class SessionType implements ShardType {
       checked,
       () => isSame ? before : this.#encodeState(state, "the state", before),
     );
+    return andThen(encoded, (state) => ({ result, state }));
+  }
+
+  /** Like `#finish`, for a draft that started without a state. */
+  #finishEmpty(
+    draft: Draft,
+    result: unknown,
+    { key, method, record, effects }: Invocation,
+  ): Eventual<Outcome> {
+    if (!effects.creates) {
+      const hasTimers = record === undefined && effects.timers.length > 0;
+      if (hasTimers || (effects.events ?? effects.sent)) throw noRecord(this.name, key);
+      return { result, state: undefined };
+    }
+    if (method.readOnly) throw readOnlyError(draft, "changed the state");
+    // The standard handlers have parsed the state, and put the stored unknown fields back.
+    if (method.isStandard) {
+      const state = encodeState(draft.state);
+      const isSame = record?.stateVersion === this.#version && sameBytes(state, record.state);
+      return { result, state: isSame ? undefined : state };
+    }
+    const checked = andThen(
+      validated(method.output, result, "the result"),
+      () => this.#checkEffects(effects),
+    );
+    const encoded = andThen(checked, () => this.#encodeState(draft.state, "the state"));
     return andThen(encoded, (state) => ({ result, state }));
   }
 

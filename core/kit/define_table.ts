@@ -1,0 +1,106 @@
+/** Table definitions: a session type with the methods that every table has. */
+import type {
+  AnySchema,
+  ErrorSchemas,
+  MethodDefinition,
+  ServiceDefinition,
+} from "../contracts/services.ts";
+import type { IndexesOfSchema, SessionIndexes } from "../contracts/session_indexes.ts";
+import type { SessionMethods } from "../contracts/sessions.ts";
+import type { AnyTable, TableDefinition, TableMethods, TableParts } from "../contracts/tables.ts";
+import { MycnetError } from "../kernel/errors.ts";
+import { defineSessionAs, schemaOf } from "./define_session.ts";
+import { parseValue } from "./parsing.ts";
+
+/** More shards make each query dearer, and one host can lead only so many at full speed. */
+const defaultShards = 4;
+
+/** The name of a method that every table has. */
+export type TableMethodName = keyof TableMethods<AnySchema>;
+
+/**
+ * Defines a table: a session type for plain records, which needs no methods and no handlers.
+ *
+ * @example
+ * ```ts
+ * import { z } from "zod";
+ * import { defineTable } from "@mycnet/runtime";
+ *
+ * const articles = defineTable("article", {
+ *   state: z.object({ title: z.string(), authorId: z.string(), createdAt: z.date() }),
+ *   indexes: { byAuthor: { on: ["authorId"], orderBy: "createdAt" } },
+ * });
+ * ```
+ * @throws {MycnetError} `invalid_argument`, naming the field and what it should be.
+ */
+export function defineTable<
+  S extends AnySchema,
+  M extends SessionMethods = Readonly<Record<never, never>>,
+  E extends ErrorSchemas = Readonly<Record<never, never>>,
+  V extends AnySchema | undefined = undefined,
+  const I extends SessionIndexes = SessionIndexes,
+>(
+  name: string,
+  parts: TableParts<S, M, E, V, I> & { readonly indexes?: NoInfer<IndexesOfSchema<S, I>> },
+): TableDefinition<S, M, E, V, I> {
+  const { state, stateVersion = 1, version = stateVersion, shards = defaultShards } = parts ?? {};
+  const standard = standardMethods(state);
+  const taken = Object.keys(parts?.methods ?? {}).find((it) => Object.hasOwn(standard, it));
+  if (taken !== undefined) {
+    const message =
+      `${name}/${taken} is a method of every table; remove it, or choose another name`;
+    throw new MycnetError("invalid_argument", message);
+  }
+  // The standard methods are checked last, so that an error about the state names the state.
+  const own = { ...parts, version, shards, methods: { ...parts?.methods, get: standard.get } };
+  const type = defineSessionAs("defineTable", name, own as never);
+  const methods: Record<string, unknown> = { ...type.methods };
+  for (const [method, declared] of Object.entries(standard)) {
+    methods[method] = { ...declared, ...type.methods[method], stateVersion };
+  }
+  return Object.freeze({ ...type, methods, isTable: true }) as never;
+}
+
+/** Returns true for a definition that `defineTable` created. */
+export function isTable(definition: ServiceDefinition): definition is AnyTable {
+  return (definition as Partial<AnyTable> | undefined)?.isTable === true;
+}
+
+/** Returns the table's `stateVersion` for a method that every table has, or else undefined. */
+export function stateVersionOf(method: MethodDefinition): number | undefined {
+  return (method as { readonly stateVersion?: number }).stateVersion;
+}
+
+function standardMethods(state: AnySchema): Record<TableMethodName, SessionMethods[string]> {
+  const describe = (side: "input" | "output", options: { target: "draft-2020-12" }) =>
+    state["~standard"].jsonSchema![side](options);
+  const nothing = schemaOf(() => ({ value: undefined }), undescribed);
+  const boolean = schemaOf((value) => ({ value }), () => ({ type: "boolean" }));
+  const optional = schemaOf(
+    (value) => value === undefined ? { value } : parseValue(state, value),
+    (options) => describe("output", options),
+  );
+  // The host checks the changed record as a whole.
+  const changes = schemaOf(
+    (value) => isObject(value) ? { value } : { issues: [{ message: "expected an object" }] },
+    (options) => {
+      const { required: _required, ...schema } = describe("input", options);
+      return schema;
+    },
+  );
+  return {
+    get: { input: nothing, output: optional, readOnly: true },
+    insert: { input: state, output: nothing, outsideEffects: false },
+    put: { input: state, output: nothing, outsideEffects: false },
+    update: { input: changes, output: state, outsideEffects: false },
+    delete: { input: nothing, output: boolean, outsideEffects: false },
+  };
+}
+
+function isObject(value: unknown): boolean {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function undescribed(): never {
+  throw new TypeError("JSON Schema cannot describe undefined");
+}

@@ -1,0 +1,88 @@
+/**
+ * Sends the reads of a table's `getMany` as one call for each host.
+ *
+ * The host answers only the keys that it can read at once. Each other key is then read by a call of
+ * its own, so redirects, refusals and errors need nothing new.
+ */
+import { codeOf, storedKeyOf } from "../../../../core/mod.ts";
+import type { CallArguments, CallPlan } from "../caller/attempts.ts";
+import type { SessionCallDependencies } from "./outgoing_session_call.ts";
+import { UnarySessionCall } from "./session_calls.ts";
+import { type BatchResult, maxBatchKeys } from "./session_wire.ts";
+
+/** A read that waits for the others of its batch. */
+interface Read extends PromiseWithResolvers<unknown> {
+  readonly plan: CallPlan;
+  readonly args: CallArguments;
+}
+
+/** The reads that have passed the client's middleware in this microtask, by their batch. */
+const waiting = new WeakMap<object, Read[]>();
+
+/** Makes a read together with the others that have the same `SessionAddress.batch`. */
+export function readInBatch(
+  deps: SessionCallDependencies,
+  plan: CallPlan,
+  args: CallArguments,
+): Promise<unknown> {
+  const batch = args.session!.batch!;
+  const reads = waiting.getOrInsertComputed(batch, () => {
+    queueMicrotask(() => {
+      waiting.delete(batch);
+      sendAll(deps, reads);
+    });
+    return [];
+  });
+  const read = { plan, args, ...Promise.withResolvers<unknown>() };
+  reads.push(read);
+  return read.promise;
+}
+
+function sendAll(deps: SessionCallDependencies, reads: readonly Read[]): void {
+  const { routes } = deps.sessions.type(reads[0].plan.target.service);
+  const groupOf = ({ plan, args }: Read): string | undefined => {
+    const { key } = args.session!;
+    const shard = storedKeyOf(key) === key ? routes?.shardOf(key) : undefined;
+    const owner = shard === undefined ? undefined : routes!.owner(shard);
+    // Middleware may have given each read other metadata.
+    return owner && `${owner} ${JSON.stringify(plan.plainMetadata)}`;
+  };
+  for (const [group, own] of Map.groupBy(reads, groupOf)) {
+    if (group === undefined || own.length === 1) {
+      for (const read of own) sendAlone(deps, read);
+      continue;
+    }
+    for (let at = 0; at < own.length; at += maxBatchKeys) {
+      void sendTogether(deps, own.slice(at, at + maxBatchKeys));
+    }
+  }
+}
+
+async function sendTogether(deps: SessionCallDependencies, reads: readonly Read[]): Promise<void> {
+  const [key, ...otherKeys] = reads.map((it) => it.args.session!.key);
+  const plan = { ...reads[0].plan, takeOver: undefined };
+  const args = { ...reads[0].args, session: { key, otherKeys } };
+  const sinceMs = deps.clock.now();
+  let results: BatchResult[] = [];
+  try {
+    results = await new UnarySessionCall(deps, plan, args).result as BatchResult[];
+  } catch (error) {
+    // The host takes no batch, or this node reloads, which single calls outlast.
+    const goesOnAlone = codeOf(error) === "invalid_argument" || codeOf(error) === "closed";
+    if (!goesOnAlone) return reads.forEach((it) => it.reject(error));
+  }
+  const timeoutMs = plan.timeoutMs - (deps.clock.now() - sinceMs);
+  for (const [at, read] of reads.entries()) {
+    const result = results[at];
+    if (result) read.resolve(result[0]);
+    else sendAlone(deps, { ...read, plan: { ...read.plan, timeoutMs } });
+  }
+}
+
+function sendAlone(deps: SessionCallDependencies, { plan, args, resolve, reject }: Read): void {
+  try {
+    resolve(new UnarySessionCall(deps, plan, args).result);
+  } catch (error) {
+    reject(error);
+  }
+}

@@ -1,0 +1,141 @@
+/**
+ * The handlers of the methods that every table has.
+ *
+ * A caller with an older `stateVersion` sends records in its own layout, and `migrate` converts them.
+ * Nothing converts the other way, so it can read and update only the records that are still stored so.
+ */
+import type { SessionRecord } from "@mycnet/protocols/sessions";
+import {
+  CallError,
+  inputError,
+  isPlain,
+  noRecord,
+  parseValue,
+  type TableMethodName,
+} from "../../../../core/mod.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { Draft } from "../handlers/draft.ts";
+import {
+  andThen,
+  type Eventual,
+  type SessionType,
+  type StandardHandler,
+} from "../handlers/session_type.ts";
+import { fillDefaults } from "../state/state_defaults.ts";
+
+/** The handlers. The input of a caller with another layout has not been parsed. */
+export const tableHandlers: Record<TableMethodName, StandardHandler> = {
+  get(type, _input, draft) {
+    const { record, call } = Draft.subjectOf(draft);
+    const stateVersion = layoutOfCaller(type, draft);
+    if (record === undefined) return undefined;
+    const room = call.sessionCall?.room;
+    if (room !== undefined) {
+      room.bytes -= record.state.length;
+      if (room.bytes < 0) throw new CallError("too_large", "the answer is full");
+    }
+    return read(type, draft.key, record, stateVersion);
+  },
+
+  insert(type, state, draft) {
+    if (!draft.exists) return store(type, state, draft);
+    const message = `"${type.name}" already has a record ${JSON.stringify(draft.key)}`;
+    throw new CallError("conflict", message, { remedy: "Use put to replace it." });
+  },
+
+  put: store,
+
+  update(type, changes, draft) {
+    const { record } = Draft.subjectOf(draft);
+    const stateVersion = layoutOfCaller(type, draft);
+    if (record === undefined) throw noRecord(type.name, draft.key);
+    return andThen(read(type, draft.key, record, stateVersion), (before) => {
+      const given = Object.entries(Object(changes)).filter(([, value]) => value !== undefined);
+      const after = { ...before as object, ...Object.fromEntries(given) };
+      if (stateVersion < type.stateVersion) return andThen(store(type, after, draft), () => after);
+      return andThen(
+        parseState(type, after),
+        (state) => andThen(assign(type, state, draft), () => state),
+      );
+    });
+  },
+
+  delete(_type, _input, draft) {
+    if (draft.exists) draft.delete();
+    return draft.exists;
+  },
+};
+
+/** @throws `unavailable` if the caller's code is newer than this host's. */
+function layoutOfCaller(type: SessionType, draft: Draft): number {
+  const stateVersion = Draft.subjectOf(draft).call.sessionCall?.stateVersion ?? type.stateVersion;
+  if (stateVersion <= type.stateVersion) return stateVersion;
+  const message = `the caller has state version ${stateVersion} of "${type.name}", but its host ` +
+    `has version ${type.stateVersion}`;
+  throw new CallError("unavailable", message, { remedy: "Deploy the newer code on a host." });
+}
+
+/** Returns a record's state in a layout. @throws `unavailable` if it has been converted beyond that. */
+function read(
+  type: SessionType,
+  key: string,
+  record: SessionRecord,
+  stateVersion: number,
+): Eventual<unknown> {
+  const isCurrent = stateVersion === type.stateVersion;
+  if (isCurrent && type.isOlder(record)) {
+    return type.migrate(key, record).then((it) => read(type, key, it, stateVersion));
+  }
+  if (record.stateVersion !== stateVersion) {
+    const message = `the record ${JSON.stringify(key)} of "${type.name}" has state version ` +
+      `${record.stateVersion}, but this program has version ${stateVersion}`;
+    throw new CallError("unavailable", message, { remedy: "Finish the deploy." });
+  }
+  const state = decodeState(record.state);
+  if (isCurrent) fillDefaults(type.definition.session.state, state);
+  return state;
+}
+
+/** Assigns a whole record in the caller's layout. */
+function store(type: SessionType, given: unknown, draft: Draft): Eventual<void> {
+  const stateVersion = layoutOfCaller(type, draft);
+  if (stateVersion === type.stateVersion) return assign(type, given, draft);
+  const parsed = andThen(type.convert(given, stateVersion), (it) => parseState(type, it));
+  return andThen(parsed, (state) => assign(type, state, draft));
+}
+
+/** Assigns a parsed state. The stored fields that this code does not know stay, for newer code. */
+function assign(type: SessionType, state: unknown, draft: Draft): Eventual<void> {
+  const { record } = Draft.subjectOf(draft);
+  draft.state = state;
+  if (record === undefined || type.isOlder(record)) return;
+  if (type.isNewer(record)) {
+    const message = `the record ${JSON.stringify(draft.key)} of "${type.name}" has state version ` +
+      `${record.stateVersion}, but its host has version ${type.stateVersion}`;
+    throw new CallError("unavailable", message, { remedy: "Deploy the newer code on all hosts." });
+  }
+  const stored = decodeState(record.state);
+  return andThen(parseValue(type.definition.session.state, stored), (known) => {
+    if (known.issues === undefined) draft.state = withUnknownFields(state, stored, known.value);
+  });
+}
+
+/** @param known the stored value without the fields that the schema strips. */
+function withUnknownFields(value: unknown, stored: unknown, known: unknown): unknown {
+  if (!isPlain(value) || !isPlain(stored) || !isPlain(known)) return value;
+  const kept = Object.entries(stored).flatMap(([name, field]) => {
+    if (!Object.hasOwn(known, name)) return [[name, field]];
+    return Object.hasOwn(value, name)
+      ? [[name, withUnknownFields(value[name], field, known[name])]]
+      : [];
+  });
+  return { ...value, ...Object.fromEntries(kept) };
+}
+
+/** @throws `invalid_argument`. */
+function parseState(type: SessionType, state: unknown): Eventual<unknown> {
+  return andThen(parseValue(type.definition.session.state, state), (parsed) => {
+    if (parsed.issues === undefined) return parsed.value;
+    throw inputError(parsed.issues, "the record");
+  });
+}
