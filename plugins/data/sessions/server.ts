@@ -63,6 +63,9 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   });
   contribute(holders, { holdings: (absence) => absence === "short" ? schemas.holdings : [] });
   contribute(healthSources, () => schemas.health());
+  contribute(healthSources, () => hosting.health());
+  hosting.isReportedBySessions = true;
+  own({ [Symbol.dispose]: () => hosting.isReportedBySessions = false });
   return {
     host(definition, handlers, options = {}) {
       // The shard runtime may still run, and would host the type without its features.

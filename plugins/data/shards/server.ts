@@ -44,7 +44,10 @@ export function startServer(scope: ShardsScope, open: OpenShards): ShardHost {
     holds: () => hosting.types.length > 0 ? "hosted sessions" : undefined,
     uses: [outboxReceivers, transactions],
   });
-  contribute(healthSources, () => hosting.health());
+  contribute(
+    healthSources,
+    () => hosting.isReportedBySessions ? { status: "healthy" } : hosting.health(),
+  );
   const statistics = () => hosting.statistics();
   contribute(adminRoutes, lossRoutes(open));
   contribute(adminRoutes, dropRoutes({ ...needs, signal }));

@@ -44,6 +44,8 @@ export class ShardHost implements AsyncDisposable {
   readonly #hosted = new Map<HostedType, Hosting>();
   /** Answers a request for the data of this node's shards. */
   readonly answer: AnswerRequest;
+  /** True while the sessions plugin reports `health` under its own name, where programs look for it. */
+  isReportedBySessions = false;
   #closed = false;
   #settlesAtMs: number;
 
