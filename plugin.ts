@@ -83,6 +83,7 @@ export { detached } from "./core/kit/call_context.ts";
 export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
 export { defineService } from "./core/kit/define_service.ts";
+export { anyOf } from "./core/kit/any_of.ts";
 export { defineSession } from "./core/kit/define_session.ts";
 export { defineTable } from "./core/kit/define_table.ts";
 export {

@@ -33,6 +33,7 @@ export type {
   DeleteSessionOptions,
   HostSessionOptions,
   IndexedSessions,
+  IndexFields,
   IndexPage,
   IndexPageOptions,
   IndexQuery,
@@ -77,6 +78,7 @@ export type {
   SessionSelection,
 } from "./core/contracts/session_bulk.ts";
 export type {
+  AnyOf,
   IndexConditions,
   IndexDefinition,
   IndexRange,
@@ -146,6 +148,7 @@ export type {
 export { defineQueue, NonRetryableError } from "./core/kit/define_queue.ts";
 export { RetryLaterError, type RetryLaterOptions } from "./core/kit/retry_later.ts";
 export { defineService } from "./core/kit/define_service.ts";
+export { anyOf } from "./core/kit/any_of.ts";
 export { defineSession } from "./core/kit/define_session.ts";
 export { defineTable } from "./core/kit/define_table.ts";
 export { defineWorkflow } from "./core/kit/define_workflow.ts";

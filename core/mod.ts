@@ -231,7 +231,7 @@ export type * from "./contracts/session_bulk.ts";
 export type * from "./contracts/session_checks.ts";
 export type * from "./contracts/session_history.ts";
 export type * from "./contracts/session_indexes.ts";
-export { indexLimits } from "./contracts/session_indexes.ts";
+export { anyOfKey, indexLimits } from "./contracts/session_indexes.ts";
 export type * from "./contracts/session_queries.ts";
 export type * from "./contracts/sessions.ts";
 export { sessionLimits, sessions } from "./contracts/sessions.ts";

@@ -14,6 +14,8 @@ export const indexLimits = {
   entries: 128,
   /** The maximum size of those entries' ordered values together, in bytes. */
   orderBytes: 32 * 1024,
+  /** The maximum number of values in `anyOf`, and of their combinations in one query. */
+  values: 1000,
   /** The maximum number of sessions in a page. */
   pageItems: 1000,
   /** The maximum number of live queries of one session type on one node. */
@@ -118,11 +120,27 @@ export interface IndexRange<Value = IndexValue> {
   readonly lte?: Value | undefined;
 }
 
-/** What a query looks for: a value for each field of `on`, and optionally a range for `orderBy`. */
+/** The key of the values in {@linkcode AnyOf}. All copies of the runtime in a process share it. */
+export const anyOfKey: unique symbol = Symbol.for("mycnet.any_of");
+
+/** A condition that matches any of several values. Create it with `anyOf`. */
+export interface AnyOf<Value = IndexValue> {
+  /** The values. */
+  readonly [anyOfKey]: readonly Value[];
+}
+
+/**
+ * What a query looks for: a value or `anyOf` for each field of `on`, and optionally a range for
+ * `orderBy`.
+ */
 export type IndexConditions<State, Index extends IndexDefinition> = string extends
-  Index["on"][number] ? Readonly<Record<string, IndexValue | IndexRange | undefined>>
+  Index["on"][number] ? Readonly<Record<string, IndexValue | AnyOf | IndexRange | undefined>>
   :
-    & { readonly [Field in Index["on"][number]]: IndexFieldValue<State, Field> }
+    & {
+      readonly [Field in Index["on"][number]]:
+        | IndexFieldValue<State, Field>
+        | AnyOf<IndexFieldValue<State, Field>>;
+    }
     & (Index extends { readonly orderBy: infer Ordered extends string } ? {
         readonly [Field in Ordered]?: IndexRange<NonNullable<IndexFieldValue<State, Field>>>;
       }

@@ -290,6 +290,16 @@ export interface IndexWatchOptions extends SessionQueryOptions {
 export interface IndexPageOptions extends IndexWatchOptions {
   /** The `next` of the previous page. */
   readonly after?: string | undefined;
+  /** The number of sessions to skip, from the start or from `after`. Default 0. */
+  readonly offset?: number | undefined;
+  /** True adds the query's `total` to the page. */
+  readonly count?: boolean | undefined;
+}
+
+/** The option of a query that returns only some fields of each state. */
+export interface IndexFields<Field> {
+  /** The top-level fields to return. */
+  readonly fields: readonly Field[];
 }
 
 /** Some consecutive results of a query. */
@@ -298,16 +308,42 @@ export interface IndexPage<State> {
   readonly items: SessionEntry<State>[];
   /** The cursor to pass as `after` for the next page. Undefined on the last page. */
   readonly next: string | undefined;
+  /** With `count: true`: the number of sessions on all pages together. */
+  readonly total?: number;
 }
 
 /** The sessions that match some conditions. A read sees all changes that were answered before it. */
-export interface IndexQuery<State = unknown> {
+export interface IndexQuery<State = unknown> extends AsyncIterable<SessionEntry<State>> {
+  /** Returns a page with some fields of the states, and the total. */
+  page<Field extends keyof State>(
+    options: IndexPageOptions & IndexFields<Field> & { readonly count: true },
+  ): Promise<Required<IndexPage<Pick<State, Field>>>>;
+  /** Returns a page with some fields of the states. */
+  page<Field extends keyof State>(
+    options: IndexPageOptions & IndexFields<Field>,
+  ): Promise<IndexPage<Pick<State, Field>>>;
+  /** Returns a page of the sessions, and the total. */
+  page(options: IndexPageOptions & { readonly count: true }): Promise<Required<IndexPage<State>>>;
   /** Returns a page of the sessions. */
   page(options?: IndexPageOptions): Promise<IndexPage<State>>;
+  /** Returns some fields of the first session, if there is one. */
+  first<Field extends keyof State>(
+    options: Omit<IndexWatchOptions, "limit"> & IndexFields<Field>,
+  ): Promise<SessionEntry<Pick<State, Field>> | undefined>;
   /** Returns the first session, if there is one. Use it to look up a unique value. */
   first(options?: Omit<IndexWatchOptions, "limit">): Promise<SessionEntry<State> | undefined>;
+  /** Streams some fields of all the sessions. */
+  list<Field extends keyof State>(
+    options: Omit<IndexWatchOptions, "limit"> & IndexFields<Field>,
+  ): AsyncIterableIterator<SessionEntry<Pick<State, Field>>>;
+  /** Streams all the sessions, as iterating the query does. `timeout` applies to each page. */
+  list(options?: Omit<IndexWatchOptions, "limit">): AsyncIterableIterator<SessionEntry<State>>;
   /** Counts the sessions. */
   count(options?: SessionQueryOptions): Promise<number>;
+  /** Yields some fields of the first page now, and again whenever they change. */
+  watch<Field extends keyof State>(
+    options: IndexWatchOptions & IndexFields<Field>,
+  ): AsyncIterableIterator<SessionEntry<Pick<State, Field>>[]>;
   /** Yields the first page now, and again whenever it changes. A slow reader gets the latest one. */
   watch(options?: IndexWatchOptions): AsyncIterableIterator<SessionEntry<State>[]>;
 }

@@ -165,10 +165,12 @@ function indexQuery(
     return query;
   };
   return {
-    page: async (options) => await current().page(options),
-    first: async (options) => await current().first(options),
+    page: async (options?: object) => await current().page(options) as never,
+    first: async (options?: object) => await current().first(options) as never,
+    list: (options?: object) => current().list(options) as never,
+    [Symbol.asyncIterator]: () => current().list(),
     count: async (options) => await current().count(options),
-    watch: (options) => current().watch(options),
+    watch: (options?: object) => current().watch(options) as never,
   };
 }
 

@@ -8,6 +8,7 @@ import {
   codeOf,
   didYouMean,
   type Host,
+  type IndexFields,
   indexLimits,
   type IndexPage,
   type IndexPageOptions,
@@ -26,7 +27,7 @@ import {
   type SessionQueryOptions,
   validateStrictly,
 } from "../../../../core/mod.ts";
-import { entryOf } from "../requests/listing.ts";
+import { eachPage } from "../../../shared/shards/paging.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import {
   ownQuery,
@@ -35,8 +36,10 @@ import {
 } from "../../shards/queries/query_admission.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
+import { entryWith, fieldsToAsk, maxFields } from "./fields.ts";
 import { LiveQueries } from "./live_queries.ts";
-import { queryPage } from "./pages.ts";
+import { queryPageAt } from "./offsets.ts";
+import { queryCount, queryPage } from "./pages.ts";
 import type { EntriesInput, IndexHosts, PageInput } from "./requests.ts";
 import { type IndexSpec, labelOf, specsOf } from "./spec.ts";
 
@@ -48,15 +51,34 @@ const countRules: OptionRules<SessionQueryOptions> = {
   timeout: option.duration,
   signal: option.signal,
 };
-const firstRules = { ...countRules, order: oneOf(["asc", "desc"]) };
-const watchRules: OptionRules<IndexWatchOptions> = {
+const firstRules = {
+  ...countRules,
+  order: oneOf(["asc", "desc"]),
+  fields: {
+    expected: `an array of at most ${maxFields} field names`,
+    accepts: (it: unknown) =>
+      Array.isArray(it) && it.length <= maxFields && it.every((name) => typeof name === "string"),
+  },
+};
+const watchRules: OptionRules<IndexWatchOptions & Chosen> = {
   ...firstRules,
   limit: {
     expected: `an integer from 1 to ${indexLimits.pageItems}`,
     accepts: (it) => option.count.accepts(it) && Number(it) <= indexLimits.pageItems,
   },
 };
-const pageRules: OptionRules<IndexPageOptions> = { ...watchRules, after: option.string };
+const pageRules: OptionRules<PageOptions> = {
+  ...watchRules,
+  after: option.string,
+  offset: {
+    expected: "an integer from 0",
+    accepts: (it) => Number.isSafeInteger(it) && Number(it) >= 0,
+  },
+  count: option.boolean,
+};
+
+type Chosen = Partial<IndexFields<string>>;
+type PageOptions = IndexPageOptions & Chosen;
 
 /** The dependencies of {@linkcode IndexClient}. */
 export interface IndexClientDependencies {
@@ -73,7 +95,7 @@ export function pageInputOf(entries: EntriesInput, options: IndexPageOptions): P
   const { order, limit = defaultLimit, after } = options;
   const isBackward = order === "desc";
   const range = after === undefined ? entries.range : rangeAfter(entries, after, isBackward);
-  return { ...entries, range, isBackward, limit };
+  return { ...entries, range, isBackward, limit, ...options.count && { counted: entries.range } };
 }
 
 /** Returns an index of a definition. @throws `invalid_argument`. */
@@ -106,39 +128,49 @@ export class IndexClient {
     const spec = declaredSpec(definition, name);
     const entries = { ...entriesFor(definition.name, spec, conditions), partition };
     const label = labelOf(definition.name, spec);
-    const page = async (options: IndexPageOptions): Promise<IndexPage<unknown>> => {
-      const input = pageInputOf(entries, options);
+    const inputOf = (options: PageOptions): PageInput => {
+      const fields = fieldsToAsk(definition, options.fields);
+      return { ...pageInputOf(entries, options), ...fields && { fields } };
+    };
+    const page = async (options: PageOptions): Promise<IndexPage<unknown>> => {
+      const input = inputOf(options);
+      const { offset = 0, fields } = options;
       return await this.#run(definition, `queries of ${label}`, options, async (hosts) => {
-        const { sessions: stored, next } = await queryPage(hosts, input, spec.unique);
+        const { sessions: stored, next, total } = offset === 0
+          ? await queryPage(hosts, input, spec.unique)
+          : await queryPageAt(hosts, input, offset);
         const sessions = await inVersion(hosts, spec.stateVersion, stored);
         return {
-          items: sessions.map((it) => entryOf(definition, it)),
+          items: sessions.map((it) => entryWith(definition, it, fields)),
           next: next && cursorOf(spec.signature, next),
+          ...total !== undefined && { total },
         };
       });
     };
+    const list = (options: object = {}) => {
+      validateStrictly("list", options, firstRules);
+      return itemsOfPages((place) => page({ ...options, ...place }));
+    };
+    // The overloads differ only in the static type of their states.
     return {
-      async page(options = {}) {
+      async page(options: PageOptions = {}) {
         validateStrictly("page", options, pageRules);
-        return await page(options);
+        return await page(options) as never;
       },
-      async first(options = {}) {
+      async first(options: object = {}) {
         validateStrictly("first", options, firstRules);
-        return (await page({ ...options, limit: 1 })).items[0];
+        return (await page({ ...options, limit: 1 })).items[0] as never;
       },
+      list: list as IndexQuery["list"],
+      [Symbol.asyncIterator]: list,
       count: async (options = {}) => {
         validateStrictly("count", options, countRules);
-        const answers = await this.#run(
-          definition,
-          `counts of ${label}`,
-          options,
-          (hosts) => hosts.askHosts(hosts.shardsOf(partition), "count", () => entries),
-        );
-        return answers.reduce((sum, it) => sum + it.result, 0);
+        const kind = `counts of ${label}`;
+        return await this.#run(definition, kind, options, (hosts) => queryCount(hosts, entries));
       },
-      watch: (options = {}) => {
+      watch: (options: IndexWatchOptions & Chosen = {}) => {
         validateStrictly("watch", options, watchRules);
-        return this.#watch(definition, pageInputOf(entries, options), options);
+        return this.#watch(definition, inputOf(options), options) as never;
       },
     };
   }
@@ -178,7 +210,7 @@ export class IndexClient {
   #watch(
     definition: SessionDefinition,
     input: PageInput,
-    { timeout, signal }: SessionQueryOptions,
+    { timeout, signal, fields }: SessionQueryOptions & Chosen,
   ): AsyncIterableIterator<SessionEntry<unknown>[]> {
     const timeoutMs = parseDuration(timeout ?? defaultTimeoutMs);
     const { signal: stopped } = this.#dependencies;
@@ -204,7 +236,7 @@ export class IndexClient {
         if (signal?.aborted) throw abortedError(signal);
         ended.signal.throwIfAborted();
         const { done, value } = await pages.next();
-        return done ? { done } : { value: value.map((it) => entryOf(definition, it)) };
+        return done ? { done } : { value: value.map((it) => entryWith(definition, it, fields)) };
       },
       close: () => end(),
     });
@@ -225,6 +257,16 @@ export class IndexClient {
     });
     yield* live.follow(...query);
   }
+}
+
+/** Yields the items of all pages. The first page is small, so that a short loop is cheap. */
+async function* itemsOfPages(
+  page: (options: IndexPageOptions) => Promise<IndexPage<unknown>>,
+): AsyncGenerator<SessionEntry<unknown>> {
+  const pages = eachPage((after) =>
+    page(after === "" ? { limit: defaultLimit } : { after, limit: indexLimits.pageItems })
+  );
+  for await (const { items } of pages) yield* items;
 }
 
 function stopping(): MycnetError {

@@ -2,6 +2,8 @@
 import { hash } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@mycnet/protocols/utf8";
 import {
+  type AnyOf,
+  anyOfKey,
   didYouMean,
   indexLimits,
   type IndexRange,
@@ -25,6 +27,8 @@ import { type IndexSpec, labelOf } from "./spec.ts";
 const valueKinds = "a string, number, boolean, bigint or date";
 /** Above the length of any position, with all its characters escaped. */
 const maxPositionLength = 8 * indexLimits.valueBytes;
+/** No session has this term, since each encoded value starts with a digit. */
+const absentTerm = "?";
 const cursorTagLength = 6;
 const cursorTags = new LruCache<string>(1024);
 const bound = {
@@ -45,24 +49,52 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
     const hint = didYouMean(stray, fields);
     throw invalidOption(label, `it has no field "${stray}"${hint}; it has ${fields.join(", ")}`);
   }
-  const values = on.map((field) => {
-    const value = given.get(field);
-    if (value === undefined) throw invalidOption(label, `the condition "${field}" is missing`);
-    if (!isIndexValue(value)) throw invalidOption(label, `"${field}" needs ${valueKinds}, or null`);
-    const bytes = sizeOfValue(value);
-    if (bytes <= indexLimits.valueBytes) return encodeValue(value);
-    throw invalidOption(
-      label,
-      `"${field}" has ${bytes} bytes; the limit is ${indexLimits.valueBytes}`,
-    );
-  });
+  const choices = on.map((field) => encodedValues(label, field, given.get(field)));
   const bounds = orderBy === undefined ? undefined : given.get(orderBy);
   const range = bounds === undefined ? allPositions : rangeOf(`${label}: "${orderBy}"`, bounds);
-  return { signature, name, term: termOf(values), range, stateVersion, defaulted, unchangedSince };
+  const terms = combinations(label, choices);
+  // Hosts of release 6 can answer for an over-long value too.
+  const isSingle = terms.length === 1 || !on.some((it) => isAnyOf(given.get(it)));
+  const wanted = isSingle ? { term: terms[0] ?? absentTerm } : { term: absentTerm, terms };
+  return { signature, name, ...wanted, range, stateVersion, defaulted, unchangedSince };
+}
+
+function isAnyOf(condition: unknown): condition is AnyOf<unknown> {
+  return typeof condition === "object" && condition !== null && anyOfKey in condition;
+}
+
+/** Returns the distinct values of a condition, without those that are too long for any entry. */
+function encodedValues(label: string, field: string, condition: unknown): string[] {
+  if (condition === undefined) throw invalidOption(label, `the condition "${field}" is missing`);
+  const encoded = new Set<string>();
+  for (const value of isAnyOf(condition) ? condition[anyOfKey] : [condition]) {
+    if (!isIndexValue(value)) {
+      const hint = Array.isArray(value) ? "; for several values, use anyOf(values)" : "";
+      throw invalidOption(label, `"${field}" needs ${valueKinds}, or null${hint}`);
+    }
+    if (sizeOfValue(value) <= indexLimits.valueBytes) encoded.add(encodeValue(value));
+  }
+  // Equal live queries share their reads, in whatever order their values were given.
+  return [...encoded].sort();
+}
+
+/** Returns one term for each way to choose a value of every field. */
+function combinations(label: string, choices: readonly (readonly string[])[]): string[] {
+  const count = choices.reduce((product, it) => product * it.length, 1);
+  if (count === 0) return [];
+  if (count > indexLimits.values) {
+    const problem = `its values give ${count} combinations; the limit is ${indexLimits.values}`;
+    throw invalidOption(label, `${problem}, so split the query`);
+  }
+  let chosen: string[][] = [[]];
+  for (const values of choices) {
+    chosen = chosen.flatMap((start) => values.map((it) => [...start, it]));
+  }
+  return chosen.map(termOf);
 }
 
 function rangeOf(place: string, bounds: unknown): PositionRange {
-  if (typeof bounds !== "object" || isIndexValue(bounds)) {
+  if (typeof bounds !== "object" || isIndexValue(bounds) || isAnyOf(bounds)) {
     throw invalidOption(place, "the ordered field takes a range, such as { gte: 1, lt: 10 }");
   }
   validateStrictly<IndexRange>(place, bounds, rangeRules);

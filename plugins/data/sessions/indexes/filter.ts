@@ -8,7 +8,7 @@ import { declaredSpec, pageInputOf } from "./client.ts";
 import { cursorOf, entriesFor } from "./conditions.ts";
 import { entriesOf } from "./entries.ts";
 import { queryPage } from "./pages.ts";
-import { type EntriesInput, indexHostsOf } from "./requests.ts";
+import { type EntriesInput, indexHostsOf, termsOf } from "./requests.ts";
 import { positionOf } from "./rows.ts";
 import type { IndexSpec } from "./spec.ts";
 
@@ -25,6 +25,7 @@ export function declaredFilter(
 
 /** Returns the filter for some entries. */
 export function filterOf(spec: IndexSpec, entries: EntriesInput): IndexFilter {
+  const terms = new Set(termsOf(entries));
   return {
     isOrdered: spec.orderBy !== undefined,
     pages(shards, prefix, start) {
@@ -44,7 +45,7 @@ export function filterOf(spec: IndexSpec, entries: EntriesInput): IndexFilter {
       const places = entriesOf(spec, state, spec.stateVersion);
       const position = sortable(positionOf(places, key));
       const isInRange = position > sortable(after) && position < sortable(before);
-      return isInRange && places.terms.includes(entries.term);
+      return isInRange && places.terms.some((it) => terms.has(it));
     },
   };
 }

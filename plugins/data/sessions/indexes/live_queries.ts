@@ -25,7 +25,7 @@ import {
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { inVersion } from "../requests/state_conversion.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
-import { digestOf, fillPage, type MergedPage, mergePages } from "./pages.ts";
+import { digestOf, fillPage, type MergedPage, mergePages, requireQueryFormat } from "./pages.ts";
 import {
   type IndexHosts,
   type OpenHosts,
@@ -240,6 +240,7 @@ export class LiveQueries {
 
   async #read(query: LiveQuery): Promise<void> {
     const hosts = await this.#dependencies.open({ signal: query.ended.signal, isOnce: true });
+    if (query.input.terms !== undefined) await requireQueryFormat(hosts, "anyOf");
     query.ended.signal.throwIfAborted();
     this.#placement ??= this.#followPlacement(hosts.all);
     const { id, version, input: { partition } } = query;

@@ -2,25 +2,52 @@
 import { createHash } from "node:crypto";
 import { mebibyte, MycnetError } from "../../../../core/mod.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
+import type { HostAnswer } from "../../shards/requests/type_shards.ts";
+import { requireFormat } from "../requests/finalized.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import { isExclusive } from "./entries.ts";
 import {
   askAboutTerms,
+  type EntriesInput,
   homeOf,
   type HostPage,
   type IndexHosts,
   type PageInput,
+  type ScanResult,
 } from "./requests.ts";
 
 /** The most that the states of a live query's page may take, in MiB. */
 const maxLiveMiB = 32;
+/** The format that several values, offsets and totals need. */
+const queryFormat = 7;
 
 /** The first sessions of all shards. */
 export interface MergedPage {
   readonly sessions: readonly ListedSession[];
   /** The position of the last session, if others follow. */
   readonly next: string | undefined;
+  /** Set if the request has `counted`. */
+  readonly total?: number | undefined;
+}
+
+/** @throws `not_finalized` while a host of release 6 could get a request that it would misread. */
+export function requireQueryFormat(hosts: IndexHosts, option: string): Promise<void> {
+  return requireFormat(hosts, queryFormat, `${option} in a query`);
+}
+
+/** Counts the sessions of a query. */
+export async function queryCount(hosts: IndexHosts, input: EntriesInput): Promise<number> {
+  if (input.terms?.length === 0) return 0;
+  if (input.terms !== undefined) await requireQueryFormat(hosts, "anyOf");
+  const answers = await hosts.askHosts(hosts.shardsOf(input.partition), "count", () => input);
+  return answers.reduce((sum, it) => sum + it.result, 0);
+}
+
+/** Adds up the totals of the hosts, if they were asked for. */
+export function totalOf(answers: readonly HostAnswer<ScanResult>[]): number | undefined {
+  if (answers[0].result.total === undefined) return undefined;
+  return answers.reduce((sum, it) => sum + it.result.total!, 0);
 }
 
 /** Returns a page of a query. */
@@ -30,7 +57,12 @@ export async function queryPage(
   isUnique: boolean,
 ): Promise<MergedPage> {
   const { signature, term, partition, stateVersion, defaulted, unchangedSince } = input;
-  if (!isUnique || !isExclusive(term) || partition !== undefined) {
+  const { terms, counted } = input;
+  if (terms?.length === 0) return { sessions: [], next: undefined, total: counted && 0 };
+  if (terms !== undefined) await requireQueryFormat(hosts, "anyOf");
+  if (counted !== undefined) await requireQueryFormat(hosts, "count: true");
+  const isLookUp = isUnique && terms === undefined && counted === undefined;
+  if (!isLookUp || !isExclusive(term) || partition !== undefined) {
     return await readShards(hosts, hosts.shardsOf(partition), input);
   }
   const home = homeOf(hosts, term);
@@ -92,16 +124,17 @@ async function readShards(
   const page = mergePages(shares.map((it) => it.result), input);
   const isCutByShare = page.sessions.length < input.limit &&
     shares.some(({ shards, result }) => result.hasMore && result.items.length === limitFor(shards));
-  if (!isCutByShare) return page;
-  const answers = await hosts.askHosts(shards, "page", () => input);
-  return mergePages(answers.map((it) => it.result), input);
+  const total = input.counted && totalOf(shares);
+  if (!isCutByShare) return { ...page, total };
+  const answers = await hosts.askHosts(shards, "page", () => ({ ...input, counted: undefined }));
+  return { ...mergePages(answers.map((it) => it.result), input), total };
 }
 
 /**
  * Returns how many sessions to ask of a host with a fraction of the shards. Keys are hashed to
  * shards, so its part of a page is binomial, and rarely exceeds the mean by three deviations.
  */
-function likelyShare(limit: number, fraction: number): number {
+export function likelyShare(limit: number, fraction: number): number {
   const mean = limit * fraction;
   return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))));
 }
@@ -119,21 +152,33 @@ export function digestOf(sessions: readonly ListedSession[]): string {
 /** Merges the pages of hosts. A page that its size has cut short ends the merged one too. */
 export function mergePages(
   pages: readonly HostPage[],
-  { isBackward, limit }: Pick<PageInput, "isBackward" | "limit">,
+  input: Pick<PageInput, "isBackward" | "limit">,
 ): MergedPage {
-  const heads = pages.filter((it) => it.items.length > 0).map((page) => ({ page, at: 0 }));
-  const orderOf = ({ page, at }: typeof heads[number]): string => sortable(page.items[at][0]);
-  const sessions: ListedSession[] = [];
-  let last: string | undefined;
-  while (heads.length > 0 && sessions.length < limit) {
-    const head = heads.reduce((a, b) => orderOf(a) < orderOf(b) === isBackward ? b : a);
-    const [position, session] = head.page.items[head.at];
-    sessions.push(session);
-    last = position;
+  const { items, hasMore } = mergeRuns(pages, input);
+  return { sessions: items.map((it) => it[1]), next: hasMore ? items.at(-1)?.[0] : undefined };
+}
+
+/** The first items of an ordered list, each with its position. */
+export interface Run<T> {
+  readonly items: readonly (readonly [position: string, value: T])[];
+  readonly hasMore: boolean;
+}
+
+/** Merges runs up to a limit, or to the end of one that has more. */
+export function mergeRuns<T>(
+  runs: readonly Run<T>[],
+  { isBackward, limit }: Pick<PageInput, "isBackward" | "limit">,
+): Run<T> {
+  const heads = runs.filter((it) => it.items.length > 0)
+    .map((run) => ({ run, at: 0, order: sortable(run.items[0][0]) }));
+  const items: Run<T>["items"][number][] = [];
+  while (heads.length > 0 && items.length < limit) {
+    const head = heads.reduce((a, b) => a.order < b.order === isBackward ? b : a);
+    items.push(head.run.items[head.at]);
     head.at++;
-    if (head.at < head.page.items.length) continue;
-    if (head.page.hasMore) break;
-    heads.splice(heads.indexOf(head), 1);
+    if (head.at < head.run.items.length) head.order = sortable(head.run.items[head.at][0]);
+    else if (head.run.hasMore) break;
+    else heads.splice(heads.indexOf(head), 1);
   }
-  return { sessions, next: heads.length > 0 ? last : undefined };
+  return { items, hasMore: heads.length > 0 };
 }

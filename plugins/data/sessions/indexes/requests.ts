@@ -19,12 +19,14 @@ import type { IndexSpec, StateLevel } from "./spec.ts";
 /** The longest wait of a feed's poll, in ms. */
 export const pollMs = 10_000;
 
-/** Some entries of one term, as the caller's code sees them. */
+/** Some entries of an index, as the caller's code sees them. */
 export interface EntriesInput extends StateLevel {
   readonly signature: string;
   /** Names the index in errors. */
   readonly name: string;
   readonly term: string;
+  /** Since format 7. Replaces `term`. A session that has several of them is found once. */
+  readonly terms?: readonly string[] | undefined;
   readonly range: PositionRange;
   /** Set if only the sessions of one partition are wanted. */
   readonly partition?: string | undefined;
@@ -32,10 +34,65 @@ export interface EntriesInput extends StateLevel {
   readonly dryRun?: boolean | undefined;
 }
 
-/** A request for a page. */
-export interface PageInput extends EntriesInput {
+/** The epoch of each shard's primary that has confirmed an earlier round of the same query. */
+export type Confirmed = readonly (readonly [shard: number, epoch: number])[];
+
+/** A request for entries in order. */
+export interface ScanInput extends EntriesInput {
   readonly isBackward: boolean;
   readonly limit: number;
+  /** Since format 7. Asks for the `total` of this range too. */
+  readonly counted?: PositionRange | undefined;
+  /** Since release 7. These primaries need not confirm again that they are current. */
+  readonly confirmed?: Confirmed | undefined;
+}
+
+/** What a host adds to its answer to a {@linkcode ScanInput}. */
+export interface ScanResult {
+  readonly total?: number | undefined;
+}
+
+/** A request for the positions of the first entries. */
+export interface PositionsInput extends ScanInput {
+  /** For some shards, the position after which they start. */
+  readonly starts: readonly (readonly [shard: number, position: string])[];
+}
+
+/** The first entries of a host's shards, each with the number of its term in the request. */
+export interface HostPositions extends ScanResult {
+  readonly items: readonly (readonly [position: string, term: number])[];
+  readonly hasMore: boolean;
+  readonly confirmed: Confirmed;
+}
+
+/** A request for every `stride`-th position of each shard, up to `limit` of them. */
+export interface SamplesInput extends ScanInput {
+  readonly stride: number;
+}
+
+/** The samples of one shard. */
+export interface ShardSamples {
+  readonly shard: number;
+  readonly positions: readonly string[];
+  /** The number of its entries, if they have all been read. */
+  readonly count: number | undefined;
+}
+
+/** The samples of a host's shards. */
+export interface HostSamples extends ScanResult {
+  readonly samples: readonly ShardSamples[];
+  readonly confirmed: Confirmed;
+}
+
+/** A request for the sessions of entries that an earlier round has found. */
+export interface FetchInput extends PageInput {
+  readonly entries: readonly (readonly [shard: number, position: string, term: string])[];
+}
+
+/** A request for a page. */
+export interface PageInput extends ScanInput {
+  /** Since release 7. The host may leave out the other fields of the states. */
+  readonly fields?: readonly string[] | undefined;
   /** True if the caller asks again when it finds nothing, so that the answer may lack sessions. */
   readonly isProbe?: boolean;
   /** Set if the caller wants to be told when the page changes. */
@@ -72,7 +129,7 @@ export interface Notices {
 }
 
 /** The first sessions of a host's shards. */
-export interface HostPage {
+export interface HostPage extends ScanResult {
   readonly items: readonly (readonly [position: string, session: ListedSession])[];
   readonly hasMore: boolean;
   /** For a watcher: the instance of its feed. */
@@ -153,6 +210,11 @@ export interface CheckStep {
 export interface IndexReads {
   page(input: PageInput): HostPage;
   count(input: EntriesInput): number;
+  /** Since format 7, like the next two. */
+  samples(input: SamplesInput): HostSamples;
+  positions(input: PositionsInput): HostPositions;
+  /** Returns null if one of the entries is gone. */
+  fetchEntries(input: FetchInput): HostPage | null;
   /** Names no shard. Returns the ids of the watches to read again, or null for an unknown feed. */
   changes(input: ChangesInput): number[] | Notices | null;
   /** Since release 6. Registers watches of one feed, and returns the ids of those to read again. */
@@ -211,6 +273,11 @@ export function indexHostsOf(shards: SessionShards): IndexHosts {
 
 /** Like `OpenShards`, for a type that this node hosts. */
 export type OpenHosts = (options: ShardsOptions) => Promise<IndexHosts>;
+
+/** Returns the terms whose entries a request asks for. */
+export function termsOf({ term, terms }: EntriesInput): readonly string[] {
+  return terms ?? [term];
+}
 
 /** Returns a term with the shard that stores its claims. */
 export function homeOf({ count }: IndexHosts, term: string): ShardTerm {

@@ -5,7 +5,7 @@ import { sortable } from "../../shards/rows/row_order.ts";
 import { digestOf } from "./pages.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import type { ResumedWatch } from "./requests.ts";
-import { readPage } from "./shard_queries.ts";
+import { readPage } from "./shard_pages.ts";
 
 /** Returns the ids of the watches whose pages differ from these shards. */
 export async function findChanged(

@@ -27,7 +27,7 @@ import {
   listIndexes,
   rebuildIndex,
 } from "./operations.ts";
-import { queryPage } from "./pages.ts";
+import { queryCount, queryPage } from "./pages.ts";
 import { type EntriesInput, type IndexHosts, indexHostsOf } from "./requests.ts";
 import { asStored } from "./spec.ts";
 
@@ -95,9 +95,7 @@ export function indexRoutes({ host, log, open }: RouteDependencies) {
       async handler(input) {
         const hosts = await hostsFor(input);
         const entries = await entriesOfQuery(hosts, input.params.index, input.query);
-        const shards = hosts.shardsOf(entries.partition);
-        const answers = await hosts.askHosts(shards, "count", () => entries);
-        return { count: answers.reduce((sum, it) => sum + it.result, 0) };
+        return { count: await queryCount(hosts, entries) };
       },
     }),
     typedRoute("GET", `${path}/:index/check`, {

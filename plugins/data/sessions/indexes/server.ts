@@ -5,9 +5,11 @@ import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import type { Eventual } from "../handlers/session_type.ts";
 import type { HostTarget, ShardHandlers } from "../../shards/primary/feature.ts";
 import { checkServing } from "../../shards/primary/primary.ts";
+import type { QueryStep, RunQuery } from "../../shards/queries/query_scheduler.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
 import { changeClaims, claimantsOf, claimsCover } from "./claims.ts";
 import { partId, roundOf } from "./coordinator.ts";
+import { maxFields } from "./fields.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { afterStart, projectionAt, projectionsFormat } from "./projections.ts";
 import {
@@ -17,11 +19,13 @@ import {
   type IndexResult,
   type IndexWrites,
   resumedWatches,
+  type ScanInput,
   type ShardTerm,
 } from "./requests.ts";
 import { findChanged } from "./resumed_watches.ts";
 import { checkSome } from "./shard_check.ts";
-import { countEntries, indexFor, indexOn, readPage } from "./shard_queries.ts";
+import { countEntries, fetchEntries, readPage, readPositions, readSamples } from "./shard_pages.ts";
+import { indexFor, indexOn } from "./shard_queries.ts";
 import { statusOf } from "./shard_status.ts";
 import { indexesFormat, labelOf } from "./spec.ts";
 import type { TypeIndexes } from "./type_indexes.ts";
@@ -31,13 +35,38 @@ const checkMs = 10_000;
 
 type Handlers<Requests> = ShardHandlers<HostTarget<IndexedPrimary, TypeIndexes>, Requests>;
 
-/** The bounds of a page, which any node that may read sessions can ask for. */
-const pageSchema = z.lazy(() => z.object({ limit: z.int().min(1).max(indexLimits.pageItems) }));
-
+/** The bounds of the requests that any node may send if it may read sessions. */
+const entriesSchema = z.lazy(() =>
+  z.object({ terms: z.array(z.string()).max(indexLimits.values).optional() })
+);
+const pageSchema = z.lazy(() =>
+  z.object({
+    terms: z.array(z.string()).max(indexLimits.values).optional(),
+    limit: z.int().min(1).max(indexLimits.pageItems),
+    fields: z.array(z.string()).max(maxFields).optional(),
+    stride: z.int().min(1).optional(),
+    entries: z.array(z.unknown()).max(indexLimits.pageItems).optional(),
+  })
+);
 const resumeSchema = z.lazy(() => {
   const watch = z.object({ count: z.int().min(0).max(indexLimits.pageItems) });
   return z.object({ watches: z.array(watch).min(1).max(resumedWatches) });
 });
+
+/** Returns the handler of one round of a page with an offset. */
+function roundHandler<Input extends ScanInput, Result>(
+  read: (primaries: readonly IndexedPrimary[], input: Input, step: QueryStep) => Promise<Result>,
+) {
+  return (
+    { hosted, primaries }: HostTarget<IndexedPrimary, TypeIndexes>,
+    input: Input,
+    { runQuery }: { readonly runQuery: RunQuery },
+  ): Promise<Result> => {
+    parseCompiled(pageSchema, input);
+    const kind = `queries of ${labelOf(hosted.type.name, input)}`;
+    return runQuery(kind, (step) => read(primaries, input, step));
+  };
+}
 
 /** The handlers of the requests that only read. */
 const indexReads: Handlers<IndexReads> = {
@@ -53,16 +82,23 @@ const indexReads: Handlers<IndexReads> = {
     });
   },
 
-  count: ({ hosted, primaries }, input, { runQuery }) =>
-    runQuery(
+  count({ hosted, primaries }, input, { runQuery }) {
+    parseCompiled(entriesSchema, input);
+    return runQuery(
       `counts of ${labelOf(hosted.type.name, input)}`,
       (step) => countEntries(primaries, input, step),
-    ),
+    );
+  },
+
+  samples: roundHandler(readSamples),
+  positions: roundHandler(readPositions),
+  fetchEntries: roundHandler(fetchEntries),
 
   changes: ({ hosted }, input, { from }) => hosted.watchers.poll(from, input),
 
   resume({ hosted, primaries }, input, { from, runQuery }) {
     resumeSchema.parse(input);
+    for (const watch of input.watches) parseCompiled(pageSchema, watch);
     return runQuery(`live queries of ${hosted.type.name}`, async (step) => {
       const [{ instance }] = input.watches.map((it) => hosted.watchers.register(from, it));
       return { instance, changed: await findChanged(primaries, input.watches, step) };

@@ -8,12 +8,14 @@
 import { type Host, indexLimits, MycnetError, type Timer } from "../../../../core/mod.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import { type Interval, IntervalTree } from "./intervals.ts";
-import { type ChangesInput, type Notices, type PageInput, pollMs } from "./requests.ts";
+import { type ChangesInput, type Notices, type PageInput, pollMs, termsOf } from "./requests.ts";
 import { termWithin } from "./rows.ts";
 
 const feedExpiryMs = 3 * pollMs;
 /** A node reports the watchers that have ended only with its next poll. */
 const maxFeedWatches = 2 * indexLimits.watchers;
+/** Bounds the memory of watches that have many terms each. */
+const maxFeedTerms = 4 * maxFeedWatches;
 
 /** An entry of a session that has changed. */
 export interface ChangedEntry {
@@ -27,7 +29,7 @@ interface Watch extends Interval {
   readonly id: number;
   readonly feed: Feed;
   readonly signature: string;
-  readonly term: string;
+  readonly terms: readonly string[];
   readonly isBackward: boolean;
   /** The number of its latest read, and of the requests that this host has had for it. */
   read: number;
@@ -45,6 +47,8 @@ interface Feed {
   readonly changed: number[];
   /** The shards that have moved since the last poll. */
   readonly moved: Set<number>;
+  /** The number of terms of all its watches. */
+  terms: number;
   expiry: Timer | undefined;
   wake: (() => void) | undefined;
 }
@@ -163,6 +167,7 @@ export class Watchers implements Disposable {
       watches: new Map(),
       changed: [],
       moved: new Set(),
+      terms: 0,
       expiry: undefined,
       wake: undefined,
     };
@@ -188,12 +193,16 @@ export class Watchers implements Disposable {
       throw new MycnetError("overloaded", `that node has ${maxFeedWatches} live queries already`);
     }
     const { signature, range, isBackward } = input;
-    const term = termWithin(input.partition, input.term);
+    const terms = [...new Set(termsOf(input))].map((it) => termWithin(input.partition, it));
+    if (feed.terms + terms.length > maxFeedTerms) {
+      const message = `the live queries of that node would have more than ${maxFeedTerms} values`;
+      throw new MycnetError("overloaded", message);
+    }
     const watch: Watch = {
       id: input.watch!.id,
       feed,
       signature,
-      term,
+      terms,
       after: sortable(range[0]),
       before: sortable(range[1]),
       isBackward,
@@ -203,22 +212,28 @@ export class Watchers implements Disposable {
       isNotified: false,
     };
     feed.watches.set(watch.id, watch);
-    const ofTerm = this.#terms.getOrInsertComputed(signature, () => new Map())
-      .getOrInsertComputed(term, () => ({ watches: new Set(), tree: undefined }));
-    ofTerm.watches.add(watch);
-    ofTerm.tree = undefined;
+    feed.terms += terms.length;
+    for (const term of terms) {
+      const ofTerm = this.#terms.getOrInsertComputed(signature, () => new Map())
+        .getOrInsertComputed(term, () => ({ watches: new Set(), tree: undefined }));
+      ofTerm.watches.add(watch);
+      ofTerm.tree = undefined;
+    }
     return watch;
   }
 
   #removeWatch(watch: Watch | undefined): void {
     if (watch === undefined) return;
     watch.feed.watches.delete(watch.id);
-    const ofIndex = this.#terms.get(watch.signature)!;
-    const ofTerm = ofIndex.get(watch.term)!;
-    ofTerm.watches.delete(watch);
-    ofTerm.tree = undefined;
-    if (ofTerm.watches.size === 0) ofIndex.delete(watch.term);
-    if (ofIndex.size === 0) this.#terms.delete(watch.signature);
+    watch.feed.terms -= watch.terms.length;
+    for (const term of watch.terms) {
+      const ofIndex = this.#terms.get(watch.signature)!;
+      const ofTerm = ofIndex.get(term)!;
+      ofTerm.watches.delete(watch);
+      ofTerm.tree = undefined;
+      if (ofTerm.watches.size === 0) ofIndex.delete(term);
+      if (ofIndex.size === 0) this.#terms.delete(watch.signature);
+    }
   }
 }
 

@@ -34,6 +34,12 @@ export function fillDefaults(schema: AnySchema, state: unknown): boolean {
   return fillerOf(schema)(state, false);
 }
 
+/** True if a top-level field gets the same defaults whatever other fields the state has. */
+export function hasIndependentDefaults(schema: AnySchema): boolean {
+  if (fillerOf(schema) === fillNothing) return true;
+  return isZodSchema(schema) && definitionOf(schema).type === "object";
+}
+
 function fillerOf(schema: AnySchema | ZodSchema): Filler {
   let filler = fillers.get(schema);
   if (filler === undefined) {

@@ -123,6 +123,10 @@ class ShardClient {
     return shardNumbers.slice(0, this.count);
   }
 
+  get routes(): LogRoutes {
+    return this.#routes;
+  }
+
   get losses(): string {
     return lossesOf(this.all.map((it) => this.#routes.term?.(it)?.lineage));
   }

@@ -1,4 +1,5 @@
 /** The client of a type's shards. A feature declares each of its requests as a method of an interface. */
+import type { LogRoutes } from "../../../../core/mod.ts";
 import type { HostFacts, ShardRequests } from "./requests.ts";
 
 /** The input of a request. */
@@ -83,6 +84,7 @@ export interface TypeShards extends ShardAsker<ShardRequests> {
   /** Returns a partition's shard, or all shards. @throws `conflict` if the type has no partitions. */
   shardsOf(partition: string | undefined): readonly number[];
   ownerOf(shard: number): string | undefined;
+  readonly routes: LogRoutes;
   /** The `lossesOf` all shards, as far as this node knows. */
   readonly losses: string;
   /** Asks one host, once. @throws `unavailable`. */

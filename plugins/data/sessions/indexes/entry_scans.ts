@@ -1,0 +1,155 @@
+/** Reads the committed entries of a query's parts in order, without their sessions. */
+import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
+import { type LiveRow, type RowRange, sortable } from "../../shards/rows/row_order.ts";
+import { restOfRange } from "./conditions.ts";
+import type { PositionRange } from "./encoding.ts";
+import { isVisible } from "./projected_entries.ts";
+import { positionOfEntry } from "./rows.ts";
+import { allPending, checkUnchanged, type Part } from "./shard_queries.ts";
+
+/** The entries that a long scan reads in one step. */
+const stepEntries = 4096;
+
+/** Some positions of a part, in one direction. */
+export interface Scan {
+  readonly part: Part;
+  readonly range: PositionRange;
+  readonly isBackward: boolean;
+}
+
+/** A session's entry. */
+export interface Entry {
+  readonly part: Part;
+  readonly position: string;
+  /** The position as it is compared. */
+  readonly order: string;
+  /** The number of its term in the query. */
+  readonly term: number;
+}
+
+/** The next entry of one term of one shard. */
+interface Head extends Entry {
+  readonly rest: Iterator<LiveRow>;
+}
+
+/** Reads the blocks at which some scans start, in the background. */
+export function prefetchScans(scans: readonly Scan[]): Promise<unknown> | undefined {
+  return allPending(scans, ({ part, range, isBackward }) => {
+    const { copy } = part.primary.term;
+    return allPending(part.groups, (it) => copy.prefetchGroup(rowsIn(it, range), isBackward));
+  });
+}
+
+/** Merges scans of one direction, and yields each session once. Take the entries in one step. */
+export function* mergeScans(scans: readonly Scan[]): Generator<Entry> {
+  const sign = scans[0]?.isBackward ? -1 : 1;
+  // The next entry is the last of the array.
+  const heads: Head[] = [];
+  for (const scan of scans) {
+    for (const [term, group] of scan.part.groups.entries()) {
+      const head = headOf(scan.part, term, visibleRows(scan, group));
+      if (head !== undefined) heads.push(head);
+    }
+  }
+  heads.sort((a, b) => a.order < b.order ? sign : -sign);
+  let last: string | undefined;
+  while (heads.length > 0) {
+    const head = heads.pop()!;
+    // All entries of a session have the same position.
+    if (head.position !== last) yield head;
+    last = head.position;
+    const next = headOf(head.part, head.term, head.rest);
+    if (next !== undefined) heads.splice(placeOf(next, heads, sign < 0), 0, next);
+  }
+}
+
+/** Visits the entries of a scan in steps, until `visit` returns false. */
+export async function walkScan(
+  scan: Scan,
+  step: QueryStep,
+  visit: (entry: Entry) => boolean,
+): Promise<void> {
+  let rest: Scan | undefined = scan;
+  while (rest !== undefined) {
+    const current: Scan = rest;
+    rest = await step(() => walkSome(current, visit));
+    if (rest !== undefined) await prefetchRest(rest);
+  }
+}
+
+/** Passes over up to `limit` entries. `last` is the position at which that limit was reached. */
+export async function skipEntries(
+  scan: Scan,
+  limit: number,
+  step: QueryStep,
+): Promise<{ count: number; last: string | undefined }> {
+  let count = 0;
+  let last: string | undefined;
+  await walkScan(scan, step, (entry) => {
+    count++;
+    if (count === limit) last = entry.position;
+    return count < limit;
+  });
+  return { count, last };
+}
+
+/** Returns the part of a scan that follows a position. */
+export function scanAfter(scan: Scan, position: string): Scan {
+  return { ...scan, range: restOfRange(scan.range, position, scan.isBackward) };
+}
+
+/** True if an entry that an earlier step has found is still there. */
+export function isPresent({ part, term, position }: Omit<Entry, "order">): boolean {
+  const value = part.primary.term.copy.peek(part.groups[term] + position);
+  return value !== undefined && isVisible(value, part.within);
+}
+
+/** Returns what is left for the next step, if anything. */
+function walkSome(scan: Scan, visit: (entry: Entry) => boolean): Scan | undefined {
+  checkUnchanged(scan.part);
+  let count = 0;
+  for (const entry of mergeScans([scan])) {
+    if (!visit(entry)) return undefined;
+    count++;
+    if (count === stepEntries) return scanAfter(scan, entry.position);
+  }
+  return undefined;
+}
+
+function prefetchRest(scan: Scan): Promise<unknown> | undefined {
+  const { part: { groups, primary }, range, isBackward } = scan;
+  if (isBackward || groups.length > 1) return prefetchScans([scan]);
+  return primary.term.copy.prefetchRange(groups[0] + range[0], stepEntries);
+}
+
+function rowsIn(group: string, [after, before]: PositionRange): RowRange {
+  return [group + after, group + before];
+}
+
+function visibleRows({ part, range, isBackward }: Scan, group: string): Iterator<LiveRow> {
+  const { copy } = part.primary.term;
+  const rows = isBackward
+    ? copy.scanBackward(rowsIn(group, range))
+    : copy.scan(rowsIn(group, range));
+  const isPlain = part.index.lastProjection === undefined;
+  return isPlain ? rows : rows.filter((it) => isVisible(it.value, part.within));
+}
+
+function headOf(part: Part, term: number, rest: Iterator<LiveRow>): Head | undefined {
+  const { done, value } = rest.next();
+  if (done) return undefined;
+  const position = positionOfEntry(value.key);
+  return { part, position, order: sortable(position), term, rest };
+}
+
+/** Returns the number of heads that the scan reaches after this one. */
+function placeOf({ order }: Head, heads: readonly Head[], isBackward: boolean): number {
+  let low = 0;
+  let high = heads.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (heads[middle].order > order !== isBackward) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}

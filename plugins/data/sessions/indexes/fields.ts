@@ -1,0 +1,39 @@
+/** Returns only some top-level fields of the states that a query finds. */
+import { encode } from "@mycnet/protocols/codec";
+import { isPlain, type SessionDefinition, type SessionEntry } from "../../../../core/mod.ts";
+import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import { entryOf } from "../requests/listing.ts";
+import { hasIndependentDefaults } from "../state/state_defaults.ts";
+
+/** The most names in the option `fields`. */
+export const maxFields = 256;
+
+/** Returns the fields that hosts have to send, or undefined if the caller needs whole states. */
+export function fieldsToAsk(
+  definition: SessionDefinition,
+  fields: readonly string[] | undefined,
+): readonly string[] | undefined {
+  return fields && hasIndependentDefaults(definition.session.state) ? [...fields] : undefined;
+}
+
+/** Returns an encoded state without its other fields. */
+export function cutState(state: Uint8Array, fields: readonly string[]): Uint8Array {
+  return encode(fields.length === 0 ? {} : pick(decodeState(state), fields));
+}
+
+/** Returns a session as a program sees it. Its host may have sent more fields than were chosen. */
+export function entryWith(
+  definition: SessionDefinition,
+  session: ListedSession,
+  fields: readonly string[] | undefined,
+): SessionEntry<unknown> {
+  const entry = entryOf(definition, session);
+  return fields === undefined ? entry : { ...entry, state: pick(entry.state, fields) };
+}
+
+function pick(state: unknown, fields: readonly string[]): object {
+  if (!isPlain(state)) return {};
+  const present = fields.filter((it) => Object.hasOwn(state, it));
+  return Object.fromEntries(present.map((it) => [it, state[it]]));
+}

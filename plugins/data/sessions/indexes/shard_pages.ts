@@ -1,0 +1,303 @@
+/** Answers queries from the committed entries of the shards that this host leads. */
+import { recordRow, viewRecord } from "@mycnet/protocols/sessions";
+import { MycnetError } from "../../../../core/mod.ts";
+import type { QueryStep } from "../../shards/queries/query_scheduler.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
+import { byOrder } from "../../shards/rows/row_order.ts";
+import { isParked } from "../../shards/rows/stored_timers.ts";
+import type { PositionRange } from "./encoding.ts";
+import {
+  type Entry,
+  isPresent,
+  mergeScans,
+  prefetchScans,
+  type Scan,
+  scanAfter,
+  skipEntries,
+  walkScan,
+} from "./entry_scans.ts";
+import { cutState } from "./fields.ts";
+import type { IndexedPrimary } from "./primary_indexes.ts";
+import type {
+  Confirmed,
+  EntriesInput,
+  FetchInput,
+  HostPage,
+  HostPositions,
+  HostSamples,
+  PageInput,
+  PositionsInput,
+  SamplesInput,
+  ScanInput,
+  ShardSamples,
+} from "./requests.ts";
+import { sessionIn } from "./rows.ts";
+import { allPending, checkUnchanged, type Part, partOf, untilCurrent } from "./shard_queries.ts";
+import { labelOf } from "./spec.ts";
+
+/** A host's page ends with the session that takes its states beyond this size, in bytes. */
+const pageBytes = 4 * 1024 * 1024;
+/** The most sessions that are read ahead, since each may have a megabyte. */
+const maxPrefetched = 64;
+
+type Place = Pick<Entry, "part" | "position">;
+
+/** The first entries of some shards. */
+interface FirstEntries {
+  readonly entries: readonly Entry[];
+  readonly hasMore: boolean;
+  /** Set if the scans have counted all entries on their way. */
+  readonly total?: number | undefined;
+}
+
+/** Returns the first sessions of some shards. */
+export async function readPage(
+  primaries: readonly IndexedPrimary[],
+  input: PageInput,
+  step: QueryStep,
+): Promise<HostPage> {
+  const parts = primaries.map((it) => partOf(it, input));
+  const scans = scansOf(parts, input);
+  const page = input.terms === undefined
+    ? await pageOfTerm(scans, input, step)
+    : await pageOfTerms(scans, input, step);
+  if (input.counted === undefined || page.total !== undefined) return page;
+  return { ...page, total: await countIn(parts, input.counted, step) };
+}
+
+/** Counts the entries of some shards. */
+export async function countEntries(
+  primaries: readonly IndexedPrimary[],
+  input: EntriesInput,
+  step: QueryStep,
+): Promise<number> {
+  const parts = primaries.map((it) => partOf(it, input));
+  await untilCurrent(parts, input);
+  return await countIn(parts, input.range, step);
+}
+
+/** Returns the positions of the first entries of some shards. */
+export async function readPositions(
+  primaries: readonly IndexedPrimary[],
+  input: PositionsInput,
+  step: QueryStep,
+): Promise<HostPositions> {
+  const parts = primaries.map((it) => partOf(it, input));
+  const starts = new Map(input.starts);
+  const scans = scansOf(parts, input).map((scan) => {
+    const start = starts.get(shardOf(scan.part));
+    return start === undefined ? scan : scanAfter(scan, start);
+  });
+  await Promise.all([prefetchScans(scans), untilCurrent(parts, input)]);
+  const first = input.terms === undefined
+    ? await step(() => mergeFirst(scans, input.limit))
+    : await collectFirst(scans, input, step);
+  return {
+    items: first.entries.map((it) => [it.position, it.term]),
+    hasMore: first.hasMore,
+    total: first.total ?? (input.counted && await countIn(parts, input.counted, step)),
+    confirmed: epochsOf(parts),
+  };
+}
+
+/** Returns every `stride`-th position of each shard. */
+export async function readSamples(
+  primaries: readonly IndexedPrimary[],
+  input: SamplesInput,
+  step: QueryStep,
+): Promise<HostSamples> {
+  const parts = primaries.map((it) => partOf(it, input));
+  const scans = scansOf(parts, input);
+  await Promise.all([prefetchScans(scans), untilCurrent(parts, input)]);
+  const samples: ShardSamples[] = [];
+  for (const scan of scans) samples.push(await sampleScan(scan, input, step));
+  const confirmed = epochsOf(parts);
+  if (input.counted === undefined) return { samples, confirmed };
+  let total = 0;
+  for (const [at, { count }] of samples.entries()) {
+    const known = countsOwnRange(input) ? count : undefined;
+    total += known ?? await countIn([parts[at]], input.counted, step);
+  }
+  return { samples, confirmed, total };
+}
+
+/** Returns the sessions of some entries, or null if one of those is gone. */
+export async function fetchEntries(
+  primaries: readonly IndexedPrimary[],
+  input: FetchInput,
+  step: QueryStep,
+): Promise<HostPage | null> {
+  const terms = [...new Set(input.entries.map((it) => it[2]))];
+  const query = { ...input, terms };
+  const parts = new Map(primaries.map((it) => [it.term.primary.shard, partOf(it, query)]));
+  const entries = input.entries.map(([shard, position, term]) => (
+    { part: parts.get(shard)!, position, term: terms.indexOf(term) }
+  ));
+  await Promise.all([prefetchSessions(entries), untilCurrent([...parts.values()], query)]);
+  return await step(() => {
+    for (const part of parts.values()) checkUnchanged(part);
+    return entries.every(isPresent) ? pageOf(entries, false, input) : null;
+  });
+}
+
+/** The disk is read while the backups confirm, and again only if a shard has changed meanwhile. */
+async function pageOfTerm(
+  scans: readonly Scan[],
+  input: PageInput,
+  step: QueryStep,
+): Promise<HostPage> {
+  const parts = scans.map((it) => it.part);
+  const readEarly = async () => {
+    await prefetchScans(scans);
+    const early = await step(() => (
+      { first: mergeFirst(scans, input.limit), applied: parts.map(appliedOf) }
+    ));
+    await prefetchSessions(early.first.entries);
+    return early;
+  };
+  const [, early] = await Promise.all([untilCurrent(parts, input), readEarly()]);
+  return await step(() => {
+    parts.forEach(checkUnchanged);
+    const isCurrent = parts.every((it, at) => appliedOf(it) === early.applied[at]);
+    const { entries, hasMore } = isCurrent ? early.first : mergeFirst(scans, input.limit);
+    return pageOf(entries, hasMore, input);
+  });
+}
+
+/** Many terms take long to read, so they are read again only if an entry of the page is gone. */
+async function pageOfTerms(
+  scans: readonly Scan[],
+  input: PageInput,
+  step: QueryStep,
+): Promise<HostPage> {
+  const parts = scans.map((it) => it.part);
+  await Promise.all([untilCurrent(parts, input), prefetchScans(scans)]);
+  const applied = new Map(parts.map((it) => [it, appliedOf(it)]));
+  const first = await collectFirst(scans, input, step);
+  await prefetchSessions(first.entries);
+  return await step(() => {
+    parts.forEach(checkUnchanged);
+    const isCurrent = first.entries.every((it) =>
+      appliedOf(it.part) === applied.get(it.part) || isPresent(it)
+    );
+    const { entries, hasMore } = isCurrent ? first : mergeFirst(scans, input.limit);
+    return { ...pageOf(entries, hasMore, input), total: first.total };
+  });
+}
+
+/** Merges the shards within one step. */
+function mergeFirst(scans: readonly Scan[], limit: number): FirstEntries {
+  for (const { part } of scans) checkUnchanged(part);
+  const entries = [...mergeScans(scans).take(limit + 1)];
+  return { entries: entries.slice(0, limit), hasMore: entries.length > limit };
+}
+
+/** Reads one shard after the other. It counts on the way, since each term takes a search. */
+async function collectFirst(
+  scans: readonly Scan[],
+  input: ScanInput,
+  step: QueryStep,
+): Promise<FirstEntries> {
+  const { limit, isBackward } = input;
+  const isCounting = countsOwnRange(input);
+  let entries: Entry[] = [];
+  let total = 0;
+  for (const scan of scans) {
+    let count = 0;
+    await walkScan(scan, step, (entry) => {
+      count++;
+      if (count <= limit) entries.push(entry);
+      return isCounting || count <= limit;
+    });
+    total += count;
+    entries.sort(isBackward ? (a, b) => byOrder(b, a) : byOrder);
+    entries = entries.slice(0, limit);
+  }
+  return { entries, hasMore: total > limit, total: isCounting ? total : undefined };
+}
+
+async function sampleScan(
+  scan: Scan,
+  { stride, limit }: SamplesInput,
+  step: QueryStep,
+): Promise<ShardSamples> {
+  const shard = shardOf(scan.part);
+  const positions: string[] = [];
+  let count = 0;
+  await walkScan(scan, step, ({ position }) => {
+    count++;
+    if (count % stride === 0) positions.push(position);
+    return positions.length < limit;
+  });
+  return { shard, positions, count: positions.length < limit ? count : undefined };
+}
+
+async function countIn(
+  parts: readonly Part[],
+  range: PositionRange,
+  step: QueryStep,
+): Promise<number> {
+  const scans = scansOf(parts, { range, isBackward: false });
+  await prefetchScans(scans);
+  let total = 0;
+  for (const scan of scans) total += (await skipEntries(scan, Infinity, step)).count;
+  return total;
+}
+
+function countsOwnRange({ range, counted }: ScanInput): boolean {
+  return counted?.[0] === range[0] && counted[1] === range[1];
+}
+
+function scansOf(parts: readonly Part[], { range, isBackward }: Omit<Scan, "part">): Scan[] {
+  return parts.map((part) => ({ part, range, isBackward }));
+}
+
+function shardOf(part: Part): number {
+  return part.primary.term.primary.shard;
+}
+
+function appliedOf(part: Part): number {
+  return part.primary.term.copy.applied;
+}
+
+function epochsOf(parts: readonly Part[]): Confirmed {
+  return parts.map((it) => [shardOf(it), it.primary.term.primary.epoch]);
+}
+
+function prefetchSessions(entries: readonly Place[]): Promise<unknown> | undefined {
+  return allPending(
+    entries.slice(0, maxPrefetched),
+    (it) => it.part.primary.term.copy.prefetch(recordRow(sessionIn(it.position))),
+  );
+}
+
+function pageOf(entries: readonly Place[], hasMore: boolean, input: PageInput): HostPage {
+  const items: HostPage["items"][number][] = [];
+  let bytes = 0;
+  for (const entry of entries) {
+    if (bytes >= pageBytes) return { items, hasMore: true };
+    const session = listedSession(entry, input);
+    bytes += session[1];
+    items.push([entry.position, session]);
+  }
+  return { items, hasMore };
+}
+
+function listedSession({ part, position }: Place, input: PageInput): ListedSession {
+  const { type, term } = part.primary;
+  const { name, fields } = input;
+  const key = sessionIn(position);
+  const value = term.copy.peek(recordRow(key));
+  if (value === undefined) {
+    const message = `${labelOf(type.name, { name })} has an entry without a session`;
+    throw new MycnetError("corrupted", message, {
+      remedy: `Run \`mycnet sessions rebuild-index ${type.name} ${name}\`.`,
+    });
+  }
+  const { state, stateVersion, changedAt = 0, timers } = viewRecord(value);
+  const listed = timers.map((it) => [it[0], it[1], it[2], it[4], isParked(it)] as const);
+  // `migrate` needs the whole of an older state.
+  const isCut = fields !== undefined && stateVersion === input.stateVersion;
+  const sent = isCut ? cutState(state, fields) : state;
+  return [key, state.length, changedAt, listed, stateVersion, sent];
+}
