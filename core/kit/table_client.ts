@@ -16,8 +16,9 @@ export interface TableCalls {
     options: SessionCallOptions | undefined,
     batch?: object,
   ): unknown;
-  /** Runs `work` so that no key which it has read changes before it ends. */
+  /** Runs `work` so that the key does not change between its reading and its writing. */
   atomically<T>(
+    key: string,
     work: (records: TableRecords, options: SessionCallOptions | undefined) => Promise<T>,
     options: SessionCallOptions | undefined,
   ): Promise<T>;
@@ -50,7 +51,7 @@ export function tableRecords(table: string, calls: TableCalls): TableRecords {
       call("put", key, state, options),
     update(key: string, changes: unknown, options?: SessionCallOptions) {
       if (typeof changes !== "function") return call("update", key, changes, options);
-      return calls.atomically(async (locked, options) => {
+      return calls.atomically(key, async (locked, options) => {
         const state = await locked.get(key, options);
         if (state === undefined) throw noRecord(table, key);
         const computed = await changes(state);

@@ -27,7 +27,7 @@ import { runInTransaction } from "../shared/run_messages.ts";
 import { BodyCalls, notAwaited } from "./body_calls.ts";
 import { watchRejections } from "./body_rejections.ts";
 import type { Receipted } from "./failover.ts";
-import { tableInTransaction } from "./tables.ts";
+import { AttemptTables } from "./tables.ts";
 
 /** How long the first attempt may wait for a participant while it holds locks elsewhere, in ms. */
 const beginTimeoutMs = 1000;
@@ -254,13 +254,17 @@ export class Attempt implements RemoteBranchContext {
         throw error;
       }
     };
+    let tables: AttemptTables | undefined;
     return {
       id,
       attempt,
       deadline,
       signal,
       session,
-      table: (definition) => tableInTransaction(session, definition, (it) => this.track(it)),
+      table: (definition) => {
+        tables ??= new AttemptTables(session, (it) => this.track(it));
+        return tables.open(definition);
+      },
       queue: (definition) => ({
         add: (input, options) => this.track(this.#add(definition, input, options)),
       }),

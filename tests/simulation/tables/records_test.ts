@@ -112,6 +112,27 @@ scenario("a transaction's writes to a table commit together or not at all", once
   assert.equal(await table.count(), 2);
 });
 
+scenario("a transaction's concurrent updates of one record lose none", once, async (sim) => {
+  const { node, table } = await start(sim, "a");
+  await table.insert("1", { name: "ada" });
+  const results = await node.transaction((tx) => {
+    const like = () => tx.table(users).update("1", (it) => ({ likes: it.likes + 1 }));
+    const set = () => tx.table(users).update("1", { likes: 10 });
+    return Promise.all([like(), like(), set(), like(), tx.table(users).get("1")]);
+  });
+  assert.deepEqual(results.map((it) => it!.likes), [1, 2, 10, 11, 11]);
+});
+
+scenario("the idempotency key of an update belongs to one record", once, async (sim) => {
+  const { table } = await start(sim, "a");
+  for (const name of ["ada", "bob"]) await table.insert(name, { name });
+  const options = { idempotencyKey: "request" };
+  for (const name of ["ada", "bob", "ada"]) {
+    const liked = await table.update(name, (it) => ({ likes: it.likes + 1 }), options);
+    assert.deepEqual(liked, { name, likes: 1 });
+  }
+});
+
 scenario("getMany takes one request for each host, and outlasts a crash", once, async (sim) => {
   const { cluster, table } = await start(sim, "abc");
   const keys = Array.from({ length: 300 }, (_, at) => `${at}`);
