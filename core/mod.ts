@@ -419,6 +419,7 @@ export {
   type SubscriptionMarker,
 } from "./kit/session_call.ts";
 export { checkTable, noRecord, type TableCalls, tableRecords } from "./kit/table_client.ts";
+export { givenFields, hasRecordRules, schemaOfFields } from "./kit/table_fields.ts";
 export { shortLived } from "./kit/short_lived.ts";
 export { allocate, copyOf, maxSlabMessageBytes, ownedBytes, stagedOf } from "./kit/slab.ts";
 export {

@@ -8,9 +8,9 @@ import type {
 import type { IndexesOfSchema, SessionIndexes } from "../contracts/session_indexes.ts";
 import type { SessionMethods } from "../contracts/sessions.ts";
 import type { AnyTable, TableDefinition, TableMethods, TableParts } from "../contracts/tables.ts";
+import { isPlain } from "../kernel/config.ts";
 import { MycnetError } from "../kernel/errors.ts";
 import { defineSessionAs, schemaOf } from "./define_session.ts";
-import { parseValue } from "./parsing.ts";
 
 /** More shards make each query dearer, and one host can lead only so many at full speed. */
 const defaultShards = 4;
@@ -76,29 +76,23 @@ function standardMethods(state: AnySchema): Record<TableMethodName, SessionMetho
     state["~standard"].jsonSchema![side](options);
   const nothing = schemaOf(() => ({ value: undefined }), undescribed);
   const boolean = schemaOf((value) => ({ value }), () => ({ type: "boolean" }));
-  const optional = schemaOf(
-    (value) => value === undefined ? { value } : parseValue(state, value),
-    (options) => describe("output", options),
-  );
+  // A stored record has been parsed when it was written, and a transform must not run twice.
+  const stored = schemaOf((value) => ({ value }), (options) => describe("output", options));
   // The host checks the changed record as a whole.
   const changes = schemaOf(
-    (value) => isObject(value) ? { value } : { issues: [{ message: "expected an object" }] },
+    (value) => isPlain(value) ? { value } : { issues: [{ message: "expected an object" }] },
     (options) => {
       const { required: _required, ...schema } = describe("input", options);
       return schema;
     },
   );
   return {
-    get: { input: nothing, output: optional, readOnly: true },
+    get: { input: nothing, output: stored, readOnly: true },
     insert: { input: state, output: nothing, outsideEffects: false },
     put: { input: state, output: nothing, outsideEffects: false },
-    update: { input: changes, output: state, outsideEffects: false },
+    update: { input: changes, output: stored, outsideEffects: false },
     delete: { input: nothing, output: boolean, outsideEffects: false },
   };
-}
-
-function isObject(value: unknown): boolean {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function undescribed(): never {

@@ -64,6 +64,7 @@ import {
   readNdjson,
   toJsonValue,
 } from "../../../shared/http/json_values.ts";
+import { isUnpublishedTable, unpublishedTable } from "../../../shared/calls/unpublished_tables.ts";
 import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
 import { CallHeaders, type MutableOptions, type OptionHeaders } from "./call_options.ts";
 import { type MethodRoute, Routes } from "./routes.ts";
@@ -275,12 +276,18 @@ export class HttpCalls implements AsyncDisposable {
 
   /** The services and methods that a caller sees. */
   #list(caller: Caller): Listing[] {
-    return this.#services.list().filter((it) => caller.sees(it.service.name)).map(
+    const seen = this.#services.list().filter((it) => caller.sees(it.service.name));
+    return seen.filter((it) => !this.#hides(it.service)).map(
       ({ service, ...where }) => {
         const methods = service.methods.filter((it) => caller.sees(service.name, it.name));
         return { service: { ...service, methods }, ...(this.#namesNodes && where) };
       },
     );
+  }
+
+  /** An operator's gateway, which alone names nodes, reaches every table. */
+  #hides(service: Listing["service"]): boolean {
+    return !this.#namesNodes && isUnpublishedTable(this.#services, service);
   }
 
   #missing(caller: Caller, service: string, method = ""): MycnetError {
@@ -311,6 +318,12 @@ export class HttpCalls implements AsyncDisposable {
 
   /** Returns the error for a service or method that the caller may see but no node serves. */
   #unserved(caller: Caller, service: string, method?: string): Error {
+    if (
+      this.#services.list().some((it) => it.service.name === service && this.#hides(it.service))
+    ) {
+      const { code, message, remedy } = unpublishedTable(service);
+      return new MycnetError(code, message, { remedy });
+    }
     // A service may have the name of a queue.
     if (
       this.#isUnpublishedQueue?.(service) && !this.#catalog.wasServed(service, this.#host.now())

@@ -5,6 +5,7 @@ import {
   type ServiceDescription,
   type Services,
 } from "../../../../core/mod.ts";
+import { isUnpublishedTable, unpublishedTable } from "../../../shared/calls/unpublished_tables.ts";
 import { publishQueueRemedy } from "../../../shared/shards/unpublished_queues.ts";
 import { type Config, covers } from "./config.ts";
 
@@ -107,6 +108,11 @@ export class ListedNames implements Disposable {
   /** Tokens are given to programs, which are often meant to use every key. */
   #checkGuard(name: string, versions: readonly ServiceDescription[]): void {
     const { host, services, hasAuthenticators } = this.#dependencies;
+    if (versions.every((it) => isUnpublishedTable(services, it))) {
+      const { remedy } = unpublishedTable(name);
+      host.log.warn("The gateway lists a table without an `authorize` function.", { name, remedy });
+      return;
+    }
     const { anonymous, jwt } = this.#config;
     const hasJwtUsers = jwt !== undefined && covers(jwt.services ?? [name], name);
     const hasUsers = hasJwtUsers || hasAuthenticators() || covers(anonymous, name);

@@ -5,14 +5,18 @@
  * holds for every gateway, whatever program that runs.
  */
 import {
+  type AnyTable,
   CallError,
   clientOf,
   errorFields,
   type Failure,
+  givenFields,
   type Host,
   inputError,
+  isTable,
   parseValue,
   RateLimitedLogger,
+  schemaOfFields,
   type SchemaResult,
   type ServiceDefinition,
   type UntypedAuthorize,
@@ -68,7 +72,8 @@ export class CallCheck {
   async admit(call: CheckedCall, sent: unknown): Promise<SchemaResult<unknown>> {
     const parsed = await parseValue(this.#service.methods[this.#method].input, sent);
     if (parsed.issues !== undefined) throw inputError(parsed.issues);
-    await this.#ask(call, parsed.value);
+    const isUpdate = this.#method === "update" && isTable(this.#service);
+    await this.#ask(call, isUpdate ? await parseChanges(this.#service, sent) : parsed.value);
     return parsed;
   }
 
@@ -121,4 +126,14 @@ export class CallCheck {
       remedy: "Use the credentials of a client that the server's `authorize` function allows.",
     });
   }
+}
+
+/** Returns the values that an update would store. Its handler parses them only with the record. */
+async function parseChanges(table: AnyTable, sent: unknown): Promise<unknown> {
+  const changes = givenFields(sent);
+  const schema = schemaOfFields(table.session.state, changes);
+  if (schema === undefined) return changes;
+  const parsed = await parseValue(schema, changes);
+  if (parsed.issues !== undefined) throw inputError(parsed.issues);
+  return parsed.value;
 }

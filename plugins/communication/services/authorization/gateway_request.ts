@@ -2,12 +2,12 @@
 import {
   BackgroundCall,
   CallError,
-  type Failure,
   isTable,
   runIn,
   type SchemaResult,
 } from "../../../../core/mod.ts";
 import { Recheck, type RecheckedStream, undecided } from "../../../shared/calls/recheck.ts";
+import { unpublishedTable } from "../../../shared/calls/unpublished_tables.ts";
 import { undeclaredFailure } from "../server/call_failures.ts";
 import { type IncomingCall, nothing, type ServedCallOwner } from "../server/incoming_call.ts";
 import { type CallCheck, lacksAuthorize } from "./call_check.ts";
@@ -109,16 +109,6 @@ export class GatewayRequest {
     }
     this.#call.sessionCall = { ...sessionCall, refusal };
   }
-}
-
-/** Anyone could otherwise overwrite any record, where a session's handlers guard its rules. */
-function unpublishedTable(name: string): Failure {
-  return {
-    code: "permission_denied",
-    message: `the table "${name}" has no \`authorize\` function, so gateways cannot reach it`,
-    mayHaveRun: false,
-    remedy: "Pass one to node.host, or serve the table's records through a service.",
-  };
 }
 
 /** Copies arrays and plain objects deeply. `structuredClone` would drop a schema's own classes. */

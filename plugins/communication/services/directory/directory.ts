@@ -368,8 +368,8 @@ function withExactSchemas(service: ServiceDescription): ServiceDescription {
 function withoutSchemas(
   { name, version, methods, session, workflow, authorizes }: ServiceDescription,
 ): ServiceDescription {
-  const bare = methods.map(({ name, kind, idempotent, readOnly }) => (
-    { name, kind, idempotent, ...(readOnly && { readOnly }) }
+  const bare = methods.map(({ name, kind, idempotent, readOnly, stateVersion }) => (
+    { name, kind, idempotent, ...(readOnly && { readOnly }), ...(stateVersion && { stateVersion }) }
   ));
   return {
     name,

@@ -4,13 +4,15 @@
  * A caller with an older `stateVersion` sends records in its own layout, and `migrate` converts them.
  * Nothing converts the other way, so it can read and update only the records that are still stored so.
  */
+import { isDeepStrictEqual } from "node:util";
 import type { SessionRecord } from "@mycnet/protocols/sessions";
 import {
   CallError,
-  inputError,
+  givenFields,
   isPlain,
   noRecord,
-  parseValue,
+  schemaOfFields,
+  type SessionCallContext,
   type TableMethodName,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
@@ -22,6 +24,7 @@ import {
   type StandardHandler,
 } from "../handlers/session_type.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
+import { changedRecord, parseRecord, replacedRecord, visibleRecord } from "./records.ts";
 
 /** The handlers. The input of a caller with another layout has not been parsed. */
 export const tableHandlers: Record<TableMethodName, StandardHandler> = {
@@ -34,7 +37,9 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
       room.bytes -= record.state.length;
       if (room.bytes < 0) throw new CallError("too_large", "the answer is full");
     }
-    return read(type, draft.key, record, stateVersion);
+    const stored = read(type, draft.key, record, stateVersion);
+    if (stateVersion < type.stateVersion) return stored;
+    return andThen(stored, (it) => visibleRecord(type.definition.session.state, it));
   },
 
   insert(type, state, draft) {
@@ -50,13 +55,18 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
     const stateVersion = layoutOfCaller(type, draft);
     if (record === undefined) throw noRecord(type.name, draft.key);
     return andThen(read(type, draft.key, record, stateVersion), (before) => {
-      const given = Object.entries(Object(changes)).filter(([, value]) => value !== undefined);
-      const after = { ...before as object, ...Object.fromEntries(given) };
-      if (stateVersion < type.stateVersion) return andThen(store(type, after, draft), () => after);
-      return andThen(
-        parseState(type, after),
-        (state) => andThen(assign(type, state, draft), () => state),
-      );
+      if (!isPlain(before)) throw hasNoFields(type, draft.key);
+      const given = givenFields(changes);
+      if (stateVersion < type.stateVersion) {
+        const after = { ...before, ...given };
+        return andThen(store(type, after, draft), () => after);
+      }
+      const schema = type.definition.session.state;
+      return andThen(changedRecord(schema, before, given), (after) => {
+        checkAuthorized(type, draft, given, after);
+        draft.state = after;
+        return visibleRecord(schema, after);
+      });
     });
   },
 
@@ -100,7 +110,8 @@ function read(
 function store(type: SessionType, given: unknown, draft: Draft): Eventual<void> {
   const stateVersion = layoutOfCaller(type, draft);
   if (stateVersion === type.stateVersion) return assign(type, given, draft);
-  const parsed = andThen(type.convert(given, stateVersion), (it) => parseState(type, it));
+  const schema = type.definition.session.state;
+  const parsed = andThen(type.convert(given, stateVersion), (it) => parseRecord(schema, it));
   return andThen(parsed, (state) => assign(type, state, draft));
 }
 
@@ -114,28 +125,25 @@ function assign(type: SessionType, state: unknown, draft: Draft): Eventual<void>
       `${record.stateVersion}, but its host has version ${type.stateVersion}`;
     throw new CallError("unavailable", message, { remedy: "Deploy the newer code on all hosts." });
   }
-  const stored = decodeState(record.state);
-  return andThen(parseValue(type.definition.session.state, stored), (known) => {
-    if (known.issues === undefined) draft.state = withUnknownFields(state, stored, known.value);
-  });
+  const after = replacedRecord(type.definition.session.state, decodeState(record.state), state);
+  return andThen(after, (it) => void (draft.state = it));
 }
 
-/** @param known the stored value without the fields that the schema strips. */
-function withUnknownFields(value: unknown, stored: unknown, known: unknown): unknown {
-  if (!isPlain(value) || !isPlain(stored) || !isPlain(known)) return value;
-  const kept = Object.entries(stored).flatMap(([name, field]) => {
-    if (!Object.hasOwn(known, name)) return [[name, field]];
-    return Object.hasOwn(value, name)
-      ? [[name, withUnknownFields(value[name], field, known[name])]]
-      : [];
-  });
-  return { ...value, ...Object.fromEntries(kept) };
+/** Where fields cannot be parsed alone, `authorize` has seen a gateway's changes as they were sent. */
+function checkAuthorized(type: SessionType, draft: Draft, given: object, after: unknown): void {
+  const call = Draft.subjectOf(draft).call as Partial<SessionCallContext>;
+  const isFromGateway = call.ambient?.depth === 0 && call.metadata?.client !== undefined;
+  if (!isFromGateway || schemaOfFields(type.definition.session.state, given)) return;
+  for (const [name, sent] of Object.entries(given)) {
+    if (isDeepStrictEqual(sent, Object(after)[name])) continue;
+    const message = `${name}: the schema changes this value, so \`authorize\` could not check it`;
+    const remedy = "Send the value as it is stored, or use put.";
+    throw new CallError("invalid_argument", message, { remedy });
+  }
 }
 
-/** @throws `invalid_argument`. */
-function parseState(type: SessionType, state: unknown): Eventual<unknown> {
-  return andThen(parseValue(type.definition.session.state, state), (parsed) => {
-    if (parsed.issues === undefined) return parsed.value;
-    throw inputError(parsed.issues, "the record");
-  });
+function hasNoFields(type: SessionType, key: string): CallError {
+  const message = `the record ${JSON.stringify(key)} of "${type.name}" is not an object, so it ` +
+    "has no fields to update";
+  return new CallError("invalid_argument", message, { remedy: "Use put to replace it." });
 }

@@ -1,0 +1,77 @@
+// Tables with schemas that transform, refine or describe no object.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineTable } from "../../../mod.ts";
+import { scenario } from "../harness.ts";
+import { once, patient } from "../sessions/fixture.ts";
+import { ProgramCluster } from "../sessions/program.ts";
+
+/** Hosts a table on one node. `deploy` replaces its schema, and returns the new client. */
+async function start(sim, state) {
+  const first = defineTable("item", { state, shards: 1 });
+  const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(first));
+  const clientOf = (type) => cluster.nodes.get("a")!.value.table(type);
+  const deploy = async (state) => {
+    const next = defineTable("item", { state, shards: 1 });
+    await cluster.deploy("a", (it) => it.host(next));
+    await clientOf(next).get("any", patient);
+    return clientOf(next);
+  };
+  return { table: clientOf(first), deploy };
+}
+
+scenario("a transform runs once for each value that is written", once, async (sim) => {
+  const state = z.object({ price: z.number().transform((it) => it * 100), name: z.string() })
+    .transform((it) => ({ ...it, slug: it.name.toLowerCase() }));
+  const { table } = await start(sim, state);
+  await table.insert("1", { price: 2, name: "A" });
+  assert.deepEqual(await table.get("1"), { price: 200, name: "A", slug: "a" });
+  const renamed = { price: 200, name: "B", slug: "b" };
+  assert.deepEqual(await table.update("1", { name: "B" }), renamed);
+  assert.deepEqual(await table.getMany(["1", "2"]), [renamed, undefined]);
+  assert.equal((await table.update("1", { price: 200 })).price, 20_000);
+});
+
+scenario("a record that its schema would not accept is read and changed", once, async (sim) => {
+  const fields = { size: z.string().transform(Number), name: z.string() };
+  const { table, deploy } = await start(sim, z.object({ ...fields, color: z.string() }));
+  await table.insert("1", { size: "3", name: "a", color: "red" });
+  assert.deepEqual(await table.get("1"), { size: 3, name: "a", color: "red" });
+  assert.deepEqual(await table.update("1", { name: "b" }), { size: 3, name: "b", color: "red" });
+
+  const strict = await deploy(z.strictObject({ ...fields, name: z.string().min(2) }));
+  assert.deepEqual(await strict.update("1", { size: "4" }), { size: 4, name: "b", color: "red" });
+  await assert.rejects(strict.update("1", { name: "c" }), /name: Too small/);
+  await assert.rejects(strict.update("1", { colour: "blue" }), /colour/);
+});
+
+scenario("older code keeps the unknown fields of a list's items", once, async (sim) => {
+  const withItem = (item) => z.object({ name: z.string(), lines: z.array(item) });
+  const line = z.object({ id: z.int() });
+  const newer = withItem(line.extend({ note: z.string().optional() }));
+  const { table, deploy } = await start(sim, newer);
+  const [one, two] = [{ id: 1, note: "one" }, { id: 2, note: "two" }];
+  await table.insert("1", { name: "a", lines: [one, two] });
+
+  const older = await deploy(withItem(line));
+  const seen = await older.update("1", { name: "b" });
+  assert.deepEqual(seen, { name: "b", lines: [{ id: 1 }, { id: 2 }] });
+  await older.update("1", (it) => ({ lines: [{ id: 3 }, ...it.lines.toReversed()] }));
+  await older.put("1", { ...await older.get("1"), name: "c" });
+  const kept = await (await deploy(newer)).get("1");
+  assert.deepEqual(kept, { name: "c", lines: [{ id: 3 }, two, one] });
+});
+
+scenario("update changes only an object, and only by an object", once, async (sim) => {
+  const { table } = await start(sim, z.unknown());
+  for (const value of ["text", new Map([[1, 2]]), [1], null]) {
+    await table.put("1", value);
+    await assert.rejects(table.update("1", { size: 1 }), {
+      code: "invalid_argument",
+      remedy: /put/,
+    });
+    assert.deepEqual(await table.get("1"), value);
+  }
+  await table.put("1", { size: 1 });
+  await assert.rejects(table.update("1", new Map([["size", 2]])), /expected an object/);
+});
