@@ -17,13 +17,16 @@ import {
 } from "@mycnet/protocols/sessions";
 import { type Host, MycnetError, textOf } from "../../../../../core/mod.ts";
 import type { Checkpoint, DecryptedRows } from "../stored/decrypted_rows.ts";
+import { RowCursor } from "../lsm/block.ts";
 import { CachingReader } from "../memory/caching_reader.ts";
 import { Memtable, rowsOf } from "../memory/memtable.ts";
 import type { RowBudget, RowBuffer } from "../memory/row_budget.ts";
 import { bulkBlockOf } from "../replication/bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "../replication/differences.ts";
 import { chunkKinds, Snapshot } from "../replication/snapshot.ts";
-import { type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
+import { groupOfRange, type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
+import { DeletedRanges } from "./deleted_ranges.ts";
+import { newestRows, type ScannedRow } from "./group_rows.ts";
 
 const retryMs = 1000;
 /** A flush that takes longer counts as hung, so that waiting calls do not pile up, in ms. */
@@ -69,6 +72,7 @@ export class ShardCopy implements Disposable {
   #replayBytes = 0;
   #flushing: Memtable | undefined;
   readonly #cached: CachingReader;
+  readonly #deleted = new DeletedRanges();
   /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
   #isInUse = false;
   /** The stored rows do not count, and the next flush deletes them. */
@@ -202,18 +206,26 @@ export class ShardCopy implements Disposable {
   }
 
   /**
-   * Reads a range in order, without caching it. Take the rows before the next change is applied.
+   * Reads a range in order, without caching it. Take the rows before the next change is applied,
+   * and those of a group before the next `await`.
    * @param expected how many rows the caller is likely to take.
    */
   scan(range: RowRange, expected = 16): Generator<LiveRow> {
+    if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, false, expected));
     const stored = this.#storedIsStale ? [] : this.#stored.scan(range, expected);
     return this.#withUnwritten(stored, range, false);
   }
 
   /** Like `scan`, from the end of the range. */
   scanBackward(range: RowRange): Generator<LiveRow> {
+    if (groupOfRange(range)) return this.#decoded(this.#scanGroup(range, true, 16));
     const stored = this.#storedIsStale ? [] : this.#stored.scanBackward(range);
     return this.#withUnwritten(stored, range, true);
+  }
+
+  /** Like `scan`, within one group. It decodes only the keys that are read before the next row. */
+  scanKeys(range: RowRange, isBackward: boolean): Generator<{ readonly key: string }> {
+    return this.#scanGroup(range, isBackward, 1024);
   }
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
@@ -261,6 +273,7 @@ export class ShardCopy implements Disposable {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
     }
     this.#dirty.addBlock(block);
+    this.#deleted.clear();
     this.#replayBytes += block.length;
     this.applied = sequence;
     this.#changed?.();
@@ -359,6 +372,7 @@ export class ShardCopy implements Disposable {
       this.#budget.expanded.release(this);
       this.applied = 0;
       this.#cached.clear();
+      this.#deleted.clear();
       this.receipts = new ReceiptTable();
       this.#storedIsStale = true;
       return this.#flush();
@@ -436,7 +450,27 @@ export class ShardCopy implements Disposable {
     return this.#dirty.overlay(older, range, isBackward);
   }
 
+  #scanGroup(range: RowRange, isBackward: boolean, expected: number): Generator<ScannedRow> {
+    return this.#deleted.scan(groupOfRange(range)!, range, isBackward, (part) => {
+      let rows: Iterable<ScannedRow> = this.#storedIsStale
+        ? []
+        : this.#stored.cursors(part, isBackward, expected);
+      for (const memtable of [this.#flushing, this.#dirty]) {
+        const writes = memtable?.writesIn(part, isBackward);
+        if (writes !== undefined) rows = newestRows(rows, writes, isBackward);
+      }
+      return rows;
+    });
+  }
+
+  *#decoded(live: Iterable<ScannedRow>): Generator<LiveRow> {
+    for (const row of live) {
+      yield row instanceof RowCursor ? this.#stored.rowAt(row) : row as LiveRow;
+    }
+  }
+
   #put(row: Row): void {
+    if (row.value !== undefined) this.#deleted.noteLiveRow(row.key);
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
     this.#dirty.set(row);

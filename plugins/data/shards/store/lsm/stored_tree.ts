@@ -68,7 +68,8 @@ export class StoredTree {
     for (let hasChanged = true; hasChanged;) {
       const { version } = this;
       hasChanged = false;
-      for (const cursor of liveRows(version, after, before)) {
+      for (const cursor of rowsForward(version, [after, before])) {
+        if (cursor.isDeleted) continue;
         const row = cursor.row()!;
         after = row.key;
         yield row;
@@ -81,20 +82,12 @@ export class StoredTree {
 
   /** Reads a range from its end. Take the rows before the next write. */
   *scanBackward(range: RowRange): Generator<StoredRow> {
-    const { version } = this;
-    const [after, before] = range;
-    const first = version.partitionAt(after);
-    for (let at = version.partitionAt(before); at >= first; at--) {
-      const runs = version.sstablesIn(at, range)
-        .map((it): SortedRun => ({ id: it.id, seek: (key) => it.seekBefore(key) }));
-      if (runs.length === 0) continue;
-      const end = encodeUtf8(after);
-      const rows = new MergeCursor(runs, before, true);
-      for (let row = rows.next(); row !== undefined; row = rows.next()) {
-        if (row.compareKey(end) <= 0) return;
-        if (!row.isDeleted) yield row.row()!;
-      }
-    }
+    for (const cursor of this.cursors(range, true)) if (!cursor.isDeleted) yield cursor.row()!;
+  }
+
+  /** Walks over the rows and tombstones of a range. Take them before the next write. */
+  cursors(range: RowRange, isBackward: boolean): Generator<RowCursor> {
+    return isBackward ? rowsBackward(this.version, range) : rowsForward(this.version, range);
   }
 
   /** Reads the rows of the first partition that has some after a key, in the background. */
@@ -279,15 +272,35 @@ function visitRows(
   return sstables.map((it) => it.summary.last).find((it) => sortable(it) === lastOrder);
 }
 
-/** Yields the live rows between two keys. */
-function* liveRows(tree: LsmTree, after: string, before: string): Generator<RowCursor> {
-  const end = encodeUtf8(before);
+/** Yields the rows and tombstones of a range. */
+function* rowsForward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
+  const [after, before] = range;
   const last = tree.partitionAt(before);
   for (let at = tree.partitionAt(after); at <= last; at++) {
-    const rows = new MergeCursor(tree.sstablesIn(at, [after, before]), after);
+    const runs = tree.sstablesIn(at, range);
+    if (runs.length === 0) continue;
+    const end = encodeUtf8(before);
+    const rows = new MergeCursor(runs, after);
     for (let row = rows.next(); row !== undefined; row = rows.next()) {
       if (row.compareKey(end) >= 0) return;
-      if (!row.isDeleted) yield row;
+      yield row;
+    }
+  }
+}
+
+/** Like `rowsForward`, from the end of the range. */
+function* rowsBackward(tree: LsmTree, range: RowRange): Generator<RowCursor> {
+  const [after, before] = range;
+  const first = tree.partitionAt(after);
+  for (let at = tree.partitionAt(before); at >= first; at--) {
+    const runs = tree.sstablesIn(at, range)
+      .map((it): SortedRun => ({ id: it.id, seek: (key) => it.seekBefore(key) }));
+    if (runs.length === 0) continue;
+    const end = encodeUtf8(after);
+    const rows = new MergeCursor(runs, before, true);
+    for (let row = rows.next(); row !== undefined; row = rows.next()) {
+      if (row.compareKey(end) <= 0) return;
+      yield row;
     }
   }
 }

@@ -76,8 +76,13 @@ export class Memtable {
 
   /** Applies its writes in a range to older rows, which are in the order of the scan. */
   overlay(older: Iterable<LiveRow>, range: RowRange, isBackward: boolean): Generator<LiveRow> {
+    return overlay(older, this.writesIn(range, isBackward) ?? [], isBackward);
+  }
+
+  /** Returns its writes in a range in the order of a scan, or undefined if it has none. */
+  writesIn(range: RowRange, isBackward: boolean): Generator<Row, undefined> | undefined {
     const keys = this.#sortedKeys(range);
-    return overlay(older, this.#rowsAt(isBackward ? keys.reverse() : keys), isBackward);
+    return keys.length === 0 ? undefined : this.#rowsAt(isBackward ? keys.reverse() : keys);
   }
 
   /** Returns the keys of the writes that have a due time, with that time, in no order. */
@@ -108,7 +113,7 @@ export class Memtable {
     }
   }
 
-  *#rowsAt(keys: readonly string[]): Generator<Row> {
+  *#rowsAt(keys: readonly string[]): Generator<Row, undefined> {
     for (const key of keys) yield this.#rows.get(key)!;
   }
 

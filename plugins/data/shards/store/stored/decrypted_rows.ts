@@ -2,6 +2,7 @@
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { copyOf, MycnetError } from "../../../../../core/mod.ts";
+import type { RowCursor } from "../lsm/block.ts";
 import type { DueRow } from "../lsm/due_rows.ts";
 import type { LiveRow, RowRange } from "../../rows/row_order.ts";
 import type { StoredRow, StoredWrite } from "../database/checksums.ts";
@@ -100,6 +101,18 @@ export class DecryptedRows {
   /** As {@linkcode StoredRows.scanBackward}. */
   scanBackward(range: RowRange): Iterable<LiveRow> {
     return this.#rows.scanBackward(range).map(this.#liveRowOf);
+  }
+
+  /** As `StoredTree.cursors`. A plain table has no tombstones, and yields whole rows. */
+  cursors(range: RowRange, isBackward: boolean, expected: number): Iterable<RowCursor | LiveRow> {
+    const { tree } = this.#rows;
+    if (tree !== undefined) return tree.cursors(range, isBackward);
+    return isBackward ? this.scanBackward(range) : this.scan(range, expected);
+  }
+
+  /** Returns the row of a cursor that is not at a tombstone. */
+  rowAt(cursor: RowCursor): LiveRow {
+    return this.#liveRowOf(cursor.row()!);
   }
 
   /** As {@linkcode StoredRows.totals}. */

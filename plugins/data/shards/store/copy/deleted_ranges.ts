@@ -1,0 +1,142 @@
+/**
+ * Remembers where a group has only deleted rows, so that later scans jump over them.
+ *
+ * Tombstones stay until a flush and a merge remove them. In an index of open tasks they gather
+ * at the start, where every query would pass them again. This memory needs no write to the disk.
+ */
+import { groupOfRow, type RowRange, sortable } from "../../rows/row_order.ts";
+import { isTombstone, type ScannedRow } from "./group_rows.ts";
+
+/** Fewer tombstones cost less than the search that a jump takes. */
+const minTombstones = 64;
+const maxGroups = 256;
+const maxRangesOfGroup = 16;
+
+/** The keys from `first` to `last`, both included. None has a live row. */
+interface DeletedRange {
+  readonly first: string;
+  readonly last: string;
+  /** An estimate of their number. */
+  readonly tombstones: number;
+}
+
+/** The known ranges of one copy. */
+export class DeletedRanges {
+  /** The ranges of a group are in order, and do not overlap. */
+  readonly #groups = new Map<string, readonly DeletedRange[]>();
+  #changes = 0;
+
+  /** Call this for each row that gets a value. */
+  noteLiveRow(key: string): void {
+    this.#changes++;
+    if (this.#groups.size === 0) return;
+    const group = groupOfRow(key);
+    const ranges = group === undefined ? undefined : this.#groups.get(group);
+    if (ranges?.some((it) => contains(it, key))) {
+      this.#store(group!, ranges.flatMap((it) => contains(it, key) ? split(it, key) : [it]));
+    }
+  }
+
+  clear(): void {
+    this.#changes++;
+    this.#groups.clear();
+  }
+
+  /**
+   * Yields the live rows of a range within a group.
+   * @param read returns the rows and tombstones of a part of that range, in the scan's order.
+   */
+  *scan(
+    group: string,
+    range: RowRange,
+    isBackward: boolean,
+    read: (part: RowRange) => Iterable<ScannedRow>,
+  ): Generator<ScannedRow> {
+    const changes = this.#changes;
+    const pieces = piecesOf(range, this.#groups.get(group) ?? []);
+    let passed: DeletedRange | undefined;
+    const pass = (next: DeletedRange): void => {
+      if (passed === undefined) passed = next;
+      else passed = isBackward ? join(next, passed) : join(passed, next);
+    };
+    const remember = (): void => {
+      if (passed !== undefined && changes === this.#changes) this.#add(group, passed);
+      passed = undefined;
+    };
+    for (const piece of isBackward ? pieces.reverse() : pieces) {
+      if ("tombstones" in piece) {
+        pass(piece);
+        continue;
+      }
+      for (const row of read(piece)) {
+        if (isTombstone(row)) {
+          const { key } = row;
+          pass({ first: key, last: key, tombstones: 1 });
+        } else {
+          remember();
+          yield row;
+        }
+      }
+    }
+    remember();
+  }
+
+  #add(group: string, added: DeletedRange): void {
+    if (added.tombstones < minTombstones) return;
+    const known = this.#groups.get(group) ?? [];
+    if (known.includes(added)) return;
+    const before = known.filter((it) => isBelow(it.last, added.first));
+    const after = known.filter((it) => isBelow(added.last, it.first));
+    this.#store(group, [...before, added, ...after]);
+  }
+
+  #store(group: string, ranges: readonly DeletedRange[]): void {
+    const kept = ranges.filter((it) => it.tombstones >= minTombstones);
+    if (kept.length > maxRangesOfGroup) {
+      const smallest = kept.reduce((a, b) => b.tombstones < a.tombstones ? b : a);
+      kept.splice(kept.indexOf(smallest), 1);
+    }
+    this.#groups.delete(group);
+    if (kept.length > 0) this.#groups.set(group, kept);
+    if (this.#groups.size > maxGroups) this.#groups.delete(this.#groups.keys().next().value!);
+  }
+}
+
+/** Divides a range into the deleted ranges that reach into it, and the parts to read. */
+function piecesOf(
+  [start, before]: RowRange,
+  deleted: readonly DeletedRange[],
+): (RowRange | DeletedRange)[] {
+  const pieces: (RowRange | DeletedRange)[] = [];
+  let after = start;
+  for (const range of deleted) {
+    if (!isBelow(after, range.last) || !isBelow(range.first, before)) continue;
+    if (isBelow(after, range.first)) pieces.push([after, range.first]);
+    pieces.push(range);
+    after = range.last;
+  }
+  if (isBelow(after, before)) pieces.push([after, before]);
+  return pieces;
+}
+
+/** Returns what is left of a range on both sides of a key. */
+function split({ first, last, tombstones }: DeletedRange, key: string): DeletedRange[] {
+  const half = tombstones / 2;
+  const shorter = key.replace(/.$/su, "");
+  return [
+    { first, last: shorter, tombstones: half },
+    { first: `${key} `, last, tombstones: half },
+  ].filter((it) => isBelow(it.first, it.last));
+}
+
+function join(low: DeletedRange, high: DeletedRange): DeletedRange {
+  return { first: low.first, last: high.last, tombstones: low.tombstones + high.tombstones };
+}
+
+function contains({ first, last }: DeletedRange, key: string): boolean {
+  return !isBelow(key, first) && !isBelow(last, key);
+}
+
+function isBelow(key: string, other: string): boolean {
+  return sortable(key) < sortable(other);
+}
