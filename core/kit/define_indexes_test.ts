@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
+import type { IndexQuery } from "../contracts/sessions.ts";
 import type { Node } from "../node/node.ts";
+import { anyOf } from "./any_of.ts";
 import { defineSession } from "./define_session.ts";
 
 const state = z.object({
@@ -80,5 +82,18 @@ export async function checkTypes(node: Node): Promise<string | null | undefined>
   // @ts-expect-error The range has another type.
   index("byOwner", { owner: "ada", status: "open", openedAt: { gte: 1 } });
   const query = index("byOwner", { owner: null, status: "open", openedAt: { gte: new Date() } });
+  index("byOwner", { owner: anyOf(["ada", null]), status: anyOf(new Set(["open"] as const)) });
+  // @ts-expect-error The field has no such value.
+  index("byOwner", { owner: "ada", status: anyOf(["open", "lost"]) });
+  // @ts-expect-error An array is not a condition.
+  index("byOwner", { owner: ["ada"], status: "open" });
+  const { items: [{ state: chosen }], total } = await query.page({ fields: ["tags"], count: true });
+  chosen.tags.slice(total.valueOf());
+  // @ts-expect-error The field was not chosen.
+  chosen.owner;
+  // @ts-expect-error The state has no such field.
+  query.list({ fields: ["ownr"] });
+  for await (const it of query) it.state.openedAt satisfies Date | undefined;
+  query satisfies IndexQuery;
   return (await query.first())?.state.owner;
 }

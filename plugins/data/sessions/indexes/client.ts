@@ -38,8 +38,8 @@ import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
 import { entryWith, fieldsToAsk, maxFields } from "./fields.ts";
 import { LiveQueries } from "./live_queries.ts";
-import { queryPageAt } from "./offsets.ts";
-import { queryCount, queryPage } from "./pages.ts";
+import { PageReader } from "./page_reader.ts";
+import { queryCount } from "./pages.ts";
 import type { EntriesInput, IndexHosts, PageInput } from "./requests.ts";
 import { type IndexSpec, labelOf, specsOf } from "./spec.ts";
 
@@ -112,6 +112,7 @@ export function declaredSpec(definition: SessionDefinition, name: string): Index
 /** Creates the queries of all types. */
 export class IndexClient {
   readonly #dependencies: IndexClientDependencies;
+  readonly #pages = new PageReader();
   readonly #live = new Map<string, LiveQueries>();
 
   constructor(dependencies: IndexClientDependencies) {
@@ -135,10 +136,9 @@ export class IndexClient {
     const page = async (options: PageOptions): Promise<IndexPage<unknown>> => {
       const input = inputOf(options);
       const { offset = 0, fields } = options;
+      const place = { offset, isUnique: spec.unique };
       return await this.#run(definition, `queries of ${label}`, options, async (hosts) => {
-        const { sessions: stored, next, total } = offset === 0
-          ? await queryPage(hosts, input, spec.unique)
-          : await queryPageAt(hosts, input, offset);
+        const { sessions: stored, next, total } = await this.#pages.read(hosts, input, place);
         const sessions = await inVersion(hosts, spec.stateVersion, stored);
         return {
           items: sessions.map((it) => entryWith(definition, it, fields)),

@@ -27,17 +27,23 @@ export interface Entry {
   readonly term: number;
 }
 
+type Positioned = Pick<Entry, "position">;
+
 /** The next entry of one term of one shard. */
 interface Head extends Entry {
   readonly rest: Iterator<LiveRow>;
 }
 
 /** Reads the blocks at which some scans start, in the background. */
-export function prefetchScans(scans: readonly Scan[]): Promise<unknown> | undefined {
-  return allPending(scans, ({ part, range, isBackward }) => {
-    const { copy } = part.primary.term;
-    return allPending(part.groups, (it) => copy.prefetchGroup(rowsIn(it, range), isBackward));
-  });
+export function prefetchScans(
+  scans: readonly Scan[],
+  step: QueryStep,
+): Promise<unknown> | undefined {
+  // The search for many terms' blocks takes long enough to delay calls.
+  return allPending(
+    scans,
+    (it) => it.part.groups.length > 1 ? step(() => prefetchScan(it)) : prefetchScan(it),
+  );
 }
 
 /** Merges scans of one direction, and yields each session once. Take the entries in one step. */
@@ -64,33 +70,24 @@ export function* mergeScans(scans: readonly Scan[]): Generator<Entry> {
 }
 
 /** Visits the entries of a scan in steps, until `visit` returns false. */
-export async function walkScan(
+export function walkScan(
   scan: Scan,
   step: QueryStep,
   visit: (entry: Entry) => boolean,
 ): Promise<void> {
-  let rest: Scan | undefined = scan;
-  while (rest !== undefined) {
-    const current: Scan = rest;
-    rest = await step(() => walkSome(current, visit));
-    if (rest !== undefined) await prefetchRest(rest);
-  }
+  return walk(scan, step, (rest) => mergeScans([rest]), visit);
 }
 
-/** Passes over up to `limit` entries. `last` is the position at which that limit was reached. */
-export async function skipEntries(
+/** Like `walkScan`, for a visitor that reads few positions. It must not keep its argument. */
+export function walkPositions(
   scan: Scan,
-  limit: number,
   step: QueryStep,
-): Promise<{ count: number; last: string | undefined }> {
-  let count = 0;
-  let last: string | undefined;
-  await walkScan(scan, step, (entry) => {
-    count++;
-    if (count === limit) last = entry.position;
-    return count < limit;
-  });
-  return { count, last };
+  visit: (entry: Positioned) => boolean,
+): Promise<void> {
+  const { groups, index } = scan.part;
+  // Otherwise the positions tell which entries are of one session, or the values which are visible.
+  const isPlain = groups.length === 1 && index.lastProjection === undefined;
+  return isPlain ? walk(scan, step, undecodedEntries, visit) : walkScan(scan, step, visit);
 }
 
 /** Returns the part of a scan that follows a position. */
@@ -104,21 +101,53 @@ export function isPresent({ part, term, position }: Omit<Entry, "order">): boole
   return value !== undefined && isVisible(value, part.within);
 }
 
-/** Returns what is left for the next step, if anything. */
-function walkSome(scan: Scan, visit: (entry: Entry) => boolean): Scan | undefined {
-  checkUnchanged(scan.part);
-  let count = 0;
-  for (const entry of mergeScans([scan])) {
-    if (!visit(entry)) return undefined;
-    count++;
-    if (count === stepEntries) return scanAfter(scan, entry.position);
+async function walk<T extends Positioned>(
+  scan: Scan,
+  step: QueryStep,
+  read: (scan: Scan) => Iterable<T>,
+  visit: (entry: T) => boolean,
+): Promise<void> {
+  let rest = scan;
+  const walkSome = (): "paused" | "ended" => {
+    checkUnchanged(scan.part);
+    let count = 0;
+    for (const entry of read(rest)) {
+      if (!visit(entry)) break;
+      count++;
+      if (count < stepEntries) continue;
+      rest = scanAfter(rest, entry.position);
+      return "paused";
+    }
+    return "ended";
+  };
+  while (await step(walkSome) === "paused") await prefetchRest(rest);
+}
+
+/** Yields the same object for each entry, which decodes the position when that is read. */
+function undecodedEntries({ part, range, isBackward }: Scan): Iterable<Positioned> {
+  const entry = new UndecodedEntry();
+  return part.primary.term.copy.scanKeys(rowsIn(part.groups[0], range), isBackward).map((row) => {
+    entry.row = row;
+    return entry;
+  });
+}
+
+class UndecodedEntry {
+  row: { readonly key: string } = { key: "" };
+
+  get position(): string {
+    return positionOfEntry(this.row.key);
   }
-  return undefined;
+}
+
+function prefetchScan({ part, range, isBackward }: Scan): Promise<unknown> | undefined {
+  const { copy } = part.primary.term;
+  return allPending(part.groups, (it) => copy.prefetchGroup(rowsIn(it, range), isBackward));
 }
 
 function prefetchRest(scan: Scan): Promise<unknown> | undefined {
   const { part: { groups, primary }, range, isBackward } = scan;
-  if (isBackward || groups.length > 1) return prefetchScans([scan]);
+  if (isBackward || groups.length > 1) return prefetchScan(scan);
   return primary.term.copy.prefetchRange(groups[0] + range[0], stepEntries);
 }
 

@@ -8,6 +8,7 @@
  * Only the first round asks the backups to confirm, unless a shard moves.
  */
 import { indexLimits } from "../../../../core/mod.ts";
+import { sortable } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import {
   likelyShare,
@@ -28,7 +29,6 @@ import {
   termsOf,
 } from "./requests.ts";
 import { sessionIn } from "./rows.ts";
-import { sortable } from "../../shards/rows/row_order.ts";
 
 /** For a smaller offset, all positions cost less than another round. */
 const minSampledOffset = 500;
@@ -179,8 +179,10 @@ class OffsetQuery {
 
   /** Reads entries and states in one round, which no change can come between. */
   #readAgain(): Promise<MergedPage> {
-    const range = restOfRange(this.#input.range, this.#skippedTo!, this.#input.isBackward);
-    return queryPage(this.#hosts, { ...this.#round, range }, false);
+    const { range, isBackward } = this.#input;
+    const start = this.#skippedTo;
+    const rest = start === undefined ? range : restOfRange(range, start, isBackward);
+    return queryPage(this.#hosts, { ...this.#round, range: rest }, false);
   }
 }
 

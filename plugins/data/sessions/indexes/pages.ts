@@ -20,7 +20,7 @@ import {
 /** The most that the states of a live query's page may take, in MiB. */
 const maxLiveMiB = 32;
 /** The format that several values, offsets and totals need. */
-const queryFormat = 7;
+export const queryFormat = 7;
 
 /** The first sessions of all shards. */
 export interface MergedPage {

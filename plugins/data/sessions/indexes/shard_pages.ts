@@ -13,7 +13,7 @@ import {
   prefetchScans,
   type Scan,
   scanAfter,
-  skipEntries,
+  walkPositions,
   walkScan,
 } from "./entry_scans.ts";
 import { cutState } from "./fields.ts";
@@ -72,8 +72,9 @@ export async function countEntries(
   step: QueryStep,
 ): Promise<number> {
   const parts = primaries.map((it) => partOf(it, input));
-  await untilCurrent(parts, input);
-  return await countIn(parts, input.range, step);
+  const scans = scansOf(parts, { range: input.range, isBackward: false });
+  await Promise.all([prefetchScans(scans, step), untilCurrent(parts, input)]);
+  return await countScans(scans, step);
 }
 
 /** Returns the positions of the first entries of some shards. */
@@ -88,7 +89,7 @@ export async function readPositions(
     const start = starts.get(shardOf(scan.part));
     return start === undefined ? scan : scanAfter(scan, start);
   });
-  await Promise.all([prefetchScans(scans), untilCurrent(parts, input)]);
+  await Promise.all([prefetchScans(scans, step), untilCurrent(parts, input)]);
   const first = input.terms === undefined
     ? await step(() => mergeFirst(scans, input.limit))
     : await collectFirst(scans, input, step);
@@ -108,7 +109,7 @@ export async function readSamples(
 ): Promise<HostSamples> {
   const parts = primaries.map((it) => partOf(it, input));
   const scans = scansOf(parts, input);
-  await Promise.all([prefetchScans(scans), untilCurrent(parts, input)]);
+  await Promise.all([prefetchScans(scans, step), untilCurrent(parts, input)]);
   const samples: ShardSamples[] = [];
   for (const scan of scans) samples.push(await sampleScan(scan, input, step));
   const confirmed = epochsOf(parts);
@@ -148,7 +149,7 @@ async function pageOfTerm(
 ): Promise<HostPage> {
   const parts = scans.map((it) => it.part);
   const readEarly = async () => {
-    await prefetchScans(scans);
+    await prefetchScans(scans, step);
     const early = await step(() => (
       { first: mergeFirst(scans, input.limit), applied: parts.map(appliedOf) }
     ));
@@ -171,7 +172,7 @@ async function pageOfTerms(
   step: QueryStep,
 ): Promise<HostPage> {
   const parts = scans.map((it) => it.part);
-  await Promise.all([untilCurrent(parts, input), prefetchScans(scans)]);
+  await Promise.all([untilCurrent(parts, input), prefetchScans(scans, step)]);
   const applied = new Map(parts.map((it) => [it, appliedOf(it)]));
   const first = await collectFirst(scans, input, step);
   await prefetchSessions(first.entries);
@@ -224,9 +225,9 @@ async function sampleScan(
   const shard = shardOf(scan.part);
   const positions: string[] = [];
   let count = 0;
-  await walkScan(scan, step, ({ position }) => {
+  await walkPositions(scan, step, (entry) => {
     count++;
-    if (count % stride === 0) positions.push(position);
+    if (count % stride === 0) positions.push(entry.position);
     return positions.length < limit;
   });
   return { shard, positions, count: positions.length < limit ? count : undefined };
@@ -238,9 +239,17 @@ async function countIn(
   step: QueryStep,
 ): Promise<number> {
   const scans = scansOf(parts, { range, isBackward: false });
-  await prefetchScans(scans);
+  await prefetchScans(scans, step);
+  return await countScans(scans, step);
+}
+
+async function countScans(scans: readonly Scan[], step: QueryStep): Promise<number> {
   let total = 0;
-  for (const scan of scans) total += (await skipEntries(scan, Infinity, step)).count;
+  const count = (): boolean => {
+    total++;
+    return true;
+  };
+  for (const scan of scans) await walkPositions(scan, step, count);
   return total;
 }
 
