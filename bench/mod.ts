@@ -6,7 +6,7 @@
  * Each is a file of its own and runs alone as well; their options are those of
  * lib/options.ts, and each reads the ones that mean something to it. Some run only
  * alone: hundred_nodes.ts, starved_cluster.ts, memory_limit.ts, large_cluster.ts, mixed.ts,
- * replicated_sqlite.ts, fleet.ts, round_trip.ts,
+ * conduit.ts, replicated_sqlite.ts, fleet.ts, round_trip.ts,
  * failover.ts, history.ts, presence.ts, mixed_counts.ts and message_counts.ts, which take many minutes,
  * the soak, which lasts an hour (`deno task soak`), what tracing costs
  * (tracing.ts), which is ours beside ours, vm.ts, which takes root and QEMU, and

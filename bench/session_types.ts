@@ -2,6 +2,7 @@
  * The same keys in 50 session types, beside one type and none: three hosts and a client.
  *
  *     deno run -A bench/session_types.ts [--seconds 3] [--rounds 10] [--runs 10] [--json]
+ *     deno run -A bench/session_types.ts --shards 2,4,8   # only the failover of 50 tables and of one
  *
  * 50 types have 50 times the shards, so two more clusters tell the cost of shards from that of types:
  * two types with 800 shards each, and 50 types with one shard each.
@@ -64,6 +65,7 @@ interface Subject extends Awaited<ReturnType<typeof startOurs>> {
 
 /** Measures what further session types cost. */
 export async function benchSessionTypes(options: BenchOptions): Promise<Report> {
+  if (options.shards) return await benchTableFailovers(options, options.shards);
   const repeats = Math.ceil(options.runs / 2);
   const [oneReadyMs, manyReadyMs] = await timeStarts([oneType, manyTypes], repeats - 1);
   await using stack = new AsyncDisposableStack();
@@ -111,6 +113,33 @@ export async function benchSessionTypes(options: BenchOptions): Promise<Report> 
         target: "at most 2.5",
       },
     ],
+  };
+}
+
+/** Measures the failover of 50 tables beside that of one, with one cluster at a time. */
+async function benchTableFailovers(
+  options: BenchOptions,
+  shardCounts: readonly number[],
+): Promise<Report> {
+  const kills = Math.ceil(options.runs / 2);
+  const failoverMs = async (types: number, shards: number): Promise<number> => {
+    await using stack = new AsyncDisposableStack();
+    const subject = await start(stack, { types, shards, isTable: true });
+    await update(subject, 2 * options.seconds); // This warms up, and creates the records.
+    await measureFailovers(subject, kills);
+    return subject.figures.failoverMs!;
+  };
+  const found: Report["rows"][number][] = [];
+  for (const shards of shardCounts) {
+    const one = await failoverMs(1, shards);
+    const many = await failoverMs(manyTypes.types, shards);
+    found.push({ shards, "50 tables": many, "one": one, times: many / one, target: "at most 1.5" });
+  }
+  return {
+    bench: "session_types",
+    what: `ms from kill -9 of a host until 1,000 keys answer, median of ${kills}`,
+    columns: Object.keys(found[0]).map((key) => ({ key, title: key })),
+    rows: found,
   };
 }
 

@@ -36,3 +36,29 @@ export function threadCpuUs(programs: readonly Pick<Program, "pid">[], prefix = 
   }
   return ns / 1000;
 }
+
+/** Returns the CPU time of these programs and all their descendants, also ended ones, in µs. */
+export function treeCpuUs(programs: readonly Pick<Program, "pid">[]): number {
+  const usPerTick = 10_000;
+  const processes = [...Deno.readDirSync("/proc")].flatMap(({ name }) => {
+    if (!/^\d+$/.test(name)) return [];
+    try {
+      const fields = Deno.readTextFileSync(`/proc/${name}/stat`).split(") ").at(-1)!.split(" ");
+      const endedUs = (Number(fields[13]) + Number(fields[14])) * usPerTick;
+      return [{ pid: Number(name), parent: Number(fields[1]), endedUs }];
+    } catch {
+      return []; // The process has ended.
+    }
+  });
+  const tree = processes.filter(({ pid }) => programs.some((it) => it.pid === pid));
+  let us = 0;
+  for (const member of tree) {
+    tree.push(...processes.filter((it) => it.parent === member.pid));
+    try {
+      us += member.endedUs + threadCpuUs([member]);
+    } catch (error) {
+      if (!(error instanceof Deno.errors.NotFound)) throw error;
+    }
+  }
+  return us;
+}

@@ -75,7 +75,11 @@ export interface BenchOptions {
   readonly limit: number;
   /** How many keys and jobs are stored under that limit. Default 1,000,000. */
   readonly size: number;
-  /** Start those hosts without the heap and allocator flags for their limit. Default false. */
+  /** How many articles Conduit has. Default 20,000. */
+  readonly articles: number;
+  /** Measure only tables, with each of these numbers of shards. Default: the whole bench. */
+  readonly shards?: readonly number[];
+  /** Start hosts without the heap and allocator flags for their limit. Default false. */
   readonly noFlags: boolean;
   /** Print JSON instead of a table. Default false. */
   readonly json: boolean;
@@ -105,6 +109,7 @@ export const defaultOptions: BenchOptions = {
   fastDetection: false,
   limit: 384,
   size: 1_000_000,
+  articles: 20_000,
   noFlags: false,
   json: false,
 };
@@ -132,6 +137,8 @@ const flags = {
   "fast-detection": { type: "boolean" },
   limit: { type: "string" },
   size: { type: "string" },
+  articles: { type: "string" },
+  shards: { type: "string" },
   "no-flags": { type: "boolean" },
   json: { type: "boolean" },
 } as const;
@@ -157,7 +164,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       throw new Error(`--${name}: some of ${known.join(",")} expected, not "${it}"`);
     });
   const { seconds, rounds, inflight, links, starts, json } = values;
-  const { members, crashes, slow, runs, live, seeds, busy } = values;
+  const { members, crashes, slow, runs, live, seeds, busy, articles, shards } = values;
   return {
     ...defaultOptions,
     ...(seconds !== undefined && { seconds: number("seconds", seconds, 0.01, 600, false) }),
@@ -174,6 +181,8 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     ...(busy !== undefined && { busy: number("busy", busy, 0, 100) }),
     ...(values.limit !== undefined && { limit: number("limit", values.limit, 192, 65_536) }),
     ...(values.size !== undefined && { size: number("size", values.size, 1000, 100_000_000) }),
+    ...(articles !== undefined && { articles: number("articles", articles, 1000, 10_000_000) }),
+    ...(shards !== undefined && { shards: numbers("shards", shards, 1, 1024) }),
     ...(values["no-flags"] && { noFlags: true }),
     ...(values["start-only"] && { startOnly: true }),
     ...(values["fast-detection"] && { fastDetection: true }),

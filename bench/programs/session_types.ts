@@ -2,7 +2,7 @@
 import { ShardCopy, ShardLeader } from "@mycnet/protocols/replication";
 import { z } from "zod";
 import { coordination } from "../../core/contracts/coordination.ts";
-import { codeOf, defineSession, type Node } from "../../mod.ts";
+import { codeOf, defineSession, defineTable, type Node } from "../../mod.ts";
 import { Channel } from "../../plugins/data/replication_log/hosts/channel.ts";
 import {
   maxBatchRecords,
@@ -23,6 +23,8 @@ export interface Layout {
   readonly types: number;
   /** The shards of each type. */
   readonly shards: number;
+  /** True makes each type a table, whose update is a `put`. */
+  readonly isTable?: boolean;
 }
 
 /** What a node has done so far. */
@@ -54,14 +56,23 @@ const keys = 10_000;
 const probedKeys = 1000;
 const patient = { timeout: "100s" };
 
-const { types, shards, voters } = programArgument<GroupNode & Layout>();
-const definitions = Array.from({ length: types }, (_, at) =>
-  defineSession(`account${at}`, {
-    version: 1,
-    shards,
-    state: z.object({ balance: z.int(), notes: z.string() }),
-    methods: { add: { input: z.int(), output: z.int() } },
-  }));
+const { types, shards, isTable, voters } = programArgument<GroupNode & Layout>();
+const state = z.object({ balance: z.int(), notes: z.string() });
+const notes = () => crypto.getRandomValues(new Uint8Array(135)).toBase64();
+const tables = Array.from(
+  { length: isTable ? types : 0 },
+  (_, at) => defineTable(`account${at}`, { shards, state }),
+);
+const definitions = Array.from(
+  { length: isTable ? 0 : types },
+  (_, at) =>
+    defineSession(`account${at}`, {
+      version: 1,
+      shards,
+      state,
+      methods: { add: { input: z.int(), output: z.int() } },
+    }),
+);
 
 const placement = encodeRecord({
   version: 3,
@@ -93,7 +104,7 @@ function startHost(node: Node): Commands {
   onCall(RecordBatch.prototype, "add", () => counted.records++);
   onCall(RecordBatch.prototype, "commit", () => counted.transactions++);
   onCall(Shard.prototype, "lead", () => counted.terms++);
-  const notes = () => crypto.getRandomValues(new Uint8Array(135)).toBase64();
+  for (const table of tables) node.host(table);
   for (const type of definitions) {
     node.host(type, {
       create: () => ({ balance: 0, notes: notes() }),
@@ -137,7 +148,11 @@ function placementCommands(node: Node): Commands {
 
 /** Resolves once all types answer. */
 async function startClient(node: Node): Promise<Commands> {
-  const add = (key: number) => node.session(definitions[key % types], `key-${key}`).add(1, patient);
+  const records = tables.map((it) => node.table(it));
+  const add = (key: number): Promise<unknown> =>
+    isTable
+      ? records[key % types].put(`key-${key}`, { balance: key, notes: notes() }, patient)
+      : node.session(definitions[key % types], `key-${key}`).add(1, patient);
   // A shard may refuse calls while it lacks copies.
   const insist = (key: number): Promise<unknown> =>
     add(key).catch(async (error) => {
