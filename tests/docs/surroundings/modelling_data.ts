@@ -1,6 +1,19 @@
 /** The surroundings of the excerpts in docs/guides/modelling-data.md. */
-import { defineQueue, defineSession } from "@mycnet/runtime";
+import { defineQueue, defineSession, defineTable } from "@mycnet/runtime";
 import { z } from "zod";
+
+export { anyOf } from "@mycnet/runtime";
+export { defineQueue };
+export const users = defineTable("user", { state: z.object({ email: z.string() }) });
+export const articles = defineTable("article", {
+  state: z.object({ title: z.string(), authorId: z.string(), createdAt: z.date() }),
+  indexes: { byAuthor: { on: ["authorId"], orderBy: "createdAt" } },
+});
+export const follows = defineTable("follow", {
+  partitioned: true,
+  state: z.object({ followeeId: z.string() }),
+  indexes: { byFollowee: { on: ["followeeId"] } },
+});
 
 const sale = z.object({ customer: z.string(), seats: z.array(z.string()) });
 export declare const customer: string;
