@@ -156,6 +156,7 @@ export {
   CallError,
   type CallFailure,
   isServiceError,
+  isUniqueViolation,
   type ServiceError,
   serviceError,
 } from "./core/kit/failure.ts";

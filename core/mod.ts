@@ -342,6 +342,7 @@ export {
   type Failure,
   failureOf,
   isServiceError,
+  isUniqueViolation,
   lossError,
   maxBodyBytes,
   ownRemedy,

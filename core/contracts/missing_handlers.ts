@@ -2,7 +2,7 @@
  * Types that shorten the compiler's error for a missing handler.
  *
  * An error about the argument would print the type of every handler twice. So `serve` and `host`
- * name the missing ones in the type of `this`, which the compiler checks first.
+ * name the missing ones in the type of the definition, which the compiler checks first.
  */
 import type { AnySchema } from "./services.ts";
 import type { TableMethods } from "./tables.ts";
@@ -15,12 +15,19 @@ export type GivenHandlers<Names extends PropertyKey> = Names extends PropertyKey
   : Record<Names, unknown>;
 
 /**
- * Shares no property with a node, so a node is assignable only if `Name` is `never` or generic.
+ * The type of a definition whose handlers are all given, or else one that names the missing ones.
  * @internal
  */
-export type MissingHandler<Name> = {
-  [_ in Name extends string ? `handler ${Name}` : never]?: unknown;
-};
+export type WithHandlers<Definition, Missing> = [Missing] extends [never] ? Definition
+  : MissingHandler<Missing>;
+
+/**
+ * Shares no property with a definition, which is therefore assignable only if `Name` is generic.
+ * @internal
+ */
+export type MissingHandler<Name> =
+  | void
+  | { [_ in Name extends string ? `handler ${Name}` : never]?: unknown };
 
 /**
  * The names of the handlers that a session type needs. A definition of the type `any` needs none.

@@ -5,6 +5,7 @@
  * handlers' types and the directory's JSON Schemas derive from it. A schema has an input type
  * (before parsing) and an output type (after). A sender uses the first, and a receiver the second.
  */
+import type { DefinitionName, ReservedByServices } from "../contracts/reserved_names.ts";
 import type {
   AnySchema,
   ErrorSchemas,
@@ -68,8 +69,8 @@ export const methodRules: OptionRules<StreamMethod> = nullable<StreamMethod>({
 export function defineService<
   M extends Methods,
   E extends ErrorSchemas = Readonly<Record<never, never>>,
->(name: string, parts: ServiceParts<M, E>): ServiceDefinition<M, E> {
-  return defineWithRules(name, parts, methodRules);
+>(name: DefinitionName<M, ReservedByServices>, parts: ServiceParts<M, E>): ServiceDefinition<M, E> {
+  return defineWithRules(name as string, parts, methodRules);
 }
 
 /** Like {@linkcode defineService}, for methods that may have further options. */

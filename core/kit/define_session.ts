@@ -1,5 +1,6 @@
 /** Session definitions: a service definition plus the schema and settings of the state. */
 import { logLimits } from "../contracts/replication_log.ts";
+import type { DefinitionName, ReservedBySessions } from "../contracts/reserved_names.ts";
 import type { AnySchema, ErrorSchemas, JsonSchema, StreamMethod } from "../contracts/services.ts";
 import type { SessionDefinition, SessionMethods, SessionParts } from "../contracts/sessions.ts";
 import type { IndexesOfSchema, SessionIndexes } from "../contracts/session_indexes.ts";
@@ -69,12 +70,12 @@ export function defineSession<
   V extends AnySchema | undefined = undefined,
   const I extends SessionIndexes = SessionIndexes,
 >(
-  name: string,
+  name: DefinitionName<M, ReservedBySessions>,
   parts: SessionParts<S, M, E, V, I> & {
     readonly indexes?: NoInfer<IndexesOfSchema<S, I>>;
   },
 ): SessionDefinition<S, M, E, V, I> {
-  return defineSessionAs("defineSession", name, parts);
+  return defineSessionAs("defineSession", name as string, parts);
 }
 
 /** Implements {@linkcode defineSession}. @param caller names the function in errors. */

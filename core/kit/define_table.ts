@@ -1,4 +1,5 @@
 /** Table definitions: a session type with the methods that every table has. */
+import type { DefinitionName, ReservedBySessions } from "../contracts/reserved_names.ts";
 import type {
   AnySchema,
   ErrorSchemas,
@@ -40,7 +41,7 @@ export function defineTable<
   V extends AnySchema | undefined = undefined,
   const I extends SessionIndexes = SessionIndexes,
 >(
-  name: string,
+  name: DefinitionName<M, ReservedBySessions | TableMethodName>,
   parts: TableParts<S, M, E, V, I> & { readonly indexes?: NoInfer<IndexesOfSchema<S, I>> },
 ): TableDefinition<S, M, E, V, I> {
   const { state, stateVersion = 1, version = stateVersion, shards = defaultShards } = parts ?? {};
@@ -53,7 +54,7 @@ export function defineTable<
   }
   // The standard methods are checked last, so that an error about the state names the state.
   const own = { ...parts, version, shards, methods: { ...parts?.methods, get: standard.get } };
-  const type = defineSessionAs("defineTable", name, own as never);
+  const type = defineSessionAs("defineTable", name as string, own as never);
   const methods: Record<string, unknown> = { ...type.methods };
   for (const [method, declared] of Object.entries(standard)) {
     methods[method] = { ...declared, ...type.methods[method], stateVersion };

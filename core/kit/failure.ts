@@ -121,6 +121,19 @@ export function isServiceError<M extends Methods, E extends ErrorSchemas>(
   return name !== undefined && Object.hasOwn(definition.errors, name);
 }
 
+/**
+ * True when a write was refused because another record has its value in a unique index. `details`
+ * then names the session type or table, and the index. Works across copies of the runtime.
+ */
+export function isUniqueViolation(error: unknown): error is CallError & {
+  readonly code: "unique_violation";
+  readonly details: { readonly type: string; readonly index: string };
+} {
+  if (codeOf(error) !== "unique_violation") return false;
+  const { type, index } = partsOf(partsOf(error, "details").details, "type", "index");
+  return typeof type === "string" && typeof index === "string";
+}
+
 /** Returns the error's name if it is a declared error of that service. */
 export function ownErrorName(service: string, error: unknown): string | undefined {
   if (codeOf(error) !== "application") return undefined;

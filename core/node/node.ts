@@ -52,7 +52,6 @@ import {
   type MethodName,
   type Methods,
   type Middleware,
-  type MissingHandler,
   MycnetError,
   nodeControl,
   type NodeHealth,
@@ -105,6 +104,7 @@ import {
   transactions,
   validateOptions,
   type WithAuthorize,
+  type WithHandlers,
   type WorkflowBody,
   type WorkflowDefinition,
   type WorkOptions,
@@ -406,14 +406,13 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * @throws `duplicate_handler` if this node already serves a service of that name.
    */
   serve<M extends Methods, E extends ErrorSchemas, Given extends PropertyKey = PropertyKey>(
-    this: void | MissingHandler<Exclude<MethodName<M>, Given>>,
-    definition: ServiceDefinition<M, E>,
+    definition: WithHandlers<ServiceDefinition<M, E>, Exclude<MethodName<M>, Given>>,
     handlers: NoInfer<Handlers<ServiceDefinition<M, E>, HandlerLog>> | GivenHandlers<Given>,
     options: NoInfer<WithAuthorize<NodeServeOptions, ServiceDefinition<M, E>>> = {},
   ): Serving {
     return serveService(
-      (this as Node).#context,
-      definition,
+      this.#context,
+      definition as ServiceDefinition<M, E>,
       handlers as never,
       options as NodeServeOptions,
     );
@@ -447,8 +446,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
 
   /** Hosts a table that has no methods of its own. See the other form for options and `migrate`. */
   host<D extends AnyTable>(
-    this: void | MissingHandler<SessionHandlerName<D>>,
-    definition: D,
+    definition: WithHandlers<D, SessionHandlerName<D>>,
   ): Serving;
   /**
    * Hosts a session type, or one version of a workflow, until disposed. The hosts share its keys or
@@ -497,8 +495,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
    * handler is missing; `plugin_missing` without the sessions plugin.
    */
   host<D extends SessionDefinition | WorkflowDefinition, Given extends PropertyKey = PropertyKey>(
-    this: void | MissingHandler<Exclude<SessionHandlerName<D>, Given>>,
-    definition: D,
+    definition: WithHandlers<D, Exclude<SessionHandlerName<D>, Given>>,
     // With overloads, the literal types that handlers return would widen.
     handlers:
       | NoInfer<

@@ -1,7 +1,7 @@
 // The methods of a table, by themselves and in transactions.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { defineSession, defineTable } from "../../../mod.ts";
+import { defineSession, defineTable, isUniqueViolation } from "../../../mod.ts";
 import { ServiceServer } from "../../../plugins/communication/services/server/server.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
@@ -44,7 +44,10 @@ scenario("a table inserts, reads, changes and deletes records", once, async (sim
 
   await table.insert("1", { name: "ada", bio: "counts" });
   await assert.rejects(table.insert("1", { name: "bob" }), { code: "conflict" });
-  await assert.rejects(table.insert("2", { name: "ada" }), { code: "unique_violation" });
+  const violation = await table.insert("2", { name: "ada" }).catch((error) => error);
+  assert.ok(isUniqueViolation(violation));
+  assert.deepEqual(violation.details, { type: "user", index: "byName" });
+  assert.equal(isUniqueViolation(await table.insert("1", { name: "a" }).catch((it) => it)), false);
   await assert.rejects(table.insert("2", { name: 7 }), {
     code: "invalid_argument",
     message: /name/,

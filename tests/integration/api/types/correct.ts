@@ -6,7 +6,9 @@ import {
   defineMessage,
   defineService,
   defineSession,
+  defineTable,
   isServiceError,
+  isUniqueViolation,
   type Node,
   serviceError,
 } from "../../../../mod.ts";
@@ -143,4 +145,34 @@ export async function session(node: Node): Promise<void> {
   await node.session(door, "back").set("up", { timeout: "1s" }).catch((error) => {
     if (isServiceError(door, error)) error.data.state satisfies "up" | "down";
   });
+}
+
+const lamp = z.object({ state, name: z.string(), watts: z.int().default(0) });
+const lamps = defineTable("lamp", {
+  state: lamp,
+  indexes: { byName: { on: ["name"], unique: true } },
+});
+const switches = defineTable("switch", {
+  state: lamp,
+  methods: { flip: { input: z.void(), output: state } },
+});
+
+/** Tables. */
+export async function tables(node: Node): Promise<string | undefined> {
+  node.host(lamps);
+  node.host(lamps, {}, { authorize: (it) => it.method !== "update" || it.input.state === "up" });
+  node.host(lamps, { migrate: () => ({ state: "up", name: "" }) });
+  node.host(switches, { flip: (_, { exists }) => exists ? "up" : "down" });
+  const table = node.table(lamps);
+  await table.put("a", { state: "up", name: "desk" });
+  await table.update("a", (it) => ({ state: "down", watts: it.watts + 1 }));
+  const [first] = await table.getMany(new Set(["a"]));
+  await node.transaction((tx) => tx.table(lamps).update("a", { watts: first?.watts }));
+  await sessions<typeof lamps>("")("a").update({ state: "up" });
+  try {
+    await table.insert("b", { state: "up", name: "desk" });
+  } catch (error) {
+    if (isUniqueViolation(error)) return error.details.index;
+  }
+  return (await table.index("byName", { name: "desk" }).first())?.state.state;
 }

@@ -3,6 +3,7 @@ import {
   defineMessage,
   defineService,
   defineSession,
+  defineTable,
   type Node,
   serviceError,
 } from "../../../../mod.ts";
@@ -92,4 +93,45 @@ export async function session(node: Node): Promise<void> {
   node.session(door, "a").subscribe();
   // @ts-expect-error -- nor over HTTP.
   sessions<typeof door>("")("a").subscribe();
+}
+
+const method = { input: z.void(), output: z.void() };
+const lamp = z.object({ state, watts: z.int() });
+const lamps = defineTable("lamp", { state: lamp });
+const dimmers = defineTable("dimmer", { state: lamp, methods: { dim: method } });
+
+/** Reserved names. */
+export function reserved(): void {
+  // @ts-expect-error -- `await` would call it.
+  defineService("a", { version: 1, methods: { then: method } });
+  // @ts-expect-error -- that is the handler of a new session.
+  defineSession("b", { version: 1, state, methods: { create: method } });
+  // @ts-expect-error -- and of a new record.
+  defineTable("c", { state: lamp, methods: { create: method } });
+  // @ts-expect-error -- every table has it.
+  defineTable("d", { state: lamp, methods: { update: method } });
+}
+
+/** Tables. */
+export async function table(node: Node): Promise<void> {
+  // @ts-expect-error -- there is no handler for `dim`.
+  node.host(dimmers);
+  // @ts-expect-error -- nor here.
+  node.host(dimmers, {});
+  // @ts-expect-error -- a session type needs its handlers.
+  node.host(door);
+  // @ts-expect-error -- a session type is not a table.
+  node.table(door);
+  // @ts-expect-error -- `watts` is missing.
+  await node.table(lamps).insert("a", { state: "up" });
+  // @ts-expect-error -- "off" is none of the states.
+  await node.table(lamps).update("a", { state: "off" });
+  // @ts-expect-error -- there is no such field.
+  await node.table(lamps).update("a", { volts: 1 });
+  // @ts-expect-error -- the function must return the changes.
+  await node.table(lamps).update("a", (it) => void it.watts++);
+  // @ts-expect-error -- the key may be absent.
+  (await node.table(lamps).get("a")).watts;
+  // @ts-expect-error -- a transaction locks keys, and has no queries.
+  await node.transaction((tx) => tx.table(lamps).count());
 }
