@@ -17,4 +17,5 @@ export * from "./register.ts";
 export * from "./runs.ts";
 export * from "./services.ts";
 export * from "./stores.ts";
+export * from "./tables.ts";
 export * from "./transactions.ts";
