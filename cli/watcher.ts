@@ -43,6 +43,8 @@ export interface WatchedFiles {
 /** The options of {@linkcode watch}. */
 export interface WatchOptions extends Supervision, WatchedFiles {
   readonly host: Supervision["host"] & Pick<Host, "after" | "every">;
+  /** The paths of `--env-file`, which a node reads only when it starts. */
+  readonly envPaths?: readonly string[];
 }
 
 /**
@@ -88,10 +90,12 @@ export async function watch(options: WatchOptions): Promise<number> {
     // A broken module may hide its imports.
     const relevant = async () => hasExited ? undefined : await imported();
     using sources = watchSources(workspaceRoot(folder), folder, relevant);
+    using variables = watchEnvFiles(options);
+    const edited = Promise.race([sources.changed, variables.changed]);
     // Read before the start, so that a correction is noticed even while the node still fails.
     const config = textsOf(configPaths);
     const running = runOnce(options, (it) => void (child = it)).finally(() => endGroup(child));
-    let changed = await Promise.race([sources.changed, running.then(() => undefined)]);
+    let changed = await Promise.race([edited, running.then(() => undefined)]);
     if (changed === undefined && !isStopping) {
       const { code, how } = await running;
       if (code === exitCodes.restart) continue;
@@ -104,7 +108,7 @@ export async function watch(options: WatchOptions): Promise<number> {
         if (hasFailed && textsOf(configPaths) !== config) corrected.resolve("The configuration");
       });
       const stopped = woken.promise.then(() => undefined);
-      changed = await Promise.race([sources.changed, corrected.promise, stopped]);
+      changed = await Promise.race([edited, corrected.promise, stopped]);
     }
     if (!isStopping) {
       note(`${changed} changed. Restarting the node.`);
@@ -114,6 +118,21 @@ export async function watch(options: WatchOptions): Promise<number> {
     }
     if (isStopping) return (await running).code;
   }
+}
+
+/** Polls the files, since they may be anywhere, and may not exist yet. */
+function watchEnvFiles(
+  { host, envPaths = [] }: WatchOptions,
+): Disposable & { readonly changed: Promise<string> } {
+  const { promise: changed, resolve } = Promise.withResolvers<string>();
+  const polls = new DisposableStack();
+  for (const path of envPaths) {
+    const before = textsOf([path]);
+    polls.use(host.every(configPollMs, () => {
+      if (textsOf([path]) !== before) resolve(path);
+    }));
+  }
+  return { changed, [Symbol.dispose]: () => polls.dispose() };
 }
 
 /** Returns a function that reads the imports on first use, and again if a reload adds a plugin. */

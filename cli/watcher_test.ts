@@ -139,3 +139,26 @@ Deno.test("any file may be imported by a program that computes a module's name",
     const options = { modules: ["app.ts"], command: [], folder, root: folder, host: createHost() };
     assert.equal(await importedFiles(options), undefined);
   }));
+
+Deno.test("it restarts when a file of --env-file appears", () =>
+  inFolder(async (folder) => {
+    const path = join(folder, ".env");
+    const notes: string[] = [];
+    const stop = Promise.withResolvers<void>();
+    const requests = [stop.promise];
+    await watch({
+      command: [Deno.execPath(), "eval", "Deno.exit(0)"],
+      folder,
+      configPaths: [],
+      modules: [],
+      envPaths: [path],
+      host: createHost(),
+      asked: () => requests.pop() ?? new Promise(() => {}),
+      note(text) {
+        notes.push(text);
+        if (notes.length > 1) stop.resolve();
+        else Deno.writeTextFileSync(path, "KEY=1");
+      },
+    });
+    assert.equal(notes[1], `${path} changed. Restarting the node.`);
+  }));

@@ -32,8 +32,8 @@ export function projectFiles(name: string, dependency: Dependency): Record<strin
     mycnet: { plugins: { "public-gateway": gateway } },
   };
   const tasks = (mycnet: string, compileFlags: string) => ({
-    dev: `${mycnet} init --if-missing && ${mycnet} node --watch app.ts`,
-    cluster: `${mycnet} dev --watch app.ts`,
+    dev: `${mycnet} init --if-missing && ${mycnet} node --watch --env-file-if-exists=.env app.ts`,
+    cluster: `${mycnet} dev --watch --env-file-if-exists=.env app.ts`,
     test: "deno test",
     compile: `deno compile --allow-all ${compileFlags} --output dist/${name} main.ts`,
   });

@@ -28,6 +28,7 @@ import {
 } from "../../../core/mod.ts";
 import { AppResources } from "../../app_resources.ts";
 import { type Command, type CommandContext, defineCommand } from "../../command.ts";
+import { envFileOptions, envFilePaths, loadEnvFiles, withEnvFiles } from "../../env_files.ts";
 import { type LogFormat, logFormats, logLevels, openLog } from "../../logging.ts";
 import { loadApp, moduleSpecifier } from "../../module.ts";
 import { exitCodes, type Output } from "../../output.ts";
@@ -47,6 +48,7 @@ const options = {
     value: "FILE",
     description: "The configuration file. Default: the nearest deno.json with a mycnet key.",
   },
+  ...envFileOptions,
   id: {
     type: "string",
     value: "ID",
@@ -55,7 +57,7 @@ const options = {
   bind: {
     type: "string",
     value: "HOST:PORT",
-    description: "The address to listen on; overrides node.bindAddress. Gossip uses port + 946.",
+    description: "Where to listen; overrides node.bindAddress. Gossip uses port + 946.",
   },
   admin: {
     type: "string",
@@ -65,7 +67,7 @@ const options = {
   "port-offset": {
     type: "string",
     value: "N",
-    description: "Add N to every configured or default port, for several nodes on one machine.",
+    description: "Add N to each configured or default port, for several nodes on a machine.",
   },
   "state-dir": {
     type: "string",
@@ -209,12 +211,13 @@ async function childCommand(context: CommandContext<typeof options>): Promise<st
 
 /** Runs the node as a child of this process, for `--supervise` or `--watch`. */
 async function runAsParent(context: CommandContext<typeof options>): Promise<number> {
-  const { io, out, runtime, positionals: [module] } = context;
+  const { out, runtime, positionals: [module] } = context;
+  const io = withEnvFiles(context.io, context.options);
   const { supervise: supervises, watch: watches } = context.options;
   if (supervises && watches) {
     throw new MycnetError("usage", "--watch and --supervise cannot be combined");
   }
-  using requests = new StopRequests(io, context.options["exit-with-stdin"]);
+  using requests = new StopRequests(context.io, context.options["exit-with-stdin"]);
   const supervision = {
     command: await childCommand(context),
     host: runtime.host,
@@ -225,7 +228,7 @@ async function runAsParent(context: CommandContext<typeof options>): Promise<num
   const { watch, watchedFiles } = await import("../../watcher.ts");
   const files = watchedFiles(io, module, context.options.config, runtime.invocation);
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
-  return await watch({ ...supervision, ...files });
+  return await watch({ ...supervision, ...files, envPaths: envFilePaths(io, context.options) });
 }
 
 function abortedBy(request: Promise<unknown>): AbortSignal {
@@ -243,6 +246,7 @@ async function stop(node: RunningNode, reason: string, resources: AppResources):
 async function run(context: CommandContext<typeof options>): Promise<number> {
   const { io, out, runtime } = context;
   if (context.options.supervise || context.options.watch) return await runAsParent(context);
+  loadEnvFiles(io, context.options);
   const level = oneOf<LogLevel>(context.options["log-level"], logLevels, "log-level") ?? "info";
   const format = oneOf<LogFormat>(context.options["log-format"], logFormats, "log-format") ??
     "text";

@@ -14,6 +14,7 @@ import {
 } from "../../../plugins/shared/storage/state_files.ts";
 import { type Command, type CommandContext, defineCommand, exitCodes } from "../../command.ts";
 import { editableConfig, withSettings, writeConfig } from "../../config_edit.ts";
+import { envFileOptions, envFilePaths, withEnvFiles } from "../../env_files.ts";
 import { inspectOptions } from "../../inspector.ts";
 import { moduleSpecifier } from "../../module.ts";
 import { withOwnClone } from "../../new/link.ts";
@@ -31,6 +32,7 @@ const options = {
     value: "FILE",
     description: "The configuration file. Default: the nearest deno.json with a mycnet key.",
   },
+  ...envFileOptions,
   watch: { type: "boolean", description: "Restart the nodes when an imported file changes." },
   ...inspectOptions,
   "log-level": {
@@ -82,6 +84,8 @@ async function nodeCommands(context: Context, cluster: DevCluster): Promise<stri
     ...["node", ...context.positionals, "--json", "--exit-with-stdin"],
     `--state-dir=${cluster.stateDir}`,
     ...(config === undefined ? [] : [`--config=${config}`]),
+    ...context.options["env-file"].map((it) => `--env-file=${it}`),
+    ...context.options["env-file-if-exists"].map((it) => `--env-file-if-exists=${it}`),
     ...(level === undefined ? [] : [`--log-level=${level}`]),
     ...(inspect ? ["--inspect"] : []),
     ...(inspectPort === undefined ? [] : [`--inspect-port=${inspectPort}`]),
@@ -99,11 +103,13 @@ async function broadcast(requests: StopRequests, queues: readonly StopRequests[]
 }
 
 async function run(context: Context): Promise<number> {
-  const { io, runtime: { host, invocation }, options, positionals: [module] } = context;
+  const { runtime: { host, invocation }, options, positionals: [module] } = context;
+  const io = withEnvFiles(context.io, options);
+  const envPaths = envFilePaths(io, options);
   const watched = options.watch ? watchedFiles(io, module, options.config, invocation) : undefined;
   if (module !== undefined) await moduleSpecifier(module, io.cwd);
-  using requests = new StopRequests(io, options["exit-with-stdin"]);
-  const cluster = await initialize(context);
+  using requests = new StopRequests(context.io, options["exit-with-stdin"]);
+  const cluster = await initialize({ ...context, io });
   const commands = await nodeCommands(context, cluster);
   const output = new MergedOutput(context, nodes.map((it) => it.id), cluster.stateDir);
   const queues = nodes.map(() => new StopRequests());
@@ -120,8 +126,9 @@ async function run(context: Context): Promise<number> {
       readOutput: (child) => output.read(id, child),
     };
     try {
-      const code =
-        await (watched ? watch({ ...supervision, ...watched, host }) : supervise(supervision));
+      const code = await (watched
+        ? watch({ ...supervision, ...watched, envPaths, host })
+        : supervise(supervision));
       if (code === exitCodes.usage) {
         throw new MycnetError("usage", `node ${id} cannot start: see above`);
       }
