@@ -4,7 +4,7 @@
  */
 import { resolve } from "node:path";
 import { parseEnv } from "node:util";
-import { MycnetError, readTextSync, textOf } from "../core/mod.ts";
+import { MycnetError, readEnv, readTextSync, textOf } from "../core/mod.ts";
 import type { OptionValues } from "./command.ts";
 import type { CliIo } from "./io.ts";
 
@@ -36,7 +36,7 @@ export function envFilePaths(io: CliIo, options: EnvFileValues): string[] {
 /** Adds the files' variables to the environment of this process. @throws `usage`. */
 export function loadEnvFiles(io: CliIo, options: EnvFileValues): void {
   for (const [name, value] of variablesOf(io, options)) {
-    if (!Deno.env.has(name)) Deno.env.set(name, value);
+    if (readEnv(name) === undefined) Deno.env.set(name, value);
   }
 }
 
