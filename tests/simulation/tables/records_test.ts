@@ -148,9 +148,24 @@ scenario("getMany takes one request for each host, and outlasts a crash", once, 
   }
   assert.deepEqual(await table.getMany([]), []);
   await assert.rejects(table.getMany("12"), /a list of keys/);
+  using requests = recordRequests();
   const reading = table.getMany(keys, patient);
   cluster.nodes.get("b")!.crash();
   assert.deepEqual(await reading, expected);
+  assert.ok(requests.routes.length < 20, `${requests.routes.length} requests`);
+});
+
+scenario("getMany outlasts a reload of its node", once, async (sim) => {
+  const { node, table } = await start(sim, "abc");
+  const keys = [..."stuvwxyz"];
+  for (const name of keys) await table.insert(name, { name });
+  let isReloading = true;
+  const reload = node.reconfigure({ plugins: { services: { maxConcurrentCalls: 16 } } });
+  void reload.finally(() => isReloading = false);
+  while (isReloading) {
+    assert.deepEqual((await table.getMany(keys, patient)).map((it) => it!.name), keys);
+  }
+  await reload;
 });
 
 scenario("getMany returns more than one answer can hold", once, async (sim) => {
