@@ -24,7 +24,7 @@ export type TableMethods<S extends AnySchema> = {
   readonly insert: { readonly input: S; readonly output: Schema<void> };
   readonly put: { readonly input: S; readonly output: Schema<void> };
   readonly update: {
-    readonly input: Schema<RecordChanges<SchemaInput<S>>>;
+    readonly input: Schema<RecordChanges<SchemaInput<S>>, RecordChanges<SchemaOutput<S>>>;
     readonly output: S;
   };
   readonly delete: { readonly input: Schema<void>; readonly output: Schema<boolean> };

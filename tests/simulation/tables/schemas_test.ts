@@ -57,9 +57,13 @@ scenario("older code keeps the unknown fields of a list's items", once, async (s
   const seen = await older.update("1", { name: "b" });
   assert.deepEqual(seen, { name: "b", lines: [{ id: 1 }, { id: 2 }] });
   await older.update("1", (it) => ({ lines: [{ id: 3 }, ...it.lines.toReversed()] }));
+  await older.update("1", (it) => ({ lines: it.lines.map((it) => ({ ...it, id: 10 * it.id })) }));
   await older.put("1", { ...await older.get("1"), name: "c" });
   const kept = await (await deploy(newer)).get("1");
-  assert.deepEqual(kept, { name: "c", lines: [{ id: 3 }, two, one] });
+  assert.deepEqual(kept, {
+    name: "c",
+    lines: [{ id: 30 }, { ...two, id: 20 }, { ...one, id: 10 }],
+  });
 });
 
 scenario("update changes only an object, and only by an object", once, async (sim) => {

@@ -38,7 +38,9 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
       if (room.bytes < 0) throw new CallError("too_large", "the answer is full");
     }
     const stored = read(type, draft.key, record, stateVersion);
-    if (stateVersion < type.stateVersion) return stored;
+    // The function of an update carries unknown fields along when it copies an item of a list.
+    const isInTransaction = call.sessionCall?.transaction !== undefined;
+    if (stateVersion < type.stateVersion || isInTransaction) return stored;
     return andThen(stored, (it) => visibleRecord(type.definition.session.state, it));
   },
 

@@ -2,8 +2,8 @@
  * Combines a table's stored records with what callers read and write.
  *
  * A stored record is the output of its schema, so parsing it again may fail or transform it twice.
- * It is parsed only to learn which fields the schema does not know. Those are hidden from callers,
- * and stay stored for newer code.
+ * It is parsed only to learn which fields the schema does not know. Those are hidden from plain
+ * reads, and stay stored for newer code.
  */
 import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
@@ -15,7 +15,7 @@ import {
   parseValue,
   schemaOfFields,
 } from "../../../../core/mod.ts";
-import { hasStrippedFields } from "../../../shared/encoding/unknown_fields.ts";
+import { hasStrippedFields, withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
 import { andThen, type Eventual } from "../handlers/session_type.ts";
 
 type Fields = Record<string, unknown>;
@@ -44,7 +44,8 @@ export function changedRecord(
   stored: Fields,
   changes: Fields,
 ): Eventual<unknown> {
-  const parseWhole = (): Eventual<unknown> => parseRecord(schema, { ...stored, ...changes });
+  const whole = { ...stored, ...changes };
+  const parseWhole = (): Eventual<unknown> => parseRecord(schema, whole);
   return andThen(parseValue(schema, stored), (known) => {
     if (known.issues !== undefined) {
       if (hasRecordRules(schema)) return parseWhole();
@@ -53,7 +54,10 @@ export function changedRecord(
     }
     return andThen(parseWhole(), (parsed) => {
       if (!isPlain(parsed) || !isPlain(known.value)) return parsed;
-      const after = { ...withUnknownFields(parsed, stored, known.value) as Fields };
+      const carried = hasStrippedFields(whole, parsed)
+        ? withStoredFields(whole, parsed, stored, known.value)
+        : parsed;
+      const after = { ...withUnknownFields(carried, stored, known.value) as Fields };
       // A field that is derived from a changed one differs between the two parsed forms.
       for (const [name, field] of Object.entries(stored)) {
         if (Object.hasOwn(changes, name)) continue;
