@@ -444,7 +444,21 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return serviceClient(this.#context, definition, options);
   }
 
-  /** Hosts a table that has no methods of its own. See the other form for options and `migrate`. */
+  /**
+   * Hosts a table that has no methods of its own. See the other form for options and `migrate`.
+   *
+   * @example
+   * ```ts
+   * import { defineTable, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const notes = defineTable("note", { state: z.object({ text: z.string() }) });
+   *
+   * function app(node: Node) {
+   *   node.host(notes);
+   * }
+   * ```
+   */
   host<D extends AnyTable>(
     definition: WithHandlers<D, SessionHandlerName<D>>,
   ): Serving;
