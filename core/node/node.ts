@@ -444,21 +444,7 @@ export class Node extends NodeMessages implements AsyncDisposable {
     return serviceClient(this.#context, definition, options);
   }
 
-  /**
-   * Hosts a table that has no methods of its own. See the other form for options and `migrate`.
-   *
-   * @example
-   * ```ts
-   * import { defineTable, type Node } from "@mycnet/runtime";
-   * import { z } from "zod";
-   *
-   * const notes = defineTable("note", { state: z.object({ text: z.string() }) });
-   *
-   * function app(node: Node) {
-   *   node.host(notes);
-   * }
-   * ```
-   */
+  /** Hosts a table that has no methods of its own. See the other form for options and `migrate`. */
   host<D extends AnyTable>(
     definition: WithHandlers<D, SessionHandlerName<D>>,
   ): Serving;
@@ -520,6 +506,21 @@ export class Node extends NodeMessages implements AsyncDisposable {
       | GivenHandlers<Given>,
     options?: NoInfer<WithAuthorize<HostSessionOptions, D>>,
   ): Serving;
+  /**
+   * Hosts a table, a session type or one version of a workflow, until disposed.
+   *
+   * @example
+   * ```ts
+   * import { defineTable, type Node } from "@mycnet/runtime";
+   * import { z } from "zod";
+   *
+   * const notes = defineTable("note", { state: z.object({ text: z.string() }) });
+   *
+   * function app(node: Node) {
+   *   node.host(notes);
+   * }
+   * ```
+   */
   host(
     definition: SessionDefinition | WorkflowDefinition,
     handlers?: unknown,
