@@ -1,5 +1,5 @@
 /** The REST API: it signs the viewer in, passes the request to a route, and reports errors. */
-import { type CallError, codeOf, type Node } from "@mycnet/runtime";
+import { codeOf, isUniqueViolation, type Node } from "@mycnet/runtime";
 import { type Context, Hono } from "hono";
 import { cors } from "hono/cors";
 import { HTTPException } from "hono/http-exception";
@@ -34,9 +34,8 @@ export function api(node: Node, secret: string): Hono<Env> {
 function answerError(error: Error, c: Context<Env>): Response {
   if (error instanceof HTTPException) return error.getResponse();
   if (codeOf(error) === "not_found") return c.json({ errors: { record: ["not found"] } }, 404);
-  if (codeOf(error) === "unique_violation") {
-    const { index } = (error as CallError).details as { index: string };
-    const field = index.slice("by".length).toLowerCase();
+  if (isUniqueViolation(error)) {
+    const field = error.details.index.slice("by".length).toLowerCase();
     return c.json({ errors: { [field]: ["has already been taken"] } }, 409);
   }
   console.error("Request failed:", c.req.method, c.req.path, codeOf(error), error.message);
