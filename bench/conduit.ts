@@ -52,8 +52,10 @@ async function startConduit(
   const program = new URL("./programs/conduit.ts", import.meta.url);
   const { client, voters } = await startOurs(stack, program);
   await client[Symbol.asyncDispose]();
-  progress(`importing ${articles} articles`);
-  await voters[0].ask("fill", articles);
+  for (let filled = 0; filled < articles;) {
+    progress(`importing articles, ${filled} of ${articles}`);
+    filled = await voters[0].ask<number>("fill", articles);
+  }
   return {
     urls: await Promise.all(voters.map((it) => it.ask<string>("address"))),
     programs: voters,

@@ -14,12 +14,19 @@ await using node = await startNode(
 Deno.env.set("JWT_SECRET", secret);
 if (isHost) conduit(node);
 
-async function fill(count: number): Promise<void> {
-  const patient = { timeout: "9m" };
-  await node.table(users).importMany(userRows(), patient);
-  await node.table(follows).importMany(followRows(), patient);
-  await node.table(favorites).importMany(favoriteRows(count), patient);
-  await node.table(articles).importMany(articleRows(count), patient);
+const patient = { timeout: "2m" };
+let filled = 0;
+
+/** Imports some more of `count` articles. Returns how many are there. */
+async function fill(count: number): Promise<number> {
+  if (filled === 0) {
+    await node.table(users).importMany(userRows(), patient);
+    await node.table(follows).importMany(followRows(), patient);
+    await node.table(favorites).importMany(favoriteRows(count), patient);
+  }
+  const rows = articleRows(count, filled).take(5000);
+  filled += (await node.table(articles).importMany(rows, patient)).changed;
+  return filled;
 }
 
 await serveCommands("", {

@@ -82,12 +82,12 @@ export function* favoriteRows(
   }
 }
 
-export function* articleRows(articles: number): Generator<Row<Article>> {
+export function* articleRows(articles: number, from = 0): Generator<Row<Article>> {
   const favorites = new Uint32Array(articles);
   for (let user = 0; user < userCount; user++) {
     for (const at of favoritesOf(user, articles)) favorites[at]++;
   }
-  for (let at = 0; at < articles; at++) {
+  for (let at = from; at < articles; at++) {
     const state = {
       slug: `a-${at}`,
       title: textOf(`title ${at}`, 6),
