@@ -124,6 +124,7 @@ export * from "./core/contracts/replication_log.ts";
 export * from "./core/contracts/services.ts";
 export * from "./core/contracts/session_indexes.ts";
 export * from "./core/contracts/sessions.ts";
+export type * from "./core/contracts/resharding.ts";
 export type * from "./core/contracts/tables.ts";
 export * from "./core/contracts/shared_stores.ts";
 export * from "./core/contracts/spores.ts";

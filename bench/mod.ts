@@ -14,6 +14,7 @@
  */
 import { benchAffinity } from "./affinity.ts";
 import { benchBackups } from "./backups.ts";
+import { benchReshard } from "./reshard.ts";
 import { benchClientStart } from "./client_start.ts";
 import { benchQueueBulk } from "./queue_bulk.ts";
 import { benchQueues } from "./queues.ts";
@@ -78,6 +79,7 @@ if (import.meta.main) {
     benchShardCopy,
     benchSessionTypes,
     benchBackups,
+    benchReshard,
     benchQueues,
     benchQueueBulk,
     benchWorkflows,

@@ -224,6 +224,7 @@ export type * from "./contracts/presence.ts";
 export type * from "./contracts/queues.ts";
 export { queueLimits, queues } from "./contracts/queues.ts";
 export type * from "./contracts/replication_log.ts";
+export type * from "./contracts/resharding.ts";
 export { logLimits, replicationLog, shardsTable } from "./contracts/replication_log.ts";
 export type * from "./contracts/services.ts";
 export { balancer, callRetried, services } from "./contracts/services.ts";

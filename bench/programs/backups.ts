@@ -1,8 +1,9 @@
 /** A node as a process: a host of sessions of 200 bytes, or the client that lists and calls them. */
 import { z } from "zod";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
-import { defineSession, type Node } from "../../mod.ts";
+import { defineSession, type Duration, type Node } from "../../mod.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
+import { memory } from "../lib/memory.ts";
 import { type Commands, serveCommands } from "../lib/program.ts";
 import { settled, startNode } from "./sessions.ts";
 
@@ -24,6 +25,11 @@ export interface Updates {
   readonly pauseMs: number;
 }
 
+interface UpdateOptions {
+  readonly writers?: number;
+  readonly timeout?: Duration;
+}
+
 function clientCommands(node: Node): Commands {
   let filled = 0;
   const session = (at = Math.floor(Math.random() * filled)) => node.session(account, `key-${at}`);
@@ -43,12 +49,14 @@ function clientCommands(node: Node): Commands {
       for await (const { state } of node.sessions(account).list()) if (state.balance > 0) count++;
       return count;
     },
-    startUpdates() {
+    memory,
+    startUpdates(options) {
+      const { writers = 256, timeout } = (options ?? {}) as UpdateOptions;
       const startMs = performance.now();
       let [isRunning, calls, failed, pauseMs, lastMs] = [true, 0, 0, 0, startMs];
-      const callers = forEachConcurrently(Array(256), 256, async () => {
+      const callers = forEachConcurrently(Array(writers), writers, async () => {
         while (isRunning) {
-          await session().add(1).then(() => calls++, () => failed++);
+          await session().add(1, { timeout }).then(() => calls++, () => failed++);
           pauseMs = Math.max(pauseMs, -lastMs + (lastMs = performance.now()));
         }
       });

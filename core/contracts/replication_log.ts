@@ -236,6 +236,14 @@ export interface LogStatus {
   readonly durability: "disk" | "memory";
   /** See `LogDefinition.partitioned`. */
   readonly partitioned?: boolean | undefined;
+  /** Set if it has been resharded: a number that rises each time. */
+  readonly generation?: number;
+  /** Set while a node is resharding it: the layout that it will have, and the id of that node. */
+  readonly resharding?: {
+    readonly shards: number;
+    readonly partitioned: boolean;
+    readonly node: string;
+  };
   /** The ids of the nodes that host it. */
   readonly hosts: readonly string[];
   /** Its shards, in order. */
@@ -283,9 +291,12 @@ export interface ReplicationLog {
   drop?(name: string): Promise<void>;
   /**
    * Calls `erase` before this node deletes the journal of a dropped log, until disposed. It must
-   * durably delete the states of all generations before the given one.
+   * durably delete the states of all generations before the given one, and of the later ones that
+   * are `cancelled`. Only the resharding of a session type leaves such.
    */
-  onDropped?(erase: (log: string, generation: number) => Promise<void>): Disposable;
+  onDropped?(
+    erase: (log: string, generation: number, cancelled?: readonly number[]) => Promise<void>,
+  ): Disposable;
 }
 
 /** The capability token of {@linkcode ReplicationLog}. */

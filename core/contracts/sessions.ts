@@ -4,6 +4,7 @@
  * A session type is a service whose calls carry a key and go to that key's owner. Its state is
  * replicated by the replication log.
  */
+import type { ReshardOptions, ReshardReport } from "./resharding.ts";
 import { type Capability, capability } from "../kernel/plugin.ts";
 import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import type { Leadership } from "./locks.ts";
@@ -412,6 +413,13 @@ export interface Sessions {
   historyOf?(definition: SessionDefinition): Promise<SessionHistory>;
   /** Runs a consumer of a type's change feed until the leadership ends. */
   follow?(definition: SessionDefinition, consumer: Consumer, leadership: Leadership): Promise<void>;
+  /**
+   * Changes the number of a type's shards, or its partitioning. Its calls wait while it is copied.
+   * After an error, the old shards serve again.
+   * @throws `conflict` during a backup or a restore, or for a history; `too_large` without room;
+   * `cancelled`; `not_finalized`; `permission_denied` unless this is a full node.
+   */
+  reshard?(type: string, options: ReshardOptions): Promise<ReshardReport>;
 }
 
 /** The capability token of {@linkcode Sessions}. */

@@ -42,7 +42,7 @@ export interface TableParts<
   readonly version?: number;
   /** Methods of its own, beside those of every table. */
   readonly methods?: M;
-  /** The number of shards. It is fixed when the table is created. Default 4. */
+  /** The number of shards. `mycnet sessions reshard` changes it later. Default 4. */
   readonly shards?: number | undefined;
 }
 

@@ -196,6 +196,11 @@ export interface DecidingParticipant extends RecoverableParticipant {
    * @param aborts true to abort a transaction that is undecided.
    */
   decisionOf(xid: string, aborts: boolean): Promise<readonly string[] | "aborted" | undefined>;
+  /**
+   * True if resharding has replaced the shard of this lineage. That shard had no decision left,
+   * so a transaction that still asks for one is aborted.
+   */
+  hasReplaced?(lineage: string): boolean;
 }
 
 /** An attempt as the sessions plugin sees it. */

@@ -14,6 +14,7 @@ const reasons = [
   "type_retired",
   "not_hosted",
   "awaits_newer_host",
+  "resharded",
 ] as const;
 
 /** The value of an error's `details.reason`. */

@@ -22,6 +22,7 @@ import type { consumerRoutes } from "../data/sessions/history/consumer_routes.ts
 import type { historyRoutes } from "../data/sessions/history/routes.ts";
 import type { sessionRoutes } from "../data/shards/admin/telemetry.ts";
 import type { indexRoutes } from "../data/sessions/indexes/routes.ts";
+import type { reshardRoutes } from "../data/sessions/reshard/routes.ts";
 import type { migrationRoutes } from "../data/sessions/schema/routes.ts";
 import type { storeRoutes } from "../data/stores/routes/routes.ts";
 import type { transactionRoutes } from "../data/transactions/operations.ts";
@@ -76,6 +77,7 @@ type PluginRoute =
     | typeof partitionRoutes
     | typeof queueRoutes
     | typeof removalRoutes
+    | typeof reshardRoutes
     | typeof rollingRestartRoutes
     | typeof routes
     | typeof routingRoutes

@@ -15,7 +15,7 @@ export const migrationOptions = {
   ...dataOptions,
   "dry-run": {
     type: "boolean",
-    description: "With import, delete-many, undo, migrate, trim-history: only check.",
+    description: "With import, delete-many, undo, migrate, reshard, trim-history: only check.",
   },
 } as const;
 

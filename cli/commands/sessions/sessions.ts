@@ -18,6 +18,8 @@ import {
 } from "./session_indexes.ts";
 import { awaitLosses, readLosses, showLosses } from "./session_losses.ts";
 import { migrate, migrationOptions } from "./session_migration.ts";
+import { describeLayout } from "../../../plugins/shared/shards/layout.ts";
+import { reshardCommands, reshardOptions } from "./session_reshard.ts";
 
 const options = {
   ...indexOptions,
@@ -25,6 +27,7 @@ const options = {
   ...historyOptions,
   ...consumerOptions,
   ...bulkOptions,
+  ...reshardOptions,
   shard: {
     type: "string",
     value: "N",
@@ -42,6 +45,7 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
   ...historyCommands,
   ...consumerCommands,
   ...bulkCommands,
+  ...reshardCommands,
 };
 
 /** The options that apply only to some subcommands. */
@@ -67,6 +71,11 @@ const subcommandOptions = [
   "source-type",
   "before",
   "keep",
+  "shards",
+  "partitioned",
+  "unpartitioned",
+  "drop-history",
+  "cancel",
 ] as const;
 
 function lagOf(shards: readonly ShardStatus[]): string {
@@ -226,6 +235,11 @@ async function overview(context: CommandContext<typeof options>, name?: string):
     showAll(out, logs);
     for (const it of logs) showUnready(out, it.name, indexes.get(it.name) ?? []);
   }
+  for (const { name, resharding } of logs) {
+    if (resharding === undefined) continue;
+    const { node, ...to } = resharding;
+    out.note(printable(`"${node}" is resharding "${name}" to ${describeLayout(to)}.`));
+  }
   for (const advice of new Set(logs.flatMap((it) => it.advice ?? []))) out.note(printable(advice));
   for (const { node, reason } of silent) out.note(printable(`No data from ${node}: ${reason}`));
 }
@@ -294,6 +308,8 @@ export const sessions: Command = defineCommand({
     "sessions drop-history <type> --yes",
     "sessions drop <type> --yes",
     "sessions migrate <type> [--dry-run]",
+    "sessions reshard <type> [--shards N] [--partitioned | --unpartitioned] [--dry-run]",
+    "sessions reshard <type> --cancel",
     "sessions indexes <type>",
     "sessions query <type> <index> [field=value ...] [--states] [--order desc] [--count]",
     "sessions check-index <type> <index>",
@@ -310,6 +326,7 @@ export const sessions: Command = defineCommand({
     "`undo` takes back a bulk operation or request by the id that `history` shows. `revert` sets one session back.\n" +
     "`drop` deletes a type that no node hosts any more.\n" +
     "`migrate` stores all states in the hosts' stateVersion, which older code cannot read, and counts each version.\n" +
+    "`reshard` copies a type into new shards while its calls wait. Ctrl-C cancels it until it has switched.\n" +
     "`query` takes a value for each field of the index, and bounds of its ordered field such as rank:gte=3\n" +
     "(gt, gte, lt, lte). A value is a number (30), bigint (30n), date (2026-01-31, 2026-01-31T09:30:00Z), true,\n" +
     "false or null. Anything else is a string, and so is text in double quotes: zip='\"30\"'.\n" +

@@ -88,10 +88,10 @@ async function tryCut(
     engine.readTables(tables, onPinned, { signal, timeout: storesMs }),
     pinned.then(() => Promise.all(types.map((it) => it.askAllOnce("release", id)))),
   ]);
-  if (isInMemory) types.forEach(({ type }, at) => checkTerms(type, held[at], entries));
+  if (isInMemory) types.forEach((it, at) => checkTerms(it, held[at], entries));
   const decided = new Set(held.flat().flatMap((it) => it.decided));
   for (const { table, key, value } of entries) {
-    const log = table === shardsTable ? /^(.*)\/\d+$/.exec(key)?.[1] : undefined;
+    const log = table === shardsTable ? /^(.*)\/[\d.]+$/.exec(key)?.[1] : undefined;
     if (log !== undefined && !logs.includes(log)) throw new Error(`"${log}" was being created`);
     if (table === transactionsTable && Object(tryDecode(value)).state === "committed") {
       decided.add(key);

@@ -10,6 +10,7 @@
  */
 import { shardsTable, type TableEntry } from "../../../core/mod.ts";
 import { tryDecode } from "../../shared/encoding/decoding.ts";
+import { shardKey } from "../../shared/shards/layout.ts";
 import type { ShardRequests } from "../shards/requests/requests.ts";
 import type { TypeShards } from "../shards/requests/type_shards.ts";
 import { type BackupRun, findTypes } from "./run.ts";
@@ -49,7 +50,7 @@ async function takesWrites(shards: TypeShards): Promise<boolean> {
 
 /** Throws unless the shards of a type were held by the primaries that their records name. */
 export function checkTerms(
-  type: string,
+  { type, layout }: TypeShards,
   held: readonly ReturnType<ShardRequests["hold"]>[],
   entries: readonly TableEntry[],
 ): void {
@@ -57,7 +58,7 @@ export function checkTerms(
     entries.filter((it) => it.table === shardsTable).map((it) => [it.key, it.value]),
   );
   held.forEach(({ epoch }, shard) => {
-    const record = records.get(`${type}/${shard}`);
+    const record = records.get(shardKey(type, layout, shard));
     if (record !== undefined && Object(tryDecode(record)).epoch === epoch) return;
     throw new Error(`shard ${shard} of "${type}" has moved`);
   });

@@ -16,15 +16,16 @@ import {
 } from "../../../core/mod.ts";
 import { deferOnClient } from "../../shared/node/deferred_part.ts";
 import { lazyModule } from "../../shared/node/lazy_module.ts";
-import { config } from "./settings/config.ts";
+import type { LogWithLayouts } from "../../shared/shards/layout.ts";
 import { FollowedLogs } from "./routing/followed_logs.ts";
+import { config } from "./settings/config.ts";
 import { needs } from "./needs.ts";
 
 /** The unreachable logs that health names. */
 const maxReasons = 8;
 
 /** The capability, with a view of the hosted logs for the checks of simulations. */
-interface InspectableLog extends ReplicationLog {
+interface InspectableLog extends LogWithLayouts {
   readonly hosted: ReadonlyMap<string, HostedLog>;
 }
 
@@ -41,7 +42,7 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
     const { host, needs, own, contribute } = scope;
     const { identity, policy } = needs;
     const config = liveConfig(scope);
-    const isHosted = (name: string): boolean => logs.current?.hosted.has(name) ?? false;
+    const isHosted = (name: string): boolean => logs.current?.hosts(name) ?? false;
     const followed = own(new FollowedLogs({ ...needs, host, isHosted }));
     const logs = await deferOnClient(
       scope,
@@ -69,7 +70,10 @@ const plugin: Plugin<ReplicationLog> = definePlugin({
         return config.persistent;
       },
       get hosted() {
-        return logs.current?.hosted ?? new Map();
+        return logs.current?.serving ?? new Map();
+      },
+      get layouts() {
+        return logs.current?.layouts;
       },
       hosts: isHosted,
       routes: (name) => followed.routes(name),

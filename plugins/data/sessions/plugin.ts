@@ -52,6 +52,7 @@ const plugin: Plugin<Sessions> = definePlugin({
       },
       bulkOf: (definition) => Promise.resolve(bulkOf(bulk, definition)),
       ...startHistoryClient(scope, open),
+      reshard: async (type, options) => await (await server.get()).reshard(type, options),
       session: keyClient,
       collection: (definition, partition) => collectionOf(open, admission, definition, partition),
       query: (...args) => indexes.query(...args),

@@ -9,6 +9,8 @@ import {
   MycnetError,
   RateLimitedLogger,
   reloadGuards,
+  type ReshardOptions,
+  type ReshardReport,
   type SessionDefinition,
 } from "../../../core/mod.ts";
 import { Semaphore } from "../../shared/collections/semaphore.ts";
@@ -22,6 +24,9 @@ import { stateIndexing } from "./indexes/state_indexing.ts";
 import { sessionsFeature } from "./primary/feature.ts";
 import { sessionCode } from "./primary/session_runner.ts";
 import { dataRoutes } from "./requests/routes.ts";
+import { reshardFeature } from "./reshard/feature.ts";
+import { reshardRoutes } from "./reshard/routes.ts";
+import { reshard } from "./reshard/run.ts";
 import { SchemaChecks } from "./schema/feature.ts";
 import { migrationRoutes } from "./schema/routes.ts";
 import { tableHandlers } from "./tables/handlers.ts";
@@ -33,6 +38,7 @@ import type { SessionsScope } from "./needs.ts";
 /** What the rest of the plugin uses of this part. */
 export interface SessionServer {
   host(definition: SessionDefinition, handlers: AnyHandlers, options?: HostSessionOptions): Hosting;
+  reshard(type: string, options: ReshardOptions): Promise<ReshardReport>;
 }
 
 /** Starts the part. */
@@ -50,6 +56,8 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   own(features.register(bulkFeature));
   own(features.register(indexesFeature(open)));
   own(features.register(startHistory(scope, open)));
+  own(features.register(reshardFeature({ log, engines })));
+  const resharding = { host, identity, log, engines, open, signal };
   const isOwn = (type: ShardType): boolean => type instanceof SessionType;
   own({ [Symbol.asyncDispose]: () => hosting.stop(isOwn) });
 
@@ -57,6 +65,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   contribute(adminRoutes, indexRoutes({ host, log, open }));
   contribute(adminRoutes, migrationRoutes(host, log, open));
   contribute(adminRoutes, sessionBulkRoutes({ host, log, open }, findFilter));
+  contribute(adminRoutes, reshardRoutes(resharding));
   contribute(reloadGuards, {
     holds: () => hosting.types.some(isOwn) ? "hosted sessions" : undefined,
     uses: [outboxReceivers],
@@ -67,6 +76,7 @@ export function startServer(scope: SessionsScope, hosting: ShardHost): SessionSe
   hosting.isReportedBySessions = true;
   own({ [Symbol.dispose]: () => hosting.isReportedBySessions = false });
   return {
+    reshard: (type, options) => reshard(resharding, type, options),
     host(definition, handlers, options = {}) {
       // The shard runtime may still run, and would host the type without its features.
       if (signal.aborted) throw new MycnetError("closed", "the sessions plugin has stopped");

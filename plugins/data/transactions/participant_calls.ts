@@ -50,6 +50,11 @@ export class ParticipantCalls {
     return this.#call(`decision ${xid}`, () => participant.decisionOf?.(xid, aborts));
   }
 
+  hasReplaced(lineage: string): boolean {
+    const participant: Partial<DecidingParticipant> = this.participant;
+    return participant.hasReplaced?.(lineage) ?? false;
+  }
+
   async #call<T>(key: string, call: () => T): Promise<Awaited<T>> {
     const late = this.#late.get(key);
     if (this.#late.delete(key)) return await late as Awaited<T>;

@@ -343,8 +343,12 @@ async function nextStep(
   view: RecoveryView,
 ): Promise<RecoveryStep> {
   const { record, isAbandoned, waitedMs } = view;
-  const name = deciderOf(fields.history)?.name;
-  if (name === undefined) return recoveryStep(view);
+  const decider = deciderOf(fields.history);
+  if (decider === undefined) return recoveryStep(view);
+  const { name, lineage } = decider;
+  if (reachable.values().some((it) => it.hasReplaced(lineage))) {
+    return shardRecoveryStep(view, name, "aborted");
+  }
   if (record === undefined && !isAbandoned && waitedMs < coordinatorGraceMs) return {};
   const aborts = isAbandoned || waitedMs >= deciderGraceMs;
   const decision = await reachable.get(name)?.decisionOf(branchXid(xid, name), aborts);

@@ -63,7 +63,7 @@ async function shardHosts(
   for (const { key, value } of (await engine.read(shardsTable, { signal })).entries) {
     const [, host] = key.split("/@");
     if (host !== undefined) hosts.add(host);
-    else if (/\/\d+$/.test(key)) {
+    else if (/\/[\d.]+$/.test(key)) {
       const { members, abandoned } = decode(value) as ShardRecord;
       for (const { node, lost } of members) if (!lost && !abandoned) replicas.add(node);
     }

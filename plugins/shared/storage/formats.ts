@@ -26,6 +26,7 @@ export const formatVersions = {
   "journal": 1,
   "snapshot": 2,
   "shard journal": 5,
+  "shard layout": 1,
   "delivery.db": 5,
   "issued.db": 1,
   "invitations.db": 1,

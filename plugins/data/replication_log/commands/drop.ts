@@ -12,8 +12,10 @@
 import { MycnetError } from "../../../../core/mod.ts";
 import { baseFormat, notFinalized } from "../../../shared/node/cluster_format.ts";
 import { stillHosted } from "../../../shared/shards/log_generation.ts";
-import { noSuchLog, type OperationDependencies, readRecords } from "./operations.ts";
+import { nextGeneration } from "../records/generations.ts";
+import { readRecords } from "../records/read.ts";
 import type { LogRecords } from "../records/records.ts";
+import { noSuchLog, type OperationDependencies } from "./operations.ts";
 
 /** The time that hosts get for a veto, in ms. */
 const vetoMs = 3000;
@@ -37,12 +39,14 @@ export async function dropLog(dependencies: OperationDependencies, name: string)
   const records = await read();
   // Release 3 knows no generations, and would put its old copies back.
   if (records.format === baseFormat) throw notFinalized(baseFormat + 1, `dropping "${name}"`);
-  const { generation, phase } = records.drop;
-  if (phase !== "deleting") {
-    const isProposed = await records.writeDrop({ generation, phase: "proposed" }, signal);
+  const { drop } = records;
+  if (drop.phase !== "deleting") {
+    const isProposed = await records.writeDrop(
+      { ...drop, vetoedBy: undefined, phase: "proposed" },
+      signal,
+    );
     if (isProposed) await host.sleep(vetoMs, signal);
-    // The clock keeps a number from being used again after a restore of the coordination store.
-    const next = Math.max(generation + 1, Math.floor(host.wallTime()));
+    const next = nextGeneration(drop, host.wallTime());
     if (!isProposed || !await records.writeDrop({ generation: next, phase: "deleting" }, signal)) {
       const { vetoedBy } = (await read()).drop;
       if (vetoedBy !== undefined) throw stillHosted(name, [vetoedBy]);

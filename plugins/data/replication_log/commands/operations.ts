@@ -1,5 +1,4 @@
 /** Operator commands on replication logs, from any node: listing them, and accepting a loss. */
-import { recoveryMark } from "@mycnet/protocols/coordination";
 import type { Principal } from "@mycnet/protocols/identity";
 import type { ShardReport } from "@mycnet/protocols/replication";
 import {
@@ -9,16 +8,15 @@ import {
   type Host,
   type LogStatus,
   MycnetError,
-  shardsTable,
   type ShardStatus,
 } from "../../../../core/mod.ts";
-import { formatRecord } from "../../../shared/node/cluster_format.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
-import type { Channel } from "../hosts/channel.ts";
+import type { LogGenerations } from "../hosting/generations.ts";
 import type { LogHost } from "../hosting/hosted_log.ts";
+import type { Channel } from "../hosts/channel.ts";
 import { placementAdvice } from "../placement/advice.ts";
-import { RecordWriter } from "../records/record_writer.ts";
-import { LogRecords } from "../records/records.ts";
+import { readRecords } from "../records/read.ts";
+import type { LogRecords } from "../records/records.ts";
 import { copiesOf, shardProblem } from "../records/status.ts";
 
 /** How often, and how far apart in ms, the members of a shard are asked before they count as gone. */
@@ -33,7 +31,7 @@ export interface OperationDependencies {
   readonly self: Principal;
   readonly coordination: Coordination;
   readonly channel: Channel;
-  readonly hosted: ReadonlyMap<string, LogHost>;
+  readonly hosted: ReadonlyMap<string, LogGenerations>;
   /** Functions that get the reports that arrive. */
   readonly inquirers: Set<(log: string, node: string, report: ShardReport) => void>;
   readonly signal: AbortSignal;
@@ -52,37 +50,23 @@ export function noSuchLog(name: string, logs: readonly LogRecords[]): MycnetErro
   });
 }
 
-/** Reads the records of all names, including those of dropped logs. */
-export async function readRecords(
-  { host, coordination, signal }: OperationDependencies,
-): Promise<LogRecords[]> {
-  const [view, marks, formats] = await Promise.all([
-    coordination.read(shardsTable, { signal }),
-    coordination.read(recoveryMark.table, { key: recoveryMark.key, signal }),
-    coordination.read(formatRecord.table, { signal }),
-  ]);
-  const writer = new RecordWriter(host, coordination, signal);
-  return [...Map.groupBy(view.entries, ({ key }) => key.split("/")[0])].map(([name, entries]) => {
-    const records = new LogRecords(host, coordination, name, writer);
-    records.apply({ kind: "view", revision: view.revision, entries });
-    records.setRecovery(marks.entries[0]?.revision ?? 0);
-    records.setFormat(formats.entries[0]);
-    return records;
-  }).sort((a, b) => a.name < b.name ? -1 : 1);
-}
-
 /** Lists all logs. Lag and most problems are known only for the shards that this node holds. */
 export async function listLogs(dependencies: OperationDependencies): Promise<LogStatus[]> {
   const logs = await readLogs(dependencies);
   return logs.map((records) => logStatus(records, dependencies.hosted.get(records.name)));
 }
 
-function logStatus(records: LogRecords, log: LogHost | undefined): LogStatus {
-  const advice = placementAdvice(records);
+function logStatus(records: LogRecords, hosted: LogGenerations | undefined): LogStatus {
+  const advice = placementAdvice(records, hosted?.definition);
+  const log = hosted?.serving;
+  const { layout, plan } = records;
   return {
     name: records.name,
     durability: records.get(0)?.durability ?? "disk",
     ...records.partitioned && { partitioned: true },
+    ...layout && { generation: layout.generation },
+    ...plan &&
+      { resharding: { shards: plan.shards, partitioned: plan.partitioned, node: plan.node } },
     hosts: records.hosts.map((it) => it.node).sort(),
     shards: Array.from({ length: records.shards! }, (_, shard) => shardStatus(records, shard, log)),
     ...advice.length > 0 && { advice },
@@ -171,7 +155,9 @@ async function findStuck(
     if (record.unverified && present === 1 && found.has(record.members[0].copy)) return true;
     return present === 0 || (records.isUnconfirmed(record) && present < needed);
   };
-  for (const { copy } of hosted.get(records.name)?.replicator.shards ?? []) found.add(copy.id);
+  for (const { copy } of hosted.get(records.name)?.serving.replicator.shards ?? []) {
+    found.add(copy.id);
+  }
   inquirers.add(inquirer);
   try {
     for (let round = 0; round < inquiries.times; round++) {

@@ -1,17 +1,18 @@
 /** What the parts of a hosted log share. */
 import type { ShardHost } from "@mycnet/protocols/replication";
-import type { Host, RateLimitedLogger, ShardState } from "../../../../core/mod.ts";
-import type { Channel } from "../hosts/channel.ts";
-import type { LogConfig } from "../settings/config.ts";
-import type { CopyWindows } from "../flow_control/window.ts";
+import type { Host, RateLimitedLogger } from "../../../../core/mod.ts";
+import type { OpenState, ShardLayout } from "../../../shared/shards/layout.ts";
 import type { EntryBudgets } from "../flow_control/entry_budget.ts";
-import type { Flusher } from "../replication/flusher.ts";
+import type { CopyWindows } from "../flow_control/window.ts";
+import type { Channel } from "../hosts/channel.ts";
 import type { HostMonitor } from "../hosts/host_monitor.ts";
 import type { OwnState } from "../hosts/own_status.ts";
 import type { CompleteDefinition, PlacementContext } from "../placement/context.ts";
 import type { ShardPlacer } from "../placement/placer.ts";
 import type { LogRecords } from "../records/records.ts";
+import type { Flusher } from "../replication/flusher.ts";
 import type { LogStorage } from "../replication/replicator.ts";
+import type { LogConfig } from "../settings/config.ts";
 
 /** The dependencies of `LogHost`. */
 export interface LogHostDependencies {
@@ -19,7 +20,9 @@ export interface LogHostDependencies {
   readonly self: ShardHost;
   readonly config: LogConfig;
   readonly definition: CompleteDefinition;
-  readonly open: (shard: number, generation: number) => ShardState | Promise<ShardState>;
+  /** Set if resharding has made this generation. The definition has its shards then. */
+  readonly layout: ShardLayout | undefined;
+  readonly open: OpenState;
   /** Undefined for a memory-only log. */
   readonly storage: LogStorage | undefined;
   readonly records: LogRecords;
@@ -40,14 +43,19 @@ export interface LogHostDependencies {
   readonly hostedLogs: () => number;
   /** Returns the number of their shards. */
   readonly hostedShards: () => number;
-  /** Returns the generation to open, given the latest of which this node has a journal. */
-  readonly chooseGeneration: (stored: number) => number;
+  /**
+   * Returns the generation to open, given the latest of which this node has a journal. Undefined
+   * closes the log.
+   */
+  readonly chooseGeneration: (stored: number) => Promise<number | undefined> | number | undefined;
   /** Called once the log is closed. It closes by itself if the records name another generation. */
   readonly closed: () => void;
 }
 
 /** A hosted log, as its parts see it. */
 export interface LogContext extends PlacementContext {
+  /** The name under which hosts report this generation to each other. */
+  readonly id: string;
   readonly dependencies: LogHostDependencies;
   readonly logger: RateLimitedLogger;
   readonly placers: readonly ShardPlacer[];

@@ -10,16 +10,16 @@ export async function answerDrop(
   own: { readonly node: string; readonly generation: number },
   signal: AbortSignal,
 ): Promise<boolean> {
-  const { generation, phase } = records.drop;
+  const { phase, vetoedBy: _, ...settled } = records.drop;
   if (phase === "deleting") await records.finishDrop(signal);
   else if (phase === "proposed") {
-    await records.writeDrop({ generation, vetoedBy: own.node }, signal);
+    await records.writeDrop({ ...settled, vetoedBy: own.node }, signal);
   } else if (!records.hasConfirmed) {
     // A restore of the coordination store has undone the drop, so it is repeated.
     await records.writeDrop({ generation: own.generation, phase: "deleting" }, signal);
   } else {
     // The restored shards may have new data. The write proves that this view is not just stale.
-    return await records.writeDrop({ generation }, signal);
+    return await records.writeDrop(settled, signal);
   }
   return false;
 }

@@ -7,8 +7,8 @@ import {
   withFailureDomains,
 } from "@mycnet/protocols/replication";
 import { isOutdated } from "../../../shared/node/cluster_format.ts";
-import { domainsFormat, sharedFormat } from "../settings/config.ts";
 import type { OwnState } from "../hosts/own_status.ts";
+import { domainsFormat, sharedFormat } from "../settings/config.ts";
 import type { LogContext } from "./context.ts";
 
 interface Ranking {
@@ -65,7 +65,7 @@ export class HostStates {
 
   /** Returns the state of another host. */
   stateOf(node: string, nowMs: number): HostState {
-    const state = this.#log.dependencies.monitor.stateOf(node, this.#log.definition.name, nowMs);
+    const state = this.#log.dependencies.monitor.stateOf(node, this.#log.id, nowMs);
     return this.isOutdated(node) ? "gone" : state;
   }
 

@@ -14,35 +14,38 @@ import {
 } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
+import { layoutId } from "../../../shared/shards/layout.ts";
+import { generationName } from "../../../shared/shards/log_generation.ts";
 import { partitionsFormat } from "../../../shared/shards/placement.ts";
+import type { OwnState } from "../hosts/own_status.ts";
+import type { CompleteDefinition } from "../placement/context.ts";
+import { ShardPlacer } from "../placement/placer.ts";
+import { stalledAfterMs } from "../placement/shard_health.ts";
+import type { LogRecords } from "../records/records.ts";
+import { unplaced } from "../records/status.ts";
 import { type CommitSample, CommitSampler } from "../replication/commit_sampler.ts";
+import { leaseFormat } from "../replication/confirmations.ts";
+import { Replicator } from "../replication/replicator.ts";
 import { domainsFormat } from "../settings/config.ts";
-import { diskShortage, isDiskShort } from "./disk_space.ts";
+import type { Shard } from "../shard/shard.ts";
 import type { LogContext, LogHostDependencies } from "./context.ts";
 import { Departure } from "./departure.ts";
+import { diskShortage, isDiskShort } from "./disk_space.ts";
 import { HostStates } from "./host_states.ts";
 import { LocalCopies } from "./local_copies.ts";
 import { Offer } from "./offer.ts";
 import { Planner } from "./planner.ts";
 import { Registration } from "./registration.ts";
 import { type CopyDelay, SlowCopies } from "./slow_copies.ts";
-import type { OwnState } from "../hosts/own_status.ts";
-import type { CompleteDefinition } from "../placement/context.ts";
-import { ShardPlacer } from "../placement/placer.ts";
-import { leaseFormat } from "../replication/confirmations.ts";
-import type { LogRecords } from "../records/records.ts";
-import { Replicator } from "../replication/replicator.ts";
-import type { Shard } from "../shard/shard.ts";
-import { stalledAfterMs } from "../placement/shard_health.ts";
-import { unplaced } from "../records/status.ts";
 
 /** How long work may delay the end of hosting, in ms. It is the default drain timeout. */
 const closeMs = 5000;
 /** How long a node that leaves waits for the shards to drop its copies, in ms. */
 const unregisterMs = 1000;
 
-/** One log that this node hosts. */
+/** One generation of a log that this node hosts. */
 export class LogHost implements HostedLog, LogContext {
+  readonly id: string;
   readonly host: Host;
   readonly definition: CompleteDefinition;
   readonly records: LogRecords;
@@ -68,6 +71,7 @@ export class LogHost implements HostedLog, LogContext {
   constructor(dependencies: LogHostDependencies) {
     this.dependencies = dependencies;
     const { host, definition, records, storage, channel, flusher } = dependencies;
+    this.id = generationName(definition.name, layoutId(dependencies.layout));
     this.host = host;
     this.definition = definition;
     this.records = records;
@@ -75,7 +79,7 @@ export class LogHost implements HostedLog, LogContext {
     this.logger = new RateLimitedLogger(host);
     this.#createdMs = host.now();
     const hosts = new HostStates(this);
-    this.#copies = new LocalCopies(this, () => this.#closeDropped());
+    this.#copies = new LocalCopies(this, () => this.#closeAbandoned());
     this.#offer = new Offer(this, hosts);
     this.#registration = new Registration(this, hosts);
     this.#planner = new Planner(this, this.#copies, hosts, this.#offer, this.#registration);
@@ -162,7 +166,7 @@ export class LogHost implements HostedLog, LogContext {
   get hostsWithoutLog(): string[] {
     const { monitor } = this.dependencies;
     const nodes = this.records.hosts.map((it) => it.node);
-    return nodes.filter((it) => monitor.answersWithout(it, this.definition.name)).sort();
+    return nodes.filter((it) => monitor.answersWithout(it, this.id)).sort();
   }
 
   /** True until this node has the copies that it should have, and its shards have theirs. */
@@ -240,12 +244,11 @@ export class LogHost implements HostedLog, LogContext {
 
   versionOf(node: string): number {
     const { self, monitor } = this.dependencies;
-    const { name, version } = this.definition;
-    return node === self.node ? version : monitor.versionOf(node, name);
+    return node === self.node ? this.definition.version : monitor.versionOf(node, this.id);
   }
 
   hasEnded(node: string): boolean {
-    return this.dependencies.monitor.hasEnded(node, this.definition.name);
+    return this.dependencies.monitor.hasEnded(node, this.id);
   }
 
   hasGrown(shard: Shard): boolean {
@@ -255,7 +258,7 @@ export class LogHost implements HostedLog, LogContext {
   isRetired(node: string): boolean {
     const { self, monitor, isRemoved } = this.dependencies;
     if (node === self.node) return false;
-    return isRemoved(node) || monitor.hasRetired(node, this.definition.name);
+    return isRemoved(node) || monitor.hasRetired(node, this.id);
   }
 
   /** Handles a batch from another host. */
@@ -323,6 +326,11 @@ export class LogHost implements HostedLog, LogContext {
     this.#departure.cancelMoves();
   }
 
+  /** Closes this generation without a handover, because it is over. */
+  abandon(): void {
+    this.#copies.abandonGeneration();
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.#closing ??= this.#close();
   }
@@ -335,7 +343,7 @@ export class LogHost implements HostedLog, LogContext {
     if (!health.awaitsAbsentMember) return false;
     const { monitor } = this.dependencies;
     const members = shard.record?.members ?? [];
-    return members.some((it) => monitor.answersWithout(it.node, this.definition.name));
+    return members.some((it) => monitor.answersWithout(it.node, this.id));
   }
 
   #judgeCopies(sample: CommitSample): void {
@@ -351,13 +359,13 @@ export class LogHost implements HostedLog, LogContext {
     }
     for (const node of this.#slowCopies.judge(copies)) {
       if (node === self.node) this.handleSlowCopy();
-      else monitor.reportSlow(node, this.definition.name);
+      else monitor.reportSlow(node, this.id);
     }
   }
 
-  #closeDropped(): Promise<void> {
+  #closeAbandoned(): Promise<void> {
     // At once, so that no change in flight is written among the other generation's records.
-    this.#stopped.abort(new MycnetError("closed", "the log was dropped"));
+    this.#stopped.abort(new MycnetError("closed", "the log was dropped or resharded"));
     return this[Symbol.asyncDispose]();
   }
 

@@ -1,10 +1,11 @@
 /** Opens this node's copies of a log, and checks that they are the ones that the records describe. */
 import type { ShardRecord } from "@mycnet/protocols/replication";
 import { codeOf, errorFields, partsOf, type ShardState, textOf } from "../../../../core/mod.ts";
-import { answerDrop } from "./drop_answer.ts";
 import { latestGeneration } from "../journal/files.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
+import { isLive } from "../records/generations.ts";
 import type { LogContext } from "./context.ts";
+import { answerDrop } from "./drop_answer.ts";
 
 /** The pause before a disk that was not available is opened again, in ms. */
 const reopenMs = 1000;
@@ -30,12 +31,12 @@ export class LocalCopies {
   /** True if the records are known, and describe the generation of this node's copies. */
   get isCurrent(): boolean {
     const { isLoaded, drop } = this.#log.records;
-    return isLoaded && drop.generation === this.generation && drop.phase !== "deleting";
+    return isLoaded && isLive(drop, this.generation) && drop.phase !== "deleting";
   }
 
   /** Describes a definition that differs from the one that the log was created with. */
   get mismatch(): string | undefined {
-    const isSame = this.#log.records.drop.generation === this.generation;
+    const isSame = isLive(this.#log.records.drop, this.generation);
     const stored = isSame ? this.#log.records.get(0) : undefined;
     return mismatchOf(this.#log.definition, stored) ??
       mismatchOf(this.#log.definition, this.#log.replicator.shards[0].record);
@@ -55,18 +56,19 @@ export class LocalCopies {
   /** Opens the journal and the states, and retries while the disk is not available. */
   async open(): Promise<void> {
     const { shards } = this.#log.replicator;
-    const { storage, chooseGeneration } = this.#log.dependencies;
+    const { storage, layout, chooseGeneration } = this.#log.dependencies;
     const states: ShardState[] = [];
     for (let hasJournal = false; !this.#log.signal.aborted;) {
       try {
         // The journal is read without waiting for the records, which rarely name another generation.
-        this.generation ??= chooseGeneration(
+        this.generation ??= await chooseGeneration(
           storage ? await latestGeneration(storage.store, this.#log.definition.name) : 0,
         );
-        if (!hasJournal) await this.#log.replicator.open(this.generation);
+        if (this.generation === undefined) return this.abandonGeneration();
+        if (!hasJournal) await this.#log.replicator.open(this.generation, layout !== undefined);
         hasJournal = true;
         while (states.length < shards.length) {
-          states.push(await this.#log.dependencies.open(states.length, this.generation));
+          states.push(await this.#log.dependencies.open(states.length, this.generation, layout));
         }
         // Under another definition the states would not match, and the copies would count as lost.
         if (this.mismatch === undefined && !this.#log.signal.aborted) {
@@ -96,13 +98,15 @@ export class LocalCopies {
     const generation = this.generation;
     if (!records.isLoaded || generation === undefined || signal.aborted) return;
     const { drop } = records;
-    if (drop.generation > generation) return this.#abandonGeneration();
+    // generations.ts closes what resharding has made.
+    if (this.#log.dependencies.layout !== undefined && drop.generation !== generation) return;
+    if (drop.generation > generation) return this.abandonGeneration();
     if (this.#isAnsweringDrop || (drop.generation === generation && !drop.phase)) return;
     this.#isAnsweringDrop = true;
     answerDrop(records, { node: this.#log.dependencies.self.node, generation }, signal)
       .catch((error) => this.#log.failed(error)).then((goesBack) => {
         this.#isAnsweringDrop = false;
-        if (goesBack) this.#abandonGeneration();
+        if (goesBack) this.abandonGeneration();
       });
   }
 
@@ -112,7 +116,8 @@ export class LocalCopies {
     this.#log.logger.say("error", "This node cannot host a replication log.", fields);
   }
 
-  #abandonGeneration(): void {
+  /** Closes the log without a handover. */
+  abandonGeneration(): void {
     this.#closeDropped().catch((error) => {
       this.problem = `its dropped copies cannot be closed: ${textOf(error)}; restart the node`;
     });
@@ -125,10 +130,13 @@ function mismatchOf(
 ): string | undefined {
   if (stored !== undefined && (stored.partitioned ?? false) !== partitioned) {
     return `it is defined here with partitioned: ${partitioned}, but was created with ` +
-      `${!partitioned}; restore that value, or back the type up, drop it and restore it`;
+      `${!partitioned}; restore that value, or change it with \`mycnet sessions reshard\``;
   }
   if (!stored || (stored.shards === shards && stored.durability === durability)) return undefined;
+  const alternative = stored.durability === durability
+    ? "change a session type's shards with `mycnet sessions reshard`"
+    : "use a new name";
   return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
-    `created with ${stored.shards} and "${stored.durability}"; restore those values, or use ` +
-    "a new name";
+    `created with ${stored.shards} and "${stored.durability}"; restore those values, or ` +
+    alternative;
 }

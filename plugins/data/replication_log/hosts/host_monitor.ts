@@ -20,9 +20,10 @@ import {
   type Policy,
 } from "../../../../core/mod.ts";
 import { baseFormat } from "../../../shared/node/cluster_format.ts";
+import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import { type Disk, isNearlyFull, spareBytes } from "../../../shared/storage/disk_reserve.ts";
-import type { Channel } from "./channel.ts";
 import type { LogConfig } from "../settings/config.ts";
+import type { Channel } from "./channel.ts";
 import { type OwnState, OwnStatus, type ReportedLog } from "./own_status.ts";
 import { PingSchedule, rareTicks } from "./ping_schedule.ts";
 
@@ -323,7 +324,7 @@ export class HostMonitor implements Disposable {
 
   #takeSlowReport({ peer }: PeerLink, log: string): void {
     const { policy, reportedSlow } = this.#dependencies;
-    if (!policy.refusal(peer, "serve", log)) reportedSlow(log);
+    if (!policy.refusal(peer, "serve", logOf(log))) reportedSlow(log);
   }
 
   /** Handles a ping that says the same as the last one. Returns false for any other checksum. */
@@ -350,7 +351,7 @@ export class HostMonitor implements Disposable {
     const it = this.#track(peer.id, nowMs);
     const hasChanged = it.isDown || it.release !== release || it.isDiskShort !== isDiskShort;
     const before = hasChanged ? undefined : it.logs;
-    const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "serve", name)));
+    const after = new Map(logs.filter(([name]) => !policy.refusal(peer, "serve", logOf(name))));
     it.heardMs = nowMs;
     it.isDown = false;
     it.release = release;
@@ -371,4 +372,9 @@ export class HostMonitor implements Disposable {
 
 function hasAnswered({ logs }: Tracked): boolean {
   return logs !== undefined;
+}
+
+/** Returns the log that a reported generation belongs to. */
+function logOf(id: string): string {
+  return parseGenerationName(id).log;
 }

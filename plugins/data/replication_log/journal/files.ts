@@ -25,8 +25,8 @@ export const sharedName = "shards";
 export const firstSharedVersion = 3;
 
 /** File names have no capitals, so the hash keeps "Cart" and "cart" apart. */
-export function journalName(log: string, generation: number): string {
-  const suffix = generation === 0 ? "" : `.g${generation}`;
+export function journalName(log: string, generation: number, isResharded = false): string {
+  const suffix = generation === 0 ? "" : `.${isResharded ? "r" : "g"}${generation}`;
   return `shards-${log.toLowerCase()}-${hashText(log).toString(16)}${suffix}`;
 }
 
@@ -76,22 +76,25 @@ export async function removeDamagedJournal(store: Store, name: string): Promise<
 export interface JournalFile {
   readonly name: string;
   readonly generation: number;
+  /** True if resharding has made its generation. */
+  readonly isResharded: boolean;
   isOf(log: string): boolean;
 }
 
 /** Lists the files of all logs, including those that were kept as damaged. */
 export async function journalFiles(store: Store): Promise<JournalFile[]> {
   const pattern =
-    /^(?:damaged-)?(shards-.+?)(?:\.g(\d+))?(?:-\d{8}\.journal|\.last|\.lock|\.parked)$/;
+    /^(?:damaged-)?(shards-.+?)(?:\.([gr])(\d+))?(?:-\d{8}\.journal|\.last|\.lock|\.parked|\.layout)$/;
   return (await store.list()).flatMap((name) => {
-    const [, base, generation = 0] = pattern.exec(name) ?? [];
+    const [, base, kind, generation = 0] = pattern.exec(name) ?? [];
     const isOf = (log: string) => base === journalName(log, 0);
-    return base === undefined ? [] : { name, generation: Number(generation), isOf };
+    if (base === undefined) return [];
+    return { name, generation: Number(generation), isResharded: kind === "r", isOf };
   });
 }
 
-/** Returns the latest generation of a log that has a file here, or 0. */
+/** Returns the latest generation that has a file here and that no resharding has made, or 0. */
 export async function latestGeneration(store: Store, log: string): Promise<number> {
-  const files = (await journalFiles(store)).filter((it) => it.isOf(log));
+  const files = (await journalFiles(store)).filter((it) => it.isOf(log) && !it.isResharded);
   return Math.max(0, ...files.map((it) => it.generation));
 }

@@ -55,6 +55,7 @@ export interface LogDiskDependencies {
   readonly shared: SharedJournal;
   readonly log: string;
   readonly generation: number;
+  readonly isResharded?: boolean;
   readonly contents: DiskContents;
 }
 
@@ -90,7 +91,7 @@ export class LogDisk implements AsyncDisposable {
 
   private constructor(dependencies: LogDiskDependencies) {
     this.#dependencies = dependencies;
-    this.#name = journalName(dependencies.log, dependencies.generation);
+    this.#name = journalName(dependencies.log, dependencies.generation, dependencies.isResharded);
     this.#shared = dependencies.shared;
     this.#member = { ...dependencies.contents, evict: () => this.#evict() };
     this.#log = new RateLimitedLogger(dependencies.host);

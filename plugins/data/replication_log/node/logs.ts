@@ -16,7 +16,6 @@ import {
   type HostedLog,
   type Identity,
   linkDown,
-  type LogDefinition,
   logLimits,
   type LogStatus,
   MycnetError,
@@ -30,34 +29,37 @@ import {
   repeatEvery,
   serviceName,
   settingsChanged,
-  type ShardState,
   type Store,
   validateStrictly,
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import type { LastName } from "../../../shared/certificates/last_names.ts";
 import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
+import type { LayoutChanges, OpenState, ReshardableLog } from "../../../shared/shards/layout.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { Disk } from "../../../shared/storage/disk_reserve.ts";
-import { batchType, Channel } from "../hosts/channel.ts";
-import type { LogConfig } from "../settings/config.ts";
-import { CopyWindows } from "../flow_control/window.ts";
 import { dropLog } from "../commands/drop.ts";
-import { type EntryBudgets, entryBudgets } from "../flow_control/entry_budget.ts";
-import { Flusher } from "../replication/flusher.ts";
-import type { FollowedLogs } from "../routing/followed_logs.ts";
-import { HostMonitor } from "../hosts/host_monitor.ts";
-import { LogHost } from "../hosting/hosted_log.ts";
-import type { LogHostDependencies } from "../hosting/context.ts";
-import { JointStop } from "./joint_stop.ts";
-import { SharedJournal } from "../journal/shared_journal.ts";
+import { layoutChanges } from "../commands/layouts.ts";
 import { acceptLoss, listLogs, type OperationDependencies } from "../commands/operations.ts";
-import type { LogStorage } from "../replication/replicator.ts";
+import { type EntryBudgets, entryBudgets } from "../flow_control/entry_budget.ts";
+import { CopyWindows } from "../flow_control/window.ts";
+import type { LogHostDependencies } from "../hosting/context.ts";
+import { type GenerationParts, LogGenerations } from "../hosting/generations.ts";
+import { LogHost } from "../hosting/hosted_log.ts";
+import { batchType, Channel } from "../hosts/channel.ts";
+import { HostMonitor } from "../hosts/host_monitor.ts";
+import { SharedJournal } from "../journal/shared_journal.ts";
+import type { CompleteDefinition } from "../placement/context.ts";
 import { unplaced } from "../records/status.ts";
+import { Flusher } from "../replication/flusher.ts";
+import type { LogStorage } from "../replication/replicator.ts";
+import type { FollowedLogs } from "../routing/followed_logs.ts";
+import type { LogConfig } from "../settings/config.ts";
+import { JointStop } from "./joint_stop.ts";
 import { type EraseStates, Sweeper } from "./sweeper.ts";
 import { TransferWatch } from "./transfer_watch.ts";
 
-const definitionRules: OptionRules<LogDefinition> = {
+const definitionRules: OptionRules<ReshardableLog> = {
   name: {
     expected: 'a letter followed by at most 62 letters, digits, ".", "_" or "-"',
     accepts: (it) => typeof it === "string" && serviceName.test(it),
@@ -71,6 +73,7 @@ const definitionRules: OptionRules<LogDefinition> = {
   ifLost: oneOf(["fail", "empty"]),
   version: { expected: "a number", accepts: Number.isFinite },
   keepsEpochs: option.boolean,
+  retire: option.function,
 };
 
 /** The dependencies of {@linkcode Logs}. */
@@ -98,10 +101,13 @@ export class Logs implements AsyncDisposable {
     bindMethods(this);
   }
 
+  /** The open generations of all logs, by their ids. */
   readonly hosted: Map<string, LogHost> = new Map();
+  readonly layouts: LayoutChanges;
   readonly jointStop: JointStop;
   readonly transfers: TransferWatch;
   readonly #dependencies: LogsDependencies;
+  readonly #logs = new Map<string, LogGenerations>();
   readonly #stopped = new AbortController();
   readonly #owned = new DisposableStack();
   readonly #inquirers = new Set<(log: string, node: string, report: ShardReport) => void>();
@@ -130,6 +136,7 @@ export class Logs implements AsyncDisposable {
       this.#storage?.shared.commit();
       channel.flush();
     });
+    this.layouts = layoutChanges({ ...dependencies, signal: this.#stopped.signal });
     this.#budgets = entryBudgets(dependencies.memoryLimitBytes);
     this.#windows = new CopyWindows(host);
     const written = () => flusher.handleWritten();
@@ -189,13 +196,13 @@ export class Logs implements AsyncDisposable {
   }
 
   host(
-    definition: LogDefinition,
-    open: (shard: number, generation: number) => ShardState | Promise<ShardState>,
+    definition: ReshardableLog,
+    open: OpenState,
   ): HostedLog {
     const { host, config, policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
     const { name, shards = 32, durability = "disk", ifLost = "fail" } = definition;
-    if (this.hosted.has(name)) {
+    if (this.hosts(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }
     policy.demand(self, "serve", name);
@@ -222,7 +229,17 @@ export class Logs implements AsyncDisposable {
         return definition.version ?? 0;
       },
     };
-    return this.#start({ definition: complete, open, storage });
+    return withoutCallContext(() => this.#start(complete, definition.retire, { open, storage }));
+  }
+
+  /** True until the last generation of a log has closed. */
+  hosts(name: string): boolean {
+    return this.#logs.has(name);
+  }
+
+  /** The generation of each log that serves, by the log's name. */
+  get serving(): ReadonlyMap<string, LogHost> {
+    return new Map(Array.from(this.#logs, ([name, it]) => [name, it.serving]));
   }
 
   status(): Promise<readonly LogStatus[]> {
@@ -270,77 +287,84 @@ export class Logs implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isClosing = true;
-    await Promise.all([...this.hosted.values()].map((it) => it[Symbol.asyncDispose]()));
+    await Promise.all([...this.#logs.values()].map((it) => it[Symbol.asyncDispose]()));
     this.#stopped.abort(new MycnetError("closed", "this node is stopping or reloading"));
     this.#owned.dispose();
     await this.#storage?.shared[Symbol.asyncDispose]();
   }
 
-  /** Hosts a log, and starts again whenever its records name another generation. */
-  #start(parts: Pick<LogHostDependencies, "definition" | "open" | "storage">): HostedLog {
+  #start(
+    definition: CompleteDefinition,
+    retire: ReshardableLog["retire"],
+    parts: Pick<LogHostDependencies, "open" | "storage">,
+  ): HostedLog {
+    const { host, followed } = this.#dependencies;
+    const { name } = definition;
+    const log = new LogGenerations({
+      host,
+      definition,
+      retire,
+      store: parts.storage?.store,
+      records: followed.routes(name),
+      swept: this.#sweeper.swept.get(name),
+      follow: (layout, signal) => followed.pinned(name, layout, signal),
+      start: (own) => this.#startGeneration({ ...parts, ...own }),
+      isClosing: () => this.#isClosing,
+    });
+    this.#logs.set(name, log);
+    const close = (): Promise<void> =>
+      log[Symbol.asyncDispose]().finally(() => this.#logs.delete(name));
+    let closing: Promise<void> | undefined;
+    const { primary, notReady, hostingProblem } = log;
+    return { primary, notReady, hostingProblem, [Symbol.asyncDispose]: () => closing ??= close() };
+  }
+
+  #startGeneration(
+    parts: GenerationParts & Pick<LogHostDependencies, "open" | "storage">,
+  ): LogHost {
     const { host, config, identity } = this.#dependencies;
-    const { name } = parts.definition;
-    const records = this.#dependencies.followed.routes(name);
-    let log: LogHost;
-    let isDisposed = false;
-    const start = (chooseGeneration: (stored: number) => number): void => {
-      log = new LogHost({
-        ...parts,
-        host,
-        self: {
-          node: identity.self.id,
-          get datacenter() {
-            return identity.self.datacenter;
-          },
-          get machine() {
-            return identity.self.machine;
-          },
-          get rack() {
-            return identity.self.rack;
-          },
+    const log = new LogHost({
+      ...parts,
+      host,
+      self: {
+        node: identity.self.id,
+        get datacenter() {
+          return identity.self.datacenter;
         },
-        config,
-        records,
-        channel: this.#channel,
-        flusher: this.#flusher,
-        budgets: this.#budgets,
-        windows: this.#windows,
-        monitor: this.#monitor,
-        handoverWorkMs: () => this.#handoverWorkMs,
-        isLeavingCluster: () => this.#dependencies.control?.leaving === true,
-        isRemoved: (node) => isRemovedNode(this.#dependencies, node),
-        isCopying: () => this.hosted.values().some((it) => it.isCopying),
-        hostedLogs: () => this.hosted.size,
-        hostedShards: () => this.#hostedShards,
-        chooseGeneration,
-        closed: () => {
-          this.#closed(name);
-          if (!isDisposed && !this.#isClosing) start(() => records.drop.generation);
+        get machine() {
+          return identity.self.machine;
         },
-      });
-      this.hosted.set(name, log);
-      this.#hostedShards += log.placers.length;
-      if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
-      this.#ticks ??= repeatEvery(host, () => this.#tickMs, () => this.#tick());
-    };
-    const { oldest } = this.#sweeper;
-    withoutCallContext(() =>
-      start((stored) => Math.max(stored, records.drop.generation, oldest.get(name) ?? 0))
-    );
-    return {
-      primary: (shard) => log.primary(shard),
-      notReady: () => log.notReady(),
-      hostingProblem: () => log.problem,
-      [Symbol.asyncDispose]: () => {
-        isDisposed = true;
-        return log[Symbol.asyncDispose]();
+        get rack() {
+          return identity.self.rack;
+        },
       },
-    };
+      config,
+      channel: this.#channel,
+      flusher: this.#flusher,
+      budgets: this.#budgets,
+      windows: this.#windows,
+      monitor: this.#monitor,
+      handoverWorkMs: () => this.#handoverWorkMs,
+      isLeavingCluster: () => this.#dependencies.control?.leaving === true,
+      isRemoved: (node) => isRemovedNode(this.#dependencies, node),
+      isCopying: () => this.hosted.values().some((it) => it.isCopying),
+      hostedLogs: () => this.hosted.size,
+      hostedShards: () => this.#hostedShards,
+      closed: () => {
+        this.#closed(log);
+        parts.closed();
+      },
+    });
+    this.hosted.set(log.id, log);
+    this.#hostedShards += log.placers.length;
+    if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
+    this.#ticks ??= repeatEvery(host, () => this.#tickMs, () => this.#tick());
+    return log;
   }
 
   get #operationDependencies(): OperationDependencies {
     const { host, coordination, identity: { self } } = this.#dependencies;
-    const { hosted } = this;
+    const hosted = this.#logs;
     const { signal } = this.#stopped;
     const [channel, inquirers] = [this.#channel, this.#inquirers];
     return { host, self, coordination, channel, hosted, inquirers, signal };
@@ -364,9 +388,9 @@ export class Logs implements AsyncDisposable {
     this.#disk = disk;
   }
 
-  #closed(name: string): void {
-    this.#hostedShards -= this.hosted.get(name)!.placers.length;
-    this.hosted.delete(name);
+  #closed(log: LogHost): void {
+    this.#hostedShards -= log.placers.length;
+    this.hosted.delete(log.id);
     this.#sweeper.restart();
     if (this.hosted.size > 0) return;
     this.#ticks?.[Symbol.dispose]();
@@ -385,7 +409,7 @@ export class Logs implements AsyncDisposable {
   #receiveBatch({ peer }: PeerLink, route: string, body: Uint8Array): boolean {
     const { log: name, generation } = parseGenerationName(route);
     const { policy } = this.#dependencies;
-    const log = this.hosted.get(name);
+    const log = this.hosted.get(route) ?? this.hosted.get(name);
     if (log === undefined && this.#inquirers.size === 0) return false;
     const reason = policy.refusal(peer, "serve", name);
     if (reason !== undefined) {

@@ -7,13 +7,13 @@ import type {
   MetricFamily,
   MetricSample,
 } from "../../../../core/mod.ts";
-import type { LogConfig } from "../settings/config.ts";
+import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { LogHost } from "../hosting/hosted_log.ts";
-import type { Logs } from "./logs.ts";
 import { unfinalizedPlacement } from "../placement/advice.ts";
 import type { ShardPlacer } from "../placement/placer.ts";
-import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { Transfer } from "../replication/transfer.ts";
+import type { LogConfig } from "../settings/config.ts";
+import type { Logs } from "./logs.ts";
 
 const path = "/api/v1/shards";
 const lossSchema = z.strictObject({
@@ -29,9 +29,11 @@ const creationMs = 20_000;
 
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
-  const reasons = [...logs.hosted].flatMap(([name, log]) => problemsOf(name, log));
+  const reasons = [...logs.serving].flatMap(([name, log]) => problemsOf(name, log));
   const singleCopy = logs.isOnlyNode ? [] : singleCopyProblem(logs);
-  const placement = new Set(logs.hosted.values().flatMap((it) => unfinalizedPlacement(it.records)));
+  const placement = new Set(
+    logs.serving.values().flatMap((it) => unfinalizedPlacement(it.records)),
+  );
   const warnings = copies > 1 ? [...singleCopy, ...placement] : [];
   reasons.push(...warnings);
   for (const name of logs.unhosted) {
@@ -43,7 +45,7 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   if (reasons.length === 0) return { status: "healthy" };
   const more = reasons.length > maxReasons ? [`and ${reasons.length - maxReasons} more`] : [];
   const reason = [...reasons.slice(0, maxReasons), ...more].join("; ");
-  const blocksDeploy = [...logs.hosted].some(([, log]) => log.hasOtherDefinition);
+  const blocksDeploy = [...logs.serving].some(([, log]) => log.hasOtherDefinition);
   if (blocksDeploy) return { status: "degraded", reason, blocksDeploy };
   if (reasons.length > warnings.length) return { status: "degraded", reason };
   // A new type gets its second copy from the next node of the deploy, and finalizing follows one.
@@ -94,7 +96,7 @@ function problemsOf(name: string, log: LogHost): string[] {
 function singleCopyProblem(logs: Logs): string[] {
   const names: string[] = [];
   let shards = 0;
-  for (const [name, log] of logs.hosted) {
+  for (const [name, log] of logs.serving) {
     const single = countSingleCopies(log);
     if (single > 0) names.push(`"${name}"`);
     shards += single;
@@ -136,7 +138,7 @@ function count(shards: number): string {
 /** Lists the logs that an absence of this node would pause, or leave short of a copy. */
 export function logHoldings(logs: Logs, absence: Absence): Holding[] {
   if (absence === "short") {
-    return [...logs.hosted].flatMap(([name, log]) => restartHoldings(name, log));
+    return [...logs.serving].flatMap(([name, log]) => restartHoldings(name, log));
   }
   const retired = logs.retained.map((name) => ({
     name: `shards of "${name}"`,
@@ -166,7 +168,7 @@ function restartHoldings(name: string, log: LogHost): Holding[] {
 }
 
 function hostedHoldings(logs: Logs): Holding[] {
-  return [...logs.hosted].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
+  return [...logs.serving].filter(([, log]) => log.heldShards > 0).map(([name, log]) => {
     const transfers = logs.transfers.of(name);
     return {
       name: `${count(log.heldShards)} of "${name}"${progressOf(transfers)}`,
@@ -210,7 +212,7 @@ export function logFamilies(logs: Logs): MetricFamily[] {
     name: `mycnet_shards_${name}`,
     help,
     type: "gauge",
-    read: () => [...logs.hosted].map(([log, it]) => ({ labels: { log }, value: value(it) })),
+    read: () => [...logs.serving].map(([log, it]) => ({ labels: { log }, value: value(it) })),
   });
   const led = (log: LogHost) => log.placers.filter((it) => it.shard.leader !== undefined);
   return [
@@ -251,7 +253,7 @@ export function logRoutes(logs: Logs) {
 
 /** Counts the shards of each hosted log that do not answer. */
 export function unavailableShards(logs: Logs): MetricSample[] {
-  return Array.from(logs.hosted, ([name, log]) => ({
+  return Array.from(logs.serving, ([name, log]) => ({
     labels: { log: name },
     value: log.placers.filter((it) => isUnavailable(log, it)).length,
   }));

@@ -1,5 +1,5 @@
 /**
- * Deletes this node's copies of dropped logs, and finds the logs that wait for this node's code.
+ * Deletes this node's copies of generations that are over, and finds the logs that wait for this node's code.
  *
  * It watches the coordination store only while the node has a journal that it does not use. The
  * journal is deleted after the states, so a sweep that a crash interrupts is repeated. The log's own
@@ -11,19 +11,21 @@ import {
   errorFields,
   type Host,
   RateLimitedLogger,
+  type ReplicationLog,
   shardsTable,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { type JournalFile, journalFiles, journalName, markerFile } from "../journal/files.ts";
 import { dropKey } from "../../../shared/shards/log_generation.ts";
-import { decodeDrop, decodeRecord } from "../records/records.ts";
+import { type JournalFile, journalFiles, journalName, markerFile } from "../journal/files.ts";
+import { decodeDrop, type DropRecord, hasEnded } from "../records/generations.ts";
+import { decodeRecord } from "../records/records.ts";
 import type { LogStorage } from "../replication/replicator.ts";
 
 /** The time that the program gets to host its logs, and the pause after a failure, in ms. */
 const delayMs = 5000;
 
 /** See `ReplicationLog.onDropped`. */
-export type EraseStates = (log: string, generation: number) => Promise<void>;
+export type EraseStates = Parameters<NonNullable<ReplicationLog["onDropped"]>>[0];
 
 /** The dependencies of {@linkcode Sweeper}. */
 export interface SweeperDependencies {
@@ -31,21 +33,27 @@ export interface SweeperDependencies {
   readonly node: string;
   readonly coordination: Coordination;
   readonly storage: LogStorage | undefined;
-  readonly hosted: ReadonlyMap<string, { readonly generation: number | undefined }>;
+  /** The generations that are open. */
+  readonly hosted: ReadonlyMap<string, OpenGeneration>;
 }
 
-/** The generations of a log before this one are dropped. */
+interface OpenGeneration {
+  readonly definition: { readonly name: string };
+  readonly generation: number | undefined;
+}
+
+/** A log with the files of generations that are over. */
 interface DroppedLog {
   readonly log: string;
-  readonly generation: number;
+  readonly drop: DropRecord;
   readonly files: readonly JournalFile[];
 }
 
 /** The garbage collector of old generations. */
 export class Sweeper implements Disposable {
   readonly erasers: Set<EraseStates> = new Set();
-  /** For each log that was swept, the oldest generation that is still whole. */
-  readonly oldest: Map<string, number> = new Map();
+  /** For each log that was swept, the record that says which generations are still whole. */
+  readonly swept: Map<string, DropRecord> = new Map();
   readonly #dependencies: SweeperDependencies;
   readonly #log: RateLimitedLogger;
   /** This node's role in the shards whose records count on an unused journal, by their keys. */
@@ -73,7 +81,11 @@ export class Sweeper implements Disposable {
 
   #unhostedAmong(shardKeys: readonly string[]): string[] {
     const logs = new Set(shardKeys.map((it) => it.split("/")[0]));
-    return [...logs].filter((it) => !this.#dependencies.hosted.has(it));
+    return [...logs].filter((it) => this.#openOf(it).length === 0);
+  }
+
+  #openOf(log: string): OpenGeneration[] {
+    return [...this.#dependencies.hosted.values()].filter((it) => it.definition.name === log);
   }
 
   /** Looks for unused journals soon. Call it when a log has been closed. */
@@ -101,7 +113,9 @@ export class Sweeper implements Disposable {
   async #watch(storage: LogStorage, signal: AbortSignal): Promise<void> {
     const { coordination, hosted, node } = this.#dependencies;
     const isUsed = (file: JournalFile) =>
-      hosted.entries().some(([log, it]) => file.isOf(log) && file.generation === it.generation);
+      hosted.values().some((it) =>
+        file.isOf(it.definition.name) && file.generation === it.generation
+      );
     const unused = new Set((await journalFiles(storage.store)).filter((it) => !isUsed(it)));
     if (unused.size === 0) return;
     for await (const { kind, entries } of coordination.watch(shardsTable, signal)) {
@@ -114,14 +128,15 @@ export class Sweeper implements Disposable {
         if (place >= 0) this.#roles.set(key, place === 0 ? "primary" : "backup");
         else this.#roles.delete(key);
         if (key !== dropKey(log)) continue;
-        const { generation } = decodeDrop(value);
-        const isOld = (it: JournalFile) => it.isOf(log) && it.generation < generation;
-        const files = [...unused].filter(isOld);
+        const drop = decodeDrop(value);
+        const files = [...unused].filter((it) => it.isOf(log) && isOver(drop, it));
         // A host of an old generation is about to close it, which starts another pass.
-        const isOpen = (hosted.get(log)?.generation ?? generation) < generation;
+        const isOpen = this.#openOf(log).some(({ generation }) =>
+          generation !== undefined && hasEnded(drop, generation)
+        );
         if (files.length === 0 || isOpen) continue;
-        this.oldest.set(log, generation);
-        dropped.push({ log, generation, files });
+        this.swept.set(log, drop);
+        dropped.push({ log, drop, files });
       }
       if (dropped.length > 0) await this.#sweep(storage, dropped, signal);
       for (const file of dropped.flatMap((it) => it.files)) unused.delete(file);
@@ -139,10 +154,11 @@ export class Sweeper implements Disposable {
       await store.remove(file.name);
     };
     const names = new Set<string>();
-    for (const { log, generation, files } of dropped) {
-      for (const erase of this.erasers) await erase(log, generation);
+    for (const { log, drop, files } of dropped) {
+      const cancelled = files.map((it) => it.generation).filter((it) => it > drop.generation);
+      for (const erase of this.erasers) await erase(log, drop.generation, cancelled);
       for (const file of files) {
-        const name = journalName(log, file.generation);
+        const name = journalName(log, file.generation, file.isResharded);
         names.add(name);
         if (file.name !== markerFile(name)) await remove(file);
       }
@@ -150,14 +166,18 @@ export class Sweeper implements Disposable {
     await shared.erase([...names]);
     // A log may have been parked since the files were listed.
     const files = await journalFiles(store);
-    for (const { log, generation } of dropped) {
+    for (const { log, drop } of dropped) {
       for (const file of files) {
-        if (file.isOf(log) && file.generation < generation) await remove(file);
+        if (file.isOf(log) && isOver(drop, file)) await remove(file);
       }
       this.#dependencies.host.log.info(
-        "Deleted this node's copies of a dropped session type or log.",
+        "Deleted this node's copies of a dropped or resharded session type or log.",
         { log },
       );
     }
   }
+}
+
+function isOver(drop: DropRecord, { generation, isResharded }: JournalFile): boolean {
+  return isResharded ? hasEnded(drop, generation) : generation < drop.generation;
 }

@@ -1,17 +1,21 @@
 /** Finds what an operator should change so that a log's shards spread well over its hosts. */
 import type { ShardHost } from "@mycnet/protocols/replication";
 import { logLimits } from "../../../../core/mod.ts";
-import { domainsFormat } from "../settings/config.ts";
+import { describeLayout } from "../../../shared/shards/layout.ts";
 import type { LogRecords } from "../records/records.ts";
+import { domainsFormat } from "../settings/config.ts";
+import type { CompleteDefinition } from "./context.ts";
 
 /** Up to so many hosts are there for the copies, not to share the work. */
 const redundantHosts = 3;
 /** With so many shards for each host, the hosts' shares differ by at most a quarter. */
 const shardsPerHost = 4;
 
-/** Returns advice for the status. None of it is a fault. */
-export function placementAdvice(records: LogRecords): string[] {
-  return [tooFewShards(records), missingLabel(records.hosts)].filter((it) => it !== undefined);
+/** Returns advice for the status. None of it is a fault. @param definition this node's, if it hosts the log. */
+export function placementAdvice(records: LogRecords, definition?: CompleteDefinition): string[] {
+  const outdated = definition && outdatedDefinition(records, definition);
+  return [tooFewShards(records), outdated, missingLabel(records.hosts)]
+    .filter((it) => it !== undefined);
 }
 
 /** Describes the bad placement that lasts until the upgrade is finalized, for health. */
@@ -24,8 +28,23 @@ export function unfinalizedPlacement(records: LogRecords): string[] {
 function tooFewShards({ name, hosts, shards = Infinity }: LogRecords): string | undefined {
   if (hosts.length <= Math.max(shards, redundantHosts)) return undefined;
   const enough = Math.min(logLimits.shards, shardsPerHost * hosts.length);
+  // Queues and workflows cannot be resharded.
+  const remedy = name.startsWith("mycnet.")
+    ? `move its data to a new name with shards: ${enough}`
+    : `run \`mycnet sessions reshard ${name} --shards ${enough}\` (a workflow needs a new name instead)`;
   return `"${name}" has too few shards: only ${shards} of its ${hosts.length} hosts can own one; ` +
-    `to use all, move its data to a new name with shards: ${enough}, or else host it on fewer nodes`;
+    `to use all, ${remedy}, or else host it on fewer nodes`;
+}
+
+function outdatedDefinition(
+  { name, layout }: LogRecords,
+  definition: CompleteDefinition,
+): string | undefined {
+  if (layout === undefined || describeLayout(layout) === describeLayout(definition)) {
+    return undefined;
+  }
+  return `"${name}" was resharded to ${describeLayout(layout)}, but its definition says ` +
+    `${describeLayout(definition)}; that is ignored here, but a new cluster would use it`;
 }
 
 function missingLabel(hosts: readonly ShardHost[]): string | undefined {

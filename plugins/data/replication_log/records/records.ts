@@ -1,12 +1,13 @@
 /**
  * A log's records in the coordination store: one for each shard, and one for each host.
  *
- * Keys are `<log>/<shard>` and `<log>/@<node>`, and `<log>/drop` for drop.ts. A watch keeps this node's
+ * Keys are `<log>/<shard>` and `<log>/@<node>`, and `<log>/drop` for generations.ts. The shards that
+ * resharding has made are `<log>/<generation>.<shard>`. A watch keeps this node's
  * view current. Every write compares the record's revision, the drop record, the latest recovery and
  * the cluster's format, so a stale view changes nothing. The log's user may add other keys, such as
  * `<log>/schemas`, which a drop deletes too.
  */
-import { decode, defined, encode } from "@mycnet/protocols/codec";
+import { defined, encode } from "@mycnet/protocols/codec";
 import { recoveryMark } from "@mycnet/protocols/coordination/commands";
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { z } from "zod";
@@ -17,9 +18,6 @@ import {
   errorFields,
   type Host,
   logLimits,
-  type LogRoutes,
-  parseValue,
-  type SchemaResult,
   shardsTable,
   type TableChanges,
   type TableComparison,
@@ -27,8 +25,17 @@ import {
 } from "../../../../core/mod.ts";
 import { decodeFloor, floorRecord } from "../../../shared/backup/records.ts";
 import { baseFormat, decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
+import {
+  layoutId,
+  type LayoutRoutes,
+  type ReshardPlan,
+  shardKey,
+  type ShardLayout,
+} from "../../../shared/shards/layout.ts";
 import { dropKey } from "../../../shared/shards/log_generation.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
+import { decodeDrop, type DropRecord, hasEnded, isLive, neverDropped } from "./generations.ts";
+import { parseRecord } from "./parse.ts";
 import { maxBatchRecords } from "./record_batch.ts";
 import type { RecordWriter } from "./record_writer.ts";
 import { describeShard } from "./status.ts";
@@ -67,44 +74,12 @@ const hostSchema = z.object({
   machine: z.string().optional(),
 });
 
-/** The state of a log's drops. See drop.ts. */
-export interface DropRecord {
-  readonly generation: number;
-  readonly phase?: "proposed" | "deleting" | undefined;
-  /** The host that has refused the last proposal. */
-  readonly vetoedBy?: string | undefined;
-}
-
-const dropSchema = z.lazy(() =>
-  z.object({
-    generation: boundedInt(0),
-    phase: z.enum(["proposed", "deleting"]).optional(),
-    vetoedBy: z.string().optional(),
-  })
-);
-const neverDropped: DropRecord = { generation: 0 };
-
-/** Decodes a drop record, which may be absent. */
-export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {
-  return parse(dropSchema, bytes) ?? neverDropped;
-}
-
-function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array | undefined): T | undefined {
-  try {
-    // These schemas are synchronous.
-    const parsed = bytes && parseValue(schema, decode(bytes)) as SchemaResult<T>;
-    return parsed?.issues === undefined ? parsed?.value : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
 /** The bytes of the records in use. A host stores each record that it reads or writes. */
 const encodings = new WeakMap<ShardRecord, Uint8Array>();
 
 /** Decodes a shard's record. Returns undefined for anything else. */
 export function decodeRecord(bytes: Uint8Array): ShardRecord | undefined {
-  const record = parse(recordSchema, bytes) ?? parse(partitionedSchema, bytes);
+  const record = parseRecord(recordSchema, bytes) ?? parseRecord(partitionedSchema, bytes);
   if (record !== undefined) encodings.set(record, bytes.slice());
   return record;
 }
@@ -120,15 +95,21 @@ export function encodeRecord(record: ShardRecord): Uint8Array {
   );
 }
 
-/** This node's view of one log's records. */
-export class LogRecords implements LogRoutes {
+/** The records of one generation's shards, by their numbers. */
+type ShardEntries = Map<number, { record: ShardRecord | undefined; revision: number }>;
+
+/** This node's view of one log's records. Its shards are those that serve, unless it is pinned. */
+export class LogRecords implements LayoutRoutes {
   readonly name: string;
   partitioned = false;
+  readonly #pinned: ShardLayout | undefined;
+  /** By `layoutId`. */
+  readonly #generations = new Map<number, ShardEntries>();
   readonly #host: Host;
   readonly #engine: Coordination;
   readonly #writer: RecordWriter;
-  readonly #shards = new Map<number, { record: ShardRecord | undefined; revision: number }>();
   readonly #listeners = new Set<() => void>();
+  #shards: ShardEntries;
   #hosts: readonly ShardHost[] = [];
   #count: number | undefined;
   #drop = neverDropped;
@@ -141,12 +122,16 @@ export class LogRecords implements LogRoutes {
   #epochFloor: number | undefined = 0;
   #format: { readonly value: number; readonly revision: number } | undefined;
 
+  /** @param pinned the layout whose shards it shows, whether that serves or not. */
   constructor(
     host: Host,
     engine: Coordination,
     name: string,
     writer: RecordWriter,
+    pinned?: ShardLayout,
   ) {
+    this.#pinned = pinned;
+    this.#shards = this.#entriesOf(layoutId(pinned));
     this.#host = host;
     this.#writer = writer;
     this.#engine = engine;
@@ -187,6 +172,20 @@ export class LogRecords implements LogRoutes {
     return this.#drop;
   }
 
+  /** The layout of this view's shards, if resharding has made them. */
+  get layout(): ShardLayout | undefined {
+    return this.#pinned ?? this.#drop.layout;
+  }
+
+  get plan(): ReshardPlan | undefined {
+    return this.#drop.plan;
+  }
+
+  /** True while the store has records of shards that a switch or a cancelled plan has left. */
+  get hasEndedGenerations(): boolean {
+    return this.#endedKeys().length > 0;
+  }
+
   /** See {@linkcode RecordWriter.quietMs}. */
   get quietMs(): number {
     return this.#writer.quietMs;
@@ -213,6 +212,18 @@ export class LogRecords implements LogRoutes {
 
   owner(shard: number): string | undefined {
     return this.get(shard)?.members[0].node;
+  }
+
+  get isDurable(): boolean {
+    return this.get(0)?.durability !== "memory";
+  }
+
+  hasEnded(generation: number): boolean {
+    return hasEnded(this.#drop, generation);
+  }
+
+  copiesOf(shard: number): string[] {
+    return this.get(shard)?.members.filter((it) => !it.lost).map((it) => it.node) ?? [];
   }
 
   term(shard: number): ShardRecord | undefined {
@@ -280,7 +291,7 @@ export class LogRecords implements LogRoutes {
   /** Applies a snapshot of the table, or a change. */
   apply({ kind, entries }: TableChanges): void {
     if (kind === "view") {
-      this.#shards.clear();
+      this.#generations.clear();
       this.#hosts = [];
       this.#isLoaded = true;
       this.#setDrop(neverDropped, 0);
@@ -291,17 +302,16 @@ export class LogRecords implements LogRoutes {
       const rest = key.slice(prefix.length);
       if (rest.startsWith("@")) {
         const node = rest.slice(1);
-        const place = parse(hostSchema, value);
+        const place = parseRecord(hostSchema, value);
         this.#hosts = this.#hosts.filter((it) => it.node !== node)
           .concat(place ? [{ node, ...place }] : []);
-      } else if (/^\d{1,4}$/.test(rest)) {
-        const shard = Number(rest);
-        if (value === undefined) this.#shards.delete(shard);
-        else if (this.#isNew(shard, revision)) this.#set(shard, decodeRecord(value), revision);
-      } else if (key === dropKey(this.name)) this.#setDrop(decodeDrop(value), value ? revision : 0);
+      } else if (key === dropKey(this.name)) {
+        this.#setDrop(decodeDrop(value), value ? revision : 0);
+      } else this.#applyShard(rest, value, revision);
     }
-    if (this.#drop.phase === "deleting") this.#shards.clear();
-    if (this.#drop.generation > 0 && this.#shards.size === 0) this.#count = undefined;
+    if (this.#drop.phase === "deleting") this.#generations.clear();
+    this.#shards = this.#entriesOf(layoutId(this.layout));
+    this.#noteLayout();
     this.#changed();
   }
 
@@ -310,9 +320,10 @@ export class LogRecords implements LogRoutes {
    * @returns false if the store holds something else. @throws `no_quorum`: the outcome is unknown.
    */
   async write(shard: number, record: ShardRecord, signal: AbortSignal): Promise<boolean> {
-    const key = `${this.name}/${shard}`;
+    const key = shardKey(this.name, layoutId(this.layout), shard);
     const { recovery, drop } = this;
     if (drop.phase !== undefined || signal.aborted) return false;
+    if (this.#pinned !== undefined && !isLive(drop, this.#pinned.generation)) return false;
     const { held, revision } = await this.#writer.write({
       key,
       revision: this.#shards.get(shard)?.revision ?? 0,
@@ -323,7 +334,8 @@ export class LogRecords implements LogRoutes {
     if (!held || recovery !== this.recovery || drop.generation !== this.#drop.generation) {
       return false;
     }
-    if (this.#isNew(shard, revision)) this.#set(shard, record, revision);
+    this.#set(this.#shards, shard, record, revision);
+    this.#noteLayout();
     this.#changedSoon();
     return true;
   }
@@ -337,14 +349,14 @@ export class LogRecords implements LogRoutes {
   async finishDrop(signal: AbortSignal): Promise<void> {
     const [{ generation }, fences] = [this.#drop, this.#fences];
     const { entries } = await this.#engine.read(table, { prefix: `${this.name}/`, signal });
-    const deletes = entries.filter(({ key }) => key !== dropKey(this.name))
-      .map(({ key }) => ({ table, key }));
-    while (deletes.length > 0) {
-      await this.#engine.commit({ if: fences, then: deletes.splice(0, maxBatchRecords) }, {
-        signal,
-      });
-    }
+    const keys = entries.map((it) => it.key).filter((it) => it !== dropKey(this.name));
+    await this.#delete(keys, fences, signal);
     await this.#writeDrop({ generation }, fences, signal);
+  }
+
+  /** See {@linkcode LogRecords.hasEndedGenerations}. */
+  deleteEndedGenerations(signal: AbortSignal): Promise<void> {
+    return this.#delete(this.#endedKeys(), this.#fences, signal);
   }
 
   /** Returns the version for the record that follows `record`. */
@@ -383,7 +395,11 @@ export class LogRecords implements LogRoutes {
     signal: AbortSignal,
   ): Promise<boolean> {
     // Readers of the whole table expect members in every record that is not a host's.
-    const write = { table, key: dropKey(this.name), value: encode({ ...drop, members: [] }) };
+    const write = {
+      table,
+      key: dropKey(this.name),
+      value: encode({ ...defined(drop), members: [] }),
+    };
     const { held, revision } = await this.#engine.commit({ if: fences, then: [write] }, { signal });
     // A watched view must not get ahead of the deletions that precede this write.
     if (held && !this.#isWatched) this.#setDrop(drop, revision);
@@ -395,15 +411,57 @@ export class LogRecords implements LogRoutes {
     this.#dropRevision = revision;
   }
 
-  #isNew(shard: number, revision: number): boolean {
-    return revision > (this.#shards.get(shard)?.revision ?? 0);
+  async #delete(
+    keys: readonly string[],
+    fences: TableComparison[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    const deletes = keys.map((key) => ({ table, key }));
+    while (deletes.length > 0) {
+      const batch = deletes.splice(0, maxBatchRecords);
+      await this.#engine.commit({ if: fences, then: batch }, { signal });
+    }
   }
 
-  #set(shard: number, record: ShardRecord | undefined, revision: number): void {
-    this.#shards.set(shard, { record, revision });
-    this.#count = record?.shards ?? this.#count;
-    if (record !== undefined) this.partitioned = record.partitioned === true;
+  #endedKeys(): string[] {
+    const live = [layoutId(this.#drop.layout), this.#drop.plan?.generation];
+    return [...this.#generations].filter(([layout]) => !live.includes(layout))
+      .flatMap(([layout, shards]) =>
+        Array.from(shards.keys(), (it) => shardKey(this.name, layout, it))
+      );
+  }
+
+  #entriesOf(layout: number): ShardEntries {
+    return this.#generations.getOrInsertComputed(layout, () => new Map());
+  }
+
+  /** @param name the part of a key after the log's name. Any other than a shard's is ignored. */
+  #applyShard(name: string, value: Uint8Array | undefined, revision: number): void {
+    const [, layout = 0, shard] = /^(?:(\d{1,16})\.)?(\d{1,4})$/.exec(name) ?? [];
+    if (shard === undefined) return;
+    const shards = this.#entriesOf(Number(layout));
+    if (value === undefined) shards.delete(Number(shard));
+    else this.#set(shards, Number(shard), decodeRecord(value), revision);
+  }
+
+  #set(
+    shards: ShardEntries,
+    shard: number,
+    record: ShardRecord | undefined,
+    revision: number,
+  ): void {
+    if (revision <= (shards.get(shard)?.revision ?? 0)) return;
+    shards.set(shard, { record, revision });
     this.#writer.noteChange();
+  }
+
+  /** A log whose records are missing after a restore of the store keeps its number of shards. */
+  #noteLayout(): void {
+    const known = this.layout ?? this.#shards.values().find((it) => it.record)?.record;
+    if (known !== undefined) {
+      this.#count = known.shards;
+      this.partitioned = known.partitioned === true;
+    } else if (this.#drop.generation > 0) this.#count = undefined;
   }
 
   #changed(): void {

@@ -21,20 +21,20 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
-import type { Channel } from "../hosts/channel.ts";
-import { checkpointAll } from "./checkpoint.ts";
-import type { CommitSampler } from "./commit_sampler.ts";
-import type { CopyWindows } from "../flow_control/window.ts";
 import type { EntryBudgets } from "../flow_control/entry_budget.ts";
-import type { Flushable, Flusher } from "./flusher.ts";
+import type { CopyWindows } from "../flow_control/window.ts";
+import type { Channel } from "../hosts/channel.ts";
 import { type DiskContents, LogDisk } from "../journal/log_disk.ts";
 import type { SharedJournal } from "../journal/shared_journal.ts";
+import { Shard, type ShardOwner } from "../shard/shard.ts";
+import { checkpointAll } from "./checkpoint.ts";
+import type { CommitSampler } from "./commit_sampler.ts";
 import {
   answerConfirmation,
   type ConfirmationDependencies,
   Confirmations,
 } from "./confirmations.ts";
-import { Shard, type ShardOwner } from "../shard/shard.ts";
+import type { Flushable, Flusher } from "./flusher.ts";
 import { Snapshots } from "./snapshots.ts";
 
 /**
@@ -158,9 +158,9 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
   }
 
   /** Reads the journal, up to any damage. @throws as {@linkcode LogDisk.open}; `invalid_argument`. */
-  async open(generation: number): Promise<void> {
+  async open(generation: number, isResharded: boolean): Promise<void> {
     this.#route = generationName(this.name, generation);
-    await this.#openDisk(generation);
+    await this.#openDisk(generation, isResharded);
     for (const shard of this.shards) shard.recall();
   }
 
@@ -349,7 +349,7 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
     await this.#disk?.[Symbol.asyncDispose]();
   }
 
-  async #openDisk(generation: number): Promise<void> {
+  async #openDisk(generation: number, isResharded: boolean): Promise<void> {
     const { host, storage, name, shards, flusher } = this.#dependencies;
     if (storage === undefined) return;
     const contents: DiskContents = {
@@ -358,14 +358,21 @@ export class Replicator implements ShardOwner, Flushable, AsyncDisposable {
         if (write.shard < shards) return this.shards[write.shard].copy.replay(write);
         const message = `"${name}" is defined with ${shards} shards, but was stored with more`;
         throw new MycnetError("invalid_argument", message, {
-          remedy: "Restore the previous value of shards. It cannot change.",
+          remedy: "Restore the previous value of shards. `mycnet sessions reshard` changes it.",
         });
       },
       summary: () => this.shards.values().map((it) => it.copy.summary(it.applied)),
       checkpoint: () => checkpointAll(host, this.shards, this.#stopped.signal),
       written: () => flusher.handleWritten(),
     };
-    this.#disk = await LogDisk.open({ ...storage, host, log: name, generation, contents });
+    this.#disk = await LogDisk.open({
+      ...storage,
+      host,
+      log: name,
+      generation,
+      isResharded,
+      contents,
+    });
   }
 
   #attach(shard: Shard, state: ShardState): void {

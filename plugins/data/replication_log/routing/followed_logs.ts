@@ -1,5 +1,6 @@
 /** The logs whose primaries a node looks up, whether it hosts them or not. */
 import {
+  anySignal,
   type Coordination,
   type Host,
   type MetricFamily,
@@ -8,10 +9,11 @@ import {
   type Peers,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import { HostLinks } from "../hosts/host_links.ts";
-import { Reachability } from "./reachability.ts";
 import { RecordWriter } from "../records/record_writer.ts";
 import { LogRecords } from "../records/records.ts";
+import { Reachability } from "./reachability.ts";
 
 /** The logs whose records one node follows. */
 const maxFollowed = 1024;
@@ -70,6 +72,14 @@ export class FollowedLogs implements Disposable {
   /** See `ReplicationLog.routes`. */
   routes(name: string): LogRecords {
     return this.#records.get(name) ?? this.#follow(name);
+  }
+
+  /** Returns a view of one layout's shards, which is watched until the signal aborts. */
+  pinned(name: string, layout: ShardLayout, signal: AbortSignal): LogRecords {
+    const { host, coordination } = this.#dependencies;
+    const records = new LogRecords(host, coordination, name, this.#writer, layout);
+    withoutCallContext(() => records.watch(anySignal(this.#stopped.signal, signal)));
+    return records;
   }
 
   #follow(name: string): LogRecords {

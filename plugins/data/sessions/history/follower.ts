@@ -17,6 +17,7 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { joinProblems } from "../../../shared/node/join_problems.ts";
+import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
 import { untilFinalized } from "../requests/finalized.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
 import { claimShards, type ShardClaims } from "./claims.ts";
@@ -131,10 +132,15 @@ export class Follower {
       running.mustRestart = true;
       abortSafely(outdated, undefined, (error) => onFailure({ error }));
     };
+    const routes = needs.log.routes(type);
+    using _layout = routes.onChange(() => {
+      if (layoutId(layoutsOf(routes).layout) > shards.layout) restart();
+    });
     const stored = running.mustRestart ? undefined : await claimShards(shards, running.claim);
     const claims = stored ?? await this.#startListing(running, shards);
     // The type may have been created again while the claims were waiting.
-    if ((await this.#open(type, { signal })).all.length !== shards.all.length) return restart();
+    const { count, layout } = await this.#open(type, { signal });
+    if (count !== shards.count || layout !== shards.layout) return restart();
     const isFromStart = stored === undefined;
     const feed = new Feed({
       ...running,
@@ -175,13 +181,15 @@ export class Follower {
   /** Has an ended feed's last keys delivered again, since it may have overwritten its successor. */
   async #redeliver({ definition, claim: { name, epoch } }: Running, feed: Feed): Promise<void> {
     await feed.lastCallback;
-    const written = feed.shards.filter((it) => it.unconfirmed.size > 0);
+    const written = feed.shards.flatMap((it) => [...it.unconfirmed]);
     if (written.length === 0) return;
     const { signal } = this.#scope;
     const shards = await this.#open(definition.name, { signal, timeoutMs: redeliveryMs });
     await Promise.all(
-      written.map((it) =>
-        shards.ask(it.number, "redeliver", { name, epoch, keys: [...it.unconfirmed] })
+      // The type may have been resharded since.
+      Array.from(
+        Map.groupBy(written, (it) => shards.shardOf(it)),
+        ([shard, keys]) => shards.ask(shard, "redeliver", { name, epoch, keys }),
       ),
     );
   }

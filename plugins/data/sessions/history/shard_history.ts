@@ -17,11 +17,11 @@ import {
   parseDuration,
 } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { readStep } from "../../shards/term/scan.ts";
 import type { SessionType } from "../handlers/session_type.ts";
 import { afterSuccess, firstTimer } from "../handlers/timer_rules.ts";
 import { isSameState } from "../requests/states.ts";
 import { entryBytesOf, type PendingChange } from "../../shards/store/mod.ts";
+import { readStep } from "../../shards/term/scan.ts";
 import type { Term } from "../../shards/term/term.ts";
 import type { Cause } from "../../shards/term/term_part.ts";
 import { deletedTimersFormat, historyFormat, type HistoryRow } from "./requests.ts";
@@ -51,6 +51,12 @@ export interface HistorySettings {
   readonly expired: number;
   /** The position up to which changes were dropped. They count as expired. */
   readonly dropped?: number | undefined;
+}
+
+/** What resharding keeps of a shard's history. */
+interface HistoryEnd {
+  readonly retentionMs: number;
+  readonly position: number;
 }
 
 /** Returns how long a type's code asks to keep changes, in ms, or 0. */
@@ -97,6 +103,8 @@ export class ShardHistory {
     term.add({
       derivedBytes: (rows, staged) =>
         term.keepsHistory ? maxHistoryBytes(rows, staged, term.read) : 0,
+      leave: () => ({ history: this.exists ? this.#end : undefined }),
+      inherit: (left) => this.#startAfter(left("history") as readonly HistoryEnd[]),
     });
   }
 
@@ -170,6 +178,21 @@ export class ShardHistory {
     if (position <= this.start) return undefined;
     const value = this.term.peek(changeRow(position));
     return value && [position, value];
+  }
+
+  get #end(): HistoryEnd {
+    return { retentionMs: this.settings.retentionMs, position: this.#appended };
+  }
+
+  /** Starts an empty history whose positions follow all those of the replaced shards. */
+  #startAfter(ends: readonly HistoryEnd[]): void {
+    if (ends.length === 0) return;
+    const retentionMs = Math.max(...ends.map((it) => it.retentionMs));
+    const expired = Math.max(...ends.map((it) => it.position));
+    this.update({ retentionMs, id: this.type.host.id(), expired });
+    this.#load();
+    this.term.keepsHistory ||= this.isKept;
+    this.onGarbage?.();
   }
 
   #load(): void {

@@ -9,8 +9,8 @@ import { decode, encode } from "@mycnet/protocols/codec";
 import type { Row } from "@mycnet/protocols/sessions";
 import { indexLimits, MycnetError } from "../../../../core/mod.ts";
 import { checkFormat, formatVersions } from "../../../shared/storage/formats.ts";
-import { recordRows } from "../../shards/rows/row_order.ts";
 import type { SessionType } from "../handlers/session_type.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
 import type { Term } from "../../shards/term/term.ts";
 import {
   fromStoredProjection,
@@ -62,6 +62,9 @@ export interface ShardIndex extends RowSpace {
   /** The latest state versions whose `migrate` was seen to change indexed values. */
   readonly convertedAt?: readonly number[] | undefined;
 }
+
+/** What resharding keeps of an index. */
+export type InheritedIndex = Pick<ShardIndex, "spec" | "convertedAt">;
 
 /** The catalog, with its projections in the form for memory or for its row. */
 interface CatalogOf<Form> {
@@ -193,6 +196,16 @@ export class Catalog {
     if (this.#stored?.lineage !== undefined) this.#store(this.all, undefined);
   }
 
+  /** Takes over the indexes of replaced shards. They are built once the records are loaded. */
+  inherit(indexes: readonly InheritedIndex[]): void {
+    const parts = Map.groupBy(indexes, (it) => it.spec.signature).values();
+    const created = Array.from(parts, (all) => {
+      const convertedAt = new Set(all.flatMap((it) => it.convertedAt ?? []));
+      return this.#create(all.map((it) => it.spec).reduce(mergeSpecs), [...convertedAt]);
+    });
+    if (created.length > 0) this.#store(created, undefined);
+  }
+
   get #lineage(): number {
     return this.#term.primary.lineage ?? 0;
   }
@@ -217,12 +230,15 @@ export class Catalog {
 
   #create(spec: IndexSpec, convertedAt?: readonly number[]): ShardIndex {
     const isEmpty = this.#term.isEmpty(recordRows);
+    // Code that queries partitions keeps its answers when the type stops being partitioned.
+    const isPartitioned = this.#type.definition.session.partitioned ||
+      this.#term.layout?.partitioned;
     return {
       spec,
       id: this.#type.host.randomBytes(idLength).toBase64({ alphabet: "base64url" })
         .slice(0, idLength),
       secret: this.#secret(),
-      ...this.#type.definition.session.partitioned && { isPartitioned: true },
+      ...isPartitioned && { isPartitioned: true },
       position: isEmpty ? undefined : recordRows[0],
       sessionsRead: 0,
       filled: isEmpty ? levelOf(spec) : undefined,

@@ -22,9 +22,10 @@ import {
   statedReason,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import type { ListedSession } from "../../shards/requests/requests.ts";
-import { inVersion } from "../requests/state_conversion.ts";
 import { Semaphore } from "../../../shared/collections/semaphore.ts";
+import { layoutId, layoutsOf } from "../../../shared/shards/layout.ts";
+import { inVersion } from "../requests/state_conversion.ts";
+import type { ListedSession } from "../../shards/requests/requests.ts";
 import { digestOf, fillPage, type MergedPage, mergePages, requireQueryFormat } from "./pages.ts";
 import {
   type IndexHosts,
@@ -242,9 +243,11 @@ export class LiveQueries {
     const hosts = await this.#dependencies.open({ signal: query.ended.signal, isOnce: true });
     if (query.input.terms !== undefined) await requireQueryFormat(hosts, "anyOf");
     query.ended.signal.throwIfAborted();
-    this.#placement ??= this.#followPlacement(hosts.all);
+    this.#placement ??= this.#followPlacement(hosts);
     const { id, version, input: { partition } } = query;
-    query.source = partition === undefined ? "all" : hosts.shardOf(partition);
+    query.source = partition !== undefined && hosts.isPartitioned
+      ? hosts.shardOf(partition)
+      : "all";
     const read = ++query.reads;
     const feeds = new Map<readonly number[], Feed>();
     const answers = await hosts.askHosts(
@@ -264,15 +267,25 @@ export class LiveQueries {
   }
 
   /** A new primary knows no watcher, and an old one may be unable to say so. */
-  #followPlacement(shards: readonly number[]): Disposable {
+  #followPlacement({ all: shards, layout }: IndexHosts): Disposable {
     const routes = this.#dependencies.routes();
     const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term?.(it)?.epoch}`);
     let known = terms();
     return routes.onChange(() => {
+      if (layoutId(layoutsOf(routes).layout) > layout) return this.#startOver();
       const current = terms();
       this.#resume(shards.filter((_, at) => current[at] !== known[at]));
       known = current;
     });
+  }
+
+  /** After resharding, nothing that is known of a shard holds. Each query is read again. */
+  #startOver(): void {
+    this.#placement?.[Symbol.dispose]();
+    this.#placement = undefined;
+    for (const query of this.#byId.values()) query.source = undefined;
+    for (const feed of this.#feeds.values()) this.#close(feed);
+    this.#markChanged(this.#byId.keys());
   }
 
   /**

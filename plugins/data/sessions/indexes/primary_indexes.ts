@@ -3,9 +3,10 @@ import type { ReadRow, Row } from "@mycnet/protocols/sessions";
 import type { Semaphore } from "../../../shared/collections/semaphore.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import type { SessionPrimary } from "../primary/session_runner.ts";
-import type { TermPart } from "../../shards/term/term_part.ts";
+import type { Inheritance, TermPart } from "../../shards/term/term_part.ts";
 import { IndexAdmission } from "./admission.ts";
 import { Builder } from "./builder.ts";
+import type { InheritedIndex } from "./catalog.ts";
 import type { OpenHosts } from "./requests.ts";
 import { ShardIndexes, type SharedIndexState } from "./shard_indexes.ts";
 import { plaintextProblem, specsOf } from "./spec.ts";
@@ -79,6 +80,23 @@ export class PrimaryIndexes implements TermPart {
 
   clear(): void {
     this.own.makeVoid();
+  }
+
+  leave(): Inheritance {
+    const kept = this.own.catalog.all.filter((it) => !it.isDropping);
+    return {
+      indexes: kept.map(({ spec, convertedAt }): InheritedIndex => ({ spec, convertedAt })),
+    };
+  }
+
+  inherit(left: (name: string) => readonly unknown[]): void {
+    this.own.catalog.inherit((left("indexes") as readonly InheritedIndex[][]).flat());
+  }
+
+  get isRebuilding(): boolean {
+    const { isVoid, active } = this.own.catalog;
+    return isVoid ||
+      active.some((it) => it.filled === undefined || (it.spec.unique && !it.hasAllClaims));
   }
 
   /** Starts the background work, if the shard has any and may do it now. */

@@ -59,6 +59,9 @@ export function partOf(
 ): Part {
   const { type, term } = primary;
   const index = indexFor(primary, input.signature, input);
+  if (input.partition !== undefined && !index.isPartitioned) {
+    throw lacksPartitions(type.name, index);
+  }
   const obstacle = obstacleTo(primary, index, input);
   if (obstacle === undefined || (obstacle.needsNewerCaller && input.isProbe)) {
     const groups = termsOf(input).map((it) =>
@@ -158,4 +161,10 @@ export function checkUnchanged({ primary, index, within }: Part): void {
     projections!.some((it) => it.id === within.id && it.phase !== "filling");
   if (id === index.id && isKept) return;
   throw new MycnetError("unavailable", "the index is being built again");
+}
+
+function lacksPartitions(type: string, { spec }: ShardIndex): MycnetError {
+  return new MycnetError("conflict", `${labelOf(type, spec)} was built without partitions`, {
+    remedy: "Deploy its hosts with partitioned: true, and run `mycnet sessions rebuild-index`.",
+  });
 }

@@ -1,5 +1,6 @@
 /** A program's listings and totals of a session type. */
 import {
+  forEachConcurrently,
   invalidOption,
   option,
   type OptionRules,
@@ -15,7 +16,7 @@ import {
   type QueryAdmission,
   type QueryRequest,
 } from "../../shards/queries/query_admission.ts";
-import { defaultTimeoutMs } from "../../shards/requests/client.ts";
+import { concurrentShards, defaultTimeoutMs } from "../../shards/requests/client.ts";
 import type { OpenShards, TypeShards } from "../../shards/requests/type_shards.ts";
 import { type AdmitRound, entryOf, listSessions, queryOf, totalOf } from "./listing.ts";
 import { inVersion } from "./state_conversion.ts";
@@ -82,12 +83,19 @@ export function collectionOf(
     count: total(
       "count",
       (shards) =>
-        partition === undefined
-          ? totalOf(shards, "sessions")
-          : shards.ask(shards.shardsOf(partition)[0], "countPartition", { partition }),
+        partition === undefined ? totalOf(shards, "sessions") : countPartition(shards, partition),
     ),
     bytes: total("bytes", (shards) => totalOf(shards, "bytes")),
   };
+}
+
+async function countPartition(shards: TypeShards, partition: string): Promise<number> {
+  let total = 0;
+  await forEachConcurrently(shards.shardsOf(partition), concurrentShards, async (shard) => {
+    const count = await shards.ask(shard, "countPartition", { partition });
+    total += count;
+  });
+  return total;
 }
 
 function prefixWithin(partition: string | undefined, prefix = ""): string {

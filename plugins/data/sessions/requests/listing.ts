@@ -41,7 +41,7 @@ interface Cursor {
 /** Runs one round of requests of a listing, on the shards that it passes to it. */
 export type AdmitRound = (round: (shards: TypeShards) => Promise<void>) => Promise<void>;
 
-/** Yields sessions in batches. A key never changes its shard, so none is missed or repeated. */
+/** Yields sessions in batches. If `admit` passes the shards of a new layout, it continues in those. */
 export async function* listSessions(
   shards: TypeShards,
   query: ListQuery,
@@ -63,9 +63,18 @@ export async function* listSessions(
     cursor.after = next;
     cursor.refillAt = sessions.length >> 1;
   };
+  let latest = shards;
+  let lastKey = after;
   for (let open = cursors; open.length > 0;) {
     const low = open.filter((it) => it.unread.length <= it.refillAt);
-    await admit((from) => forEachConcurrently(low, concurrentShards, (it) => fetch(from, it)));
+    await admit(async (from) => {
+      latest = from;
+      if (from.layout !== shards.layout) return;
+      await forEachConcurrently(low, concurrentShards, (it) => fetch(from, it));
+    });
+    if (latest.layout !== shards.layout) {
+      return yield* listSessions(latest, { ...query, after: lastKey }, admit);
+    }
     open = open.filter((it) => it.after !== undefined);
     // Every shard has been read up to here.
     const bound = open.map((it) => keyOrder(it.after!)).sort().at(0);
@@ -73,7 +82,9 @@ export async function* listSessions(
       const count = unread.findLastIndex((it) => bound === undefined || it.order <= bound) + 1;
       return unread.splice(0, count);
     });
-    yield ready[0].concat(...ready.slice(1)).sort(byOrder).map((it) => it.session);
+    const batch = ready[0].concat(...ready.slice(1)).sort(byOrder).map((it) => it.session);
+    lastKey = batch.at(-1)?.[0] ?? lastKey;
+    yield batch;
   }
 }
 

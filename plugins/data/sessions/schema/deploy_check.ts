@@ -14,6 +14,7 @@ import {
   orAborted,
   type ReplicationLog,
   retry,
+  statedReason,
 } from "../../../../core/mod.ts";
 import { tryDecode } from "../../../shared/encoding/decoding.ts";
 import type { SessionType } from "../handlers/session_type.ts";
@@ -116,7 +117,7 @@ export class DeployCheck implements Disposable {
     if (schemas.some((it) => isSameSchema(it, own))) return;
     // The first schema of a version is trusted, also that of a program from release 5.
     const isChanged = schemas.some((it) => it.stateVersion === own.stateVersion);
-    while (isChanged && !await this.#checkStates()) {
+    while (isChanged && !await this.#checkAllStates()) {
       if (!await this.#untilLast()) return;
     }
     this.#endHolding();
@@ -139,6 +140,18 @@ export class DeployCheck implements Disposable {
       if (schemas.some((it) => isSameSchema(it, own))) return false;
       const hosts = await this.#retry(() => runningSchemas(log, shards, absentCodes));
       if (hosts.every((it) => isSameSchema(it, own) && it.node >= self().id)) return true;
+    }
+  }
+
+  /** Like `#checkStates`, which it starts again if the type is resharded. */
+  async #checkAllStates(): Promise<boolean> {
+    try {
+      return await this.#checkStates();
+    } catch (error) {
+      if (statedReason(error) !== "resharded") throw error;
+      this.#cursors.clear();
+      this.#mismatches.clear();
+      return await this.#checkAllStates();
     }
   }
 
@@ -214,7 +227,7 @@ export class DeployCheck implements Disposable {
     const { signal } = this.#stopped;
     const shouldRetry = (error: unknown): boolean => {
       host.log.debug("The check of a state schema has to wait.", { type, ...errorFields(error) });
-      return true;
+      return statedReason(error) !== "resharded";
     };
     signal.throwIfAborted();
     return await retry({ host, backoff: retries, signal, shouldRetry }, request);

@@ -28,6 +28,7 @@ const query = z.lazy(() =>
 const cursorSchema = z.lazy(() =>
   z.object({
     schema: z.object({ stateVersion: z.int(), digest: z.string() }),
+    layout: z.int().default(0),
     shard: z.int().min(0),
     after: z.string(),
   })
@@ -53,7 +54,7 @@ export function migrationRoutes(
         const schema = commonSchema(shards.type, hosts);
         const from = query.after
           ? parseCursor(query.after, shards)
-          : { schema, shard: 0, after: "" };
+          : { schema, layout: shards.layout, shard: 0, after: "" };
         return await migrateSome(host, shards, from, query.dryRun === "true");
       },
     }),
@@ -63,7 +64,7 @@ export function migrationRoutes(
 async function migrateSome(
   host: Host,
   shards: MigrationShards,
-  { schema, shard, after }: Cursor,
+  { schema, layout, shard, after }: Cursor,
   dryRun: boolean,
 ): Promise<MigrationStep> {
   const counts = emptyCounts();
@@ -81,12 +82,17 @@ async function migrateSome(
     stateVersion: schema.stateVersion,
     shards: shards.all.length,
     finishedShards: shard,
-    next: shard < shards.all.length ? JSON.stringify({ schema, shard, after }) : undefined,
+    next: shard < shards.all.length ? JSON.stringify({ schema, layout, shard, after }) : undefined,
   };
 }
 
 function parseCursor(text: string, shards: TypeShards): Cursor {
   const cursor = cursorSchema.safeParse(jsonOr(text, undefined)).data;
+  if (cursor !== undefined && cursor.layout !== shards.layout) {
+    throw new MycnetError("conflict", `"${shards.type}" was resharded during its migration`, {
+      remedy: "Start the migration again.",
+    });
+  }
   if (cursor !== undefined && cursor.shard < shards.all.length) return cursor;
   throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
 }

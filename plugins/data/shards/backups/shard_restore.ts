@@ -12,13 +12,13 @@ import { MycnetError } from "../../../../core/mod.ts";
 import { destinationOfRow, outboxRowsAfter, outboxRowsOf } from "../outbox/outbox_rows.ts";
 import { parseDestination } from "../outbox/receiver.ts";
 import type { ShardHandlers } from "../primary/feature.ts";
-import { busy, lockWaitMs, type Primary } from "../primary/primary.ts";
+import { busy, checkServing, lockWaitMs, type Primary } from "../primary/primary.ts";
 import { addSession, resultRow } from "../records/images.ts";
 import { recordsAfter } from "../records/reads.ts";
 import type { RestoreRequests } from "../requests/requests.ts";
 import { eventRows, resultRows } from "../rows/row_keys.ts";
 import { deletionOf, groupRows, recordRows, type RowRange } from "../rows/row_order.ts";
-import { restoreRow, type RestoreState } from "../term/restore_state.ts";
+import type { RestoreState } from "../term/restore_state.ts";
 import { deletionLimits, readStep } from "../term/scan.ts";
 
 /** The rows of idempotency results around those of the empty key, which are undelivered messages. */
@@ -125,12 +125,10 @@ function deleteRecords({ term }: Primary): boolean {
 }
 
 function setState(primary: Primary, change: Partial<RestoreState>, ...rows: Row[]): void {
-  const { term } = primary;
-  const state = { ...term.restore, ...change };
-  term.write([restoreRow(state), ...rows]);
-  term.restore = state;
+  // A restore holds the lock that a resharding needs, so such a shard is about to open by itself.
+  if (primary.term.restore.resharding !== undefined) checkServing(primary);
+  primary.term.setRestore(change, rows);
   primary.repair.restart();
-  term.resume();
 }
 
 function phaseOf({ term: { restore } }: Primary, run: number): RestoreState["phase"] {

@@ -1,5 +1,6 @@
 /** One shard of a type, as the replication log sees it. */
 import type { Deadlines, PendingMove, ShardPrimary, ShardState } from "../../../../core/mod.ts";
+import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import { Outbox } from "../outbox/outbox.ts";
 import type { OutboxReceiver } from "../outbox/receiver.ts";
 import type { HostedFeature, ShardFeature } from "../primary/feature.ts";
@@ -40,9 +41,11 @@ export class HostedShard implements ShardState {
   readonly copy: ShardCopy;
   primary: LedShard | undefined;
   readonly #dependencies: ShardDependencies;
+  readonly #layout: ShardLayout | undefined;
   #ledSinceMs = 0;
 
-  constructor(dependencies: ShardDependencies, copy: ShardCopy) {
+  constructor(dependencies: ShardDependencies, copy: ShardCopy, layout?: ShardLayout) {
+    this.#layout = layout;
     this.#dependencies = dependencies;
     this.copy = copy;
     this.sequence = copy.applied;
@@ -83,7 +86,7 @@ export class HostedShard implements ShardState {
     const { code, features, counters, deadlines, receivers, isRunning } = this.#dependencies;
     const { type } = code;
     this.#ledSinceMs = type.host.now();
-    const term = new Term(type, log, this.copy, deadlines);
+    const term = new Term(type, log, this.copy, deadlines, this.#layout);
     const cut = new CutRows(type, term, isRunning);
     const subscriptions = new Subscriptions(type.host, type.name, term);
     const outbox = term.add(new Outbox(type, term, receivers));

@@ -19,16 +19,23 @@ import {
   type SessionCallContext,
   type SubscribeInput,
 } from "../../../../core/mod.ts";
-import { generationName } from "../../../shared/shards/log_generation.ts";
+import {
+  layoutId,
+  layoutsOf,
+  type ReshardableLog,
+  resharded,
+  type ShardLayout,
+} from "../../../shared/shards/layout.ts";
 import { type Placement, placementKey, placementOf } from "../../../shared/shards/placement.ts";
 import type { HostedFeature, ShardFeature } from "../primary/feature.ts";
 import type { Primary, TypeCode } from "../primary/primary.ts";
 import type { HostFacts } from "../requests/requests.ts";
-import type { CopySource, ShardDatabases, StoredType } from "../store/mod.ts";
+import type { ShardDatabases, StoredType } from "../store/mod.ts";
 import { restoreProblem } from "../term/restore_state.ts";
 import { type Counters, newCounters, type ShardType } from "../term/shard_type.ts";
 import { type Control, controlMethod, withControlMethod } from "../transactions/wire.ts";
-import { HostedShard, type LedShard, type ShardDependencies } from "./hosted_shard.ts";
+import type { HostedShard, LedShard, ShardDependencies } from "./hosted_shard.ts";
+import { ShardGenerations } from "./shard_generations.ts";
 
 /** Makes a host with `authorize` newer than one without, by less than any change of version. */
 const authorizeStep = 2 ** -24;
@@ -66,11 +73,10 @@ export class HostedType implements StoredType, AsyncDisposable {
   readonly #code: TypeCode;
   readonly #placement: Placement;
   readonly #dependencies: ShardDependencies;
-  readonly #shards: (HostedShard | undefined)[] = [];
+  readonly #generations: ShardGenerations;
   readonly #hotKeys = new HotKeys();
   readonly #clock: CachedClock;
   readonly #routes: LogRoutes;
-  readonly #copies: CopySource;
   readonly #served: AsyncDisposable & ReadinessProbe;
   readonly #hostLog: () => HostedLog;
   /** What is needed until the shards are closed. */
@@ -95,7 +101,8 @@ export class HostedType implements StoredType, AsyncDisposable {
     this.#dependencies = { ...node, code, features, deadlines, counters: newCounters() };
     try {
       for (const feature of node.features) this.#addFeature(feature, node);
-      this.#copies = this.#owned.use(node.store.add(this));
+      const copies = this.#owned.use(node.store.add(this));
+      this.#generations = new ShardGenerations(this.#dependencies, copies);
       const service = withControlMethod(definition);
       const served = node.services.serve(service, this.#handlers() as never, {
         allow,
@@ -104,25 +111,33 @@ export class HostedType implements StoredType, AsyncDisposable {
       });
       this.#served = this.#owned.use(served);
       this.#routes = node.log.routes(name);
-      const log = {
+      const log: ReshardableLog = {
         name,
         shards,
         partitioned,
         durability,
         ifLost,
         keepsEpochs: true,
+        retire: this.#generations.retire,
         get version() {
           return code.version() + (authorize ? authorizeStep : 0);
         },
       };
       this.#hostLog = () =>
-        node.log.host(log, (shard, generation) => this.#open(shard, generation));
+        node.log.host(
+          log,
+          (shard, generation = 0, layout?: ShardLayout) =>
+            this.#generations.open(shard, generation, layout),
+        );
       this.#hosted = this.#hostLog();
     } catch (error) {
       void this.#owned.disposeAsync();
       throw error;
     }
-    const review = (): void => features.forEach((it) => it.review?.());
+    const review = (): void => {
+      this.#generations.stopBefore(this.#layout);
+      features.forEach((it) => it.review?.());
+    };
     this.#routesWatch = this.#routes.onChange(review);
     review();
   }
@@ -131,12 +146,21 @@ export class HostedType implements StoredType, AsyncDisposable {
     const hosted = feature.host({
       type: this.type,
       isEncrypted: !this.isInMemory && databases.sealer !== undefined,
-      copies: () => this.#shards.flatMap((it) => it?.copy ?? []),
+      copies: () => this.#generations.all.map((it) => it.copy),
       primaries: () => this.#primaries.map((it) => it.featureParts.get(feature)),
     });
     if (hosted === undefined) return;
     this.features.set(feature, hosted);
     this.#owned.defer(() => hosted[Symbol.dispose]?.());
+  }
+
+  /** The `layoutId` of the shards that serve. */
+  get #layout(): number {
+    return layoutId(layoutsOf(this.#routes).layout);
+  }
+
+  get #shards(): readonly (HostedShard | undefined)[] {
+    return this.#generations.of(this.#layout);
   }
 
   get #primaries(): LedShard[] {
@@ -148,7 +172,7 @@ export class HostedType implements StoredType, AsyncDisposable {
     const ofPrimary = ({ term, repair }: Primary): string | undefined =>
       restoreProblem(this.type.name, term.restore) ?? repair.problem ??
         term.parts.map((it) => it.problem).find(Boolean);
-    return this.#shards.find((it) => it?.copy.problem !== undefined)?.copy.problem ??
+    return this.#generations.all.find((it) => it.copy.problem !== undefined)?.copy.problem ??
       this.#primaries.map(ofPrimary).find(Boolean) ??
       this.features.values().map((it) => it.problem).find(Boolean);
   }
@@ -168,10 +192,15 @@ export class HostedType implements StoredType, AsyncDisposable {
     return Object.assign({ stateVersion, openShards: open.length }, ...ofFeatures);
   }
 
-  /** Returns this node's term as a shard's primary. @throws `unavailable` if it has none. */
-  primaryAt(shard: number): LedShard {
-    const primary = this.#shards[shard]?.primary;
+  /**
+   * Returns this node's term as a shard's primary.
+   * @param layout the `layoutId` by which the shard is numbered.
+   * @throws `unavailable` if it has none.
+   */
+  primaryAt(shard: number, layout: number): LedShard {
+    const primary = this.#generations.of(layout)[shard]?.primary;
     if (primary?.term.isOpen) return primary;
+    if (layout < this.#layout) throw resharded(this.type.name);
     throw this.#notPrimary(`that node is not the primary of shard ${shard}`);
   }
 
@@ -203,13 +232,15 @@ export class HostedType implements StoredType, AsyncDisposable {
 
   /** As {@linkcode ShardCopy.flushDeletions}, for one shard at a time. */
   async flushDeletions(): Promise<void> {
-    for (const shard of this.#shards) if (!this.#isStopping) await shard?.copy.flushDeletions();
+    for (const shard of this.#generations.all) {
+      const isOpen = !this.#isStopping && this.#generations.all.includes(shard);
+      if (isOpen) await shard.copy.flushDeletions();
+    }
   }
 
   /** Closes all shards, and opens them again as after a restart. */
   async reopen(): Promise<void> {
     await this.#close();
-    this.#shards.length = 0;
     if (!this.#isStopping) this.#hosted = this.#hostLog();
   }
 
@@ -225,15 +256,8 @@ export class HostedType implements StoredType, AsyncDisposable {
     try {
       await this.#hosted[Symbol.asyncDispose]();
     } finally {
-      for (const shard of this.#shards) shard?.copy[Symbol.dispose]();
+      this.#generations.close();
     }
-  }
-
-  async #open(number: number, generation = 0): Promise<HostedShard> {
-    this.#shards[number]?.copy[Symbol.dispose](); // It is of a generation that was dropped.
-    this.#shards[number] = undefined;
-    const copy = await this.#copies.open(generationName(this.type.name, generation), number);
-    return this.#shards[number] = new HostedShard(this.#dependencies, copy);
   }
 
   #handlers(): Record<string, unknown> {

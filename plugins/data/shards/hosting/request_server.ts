@@ -46,6 +46,7 @@ const requestSchema = z.lazy(() =>
   z.object({
     type: z.string().max(100),
     shards: z.array(z.int()).max(logLimits.shards),
+    layout: z.int().default(0),
     request: z.string().max(100),
     operation: z.string().max(100).default("status"),
     input: z.record(z.string(), z.unknown()).nullable(),
@@ -133,7 +134,9 @@ async function resultsOf(
   const isOfHost = isHostsCheck(dependencies, from, request, rule);
   if (!isOfHost) authorize(dependencies.policy, from, request, rule);
   const hostedType = findHosted(dependencies, type);
-  const primaries = shards.map((it) => hostedType.primaryAt(it).featureParts.get(feature));
+  const primaries = shards.map((it) =>
+    hostedType.primaryAt(it, request.layout).featureParts.get(feature)
+  );
   if (!isOfHost) audit(dependencies.audits, from, request, rule);
   const hosted = hostedType.features.get(feature);
   const targets = isForHost ? [{ hosted, primaries }] : primaries;

@@ -115,11 +115,12 @@ export class ShardHost implements AsyncDisposable {
     return this.#hosted.keys().find((it) => it.type.name === name);
   }
 
-  /** Deletes the stored shards of a type's generations before `generation`. */
-  erase(type: string, generation: number): Promise<void> {
+  /** Deletes the stored shards of a type's generations before `generation`, and of cancelled ones. */
+  erase(type: string, generation: number, cancelled: readonly number[] = []): Promise<void> {
     return this.store.erase((name) => {
       const stored = parseGenerationName(name);
-      return stored.log === type && stored.generation < generation;
+      const isOver = stored.generation < generation || cancelled.includes(stored.generation);
+      return stored.log === type && isOver;
     });
   }
 

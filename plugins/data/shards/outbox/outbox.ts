@@ -66,7 +66,7 @@ export class Outbox implements TermPart {
   /** Delivers the rows of an earlier term or a backup. */
   resume(): void {
     try {
-      for (let name: string | undefined = undefined; this.#term.isActive;) {
+      for (let name: string | undefined = undefined; this.#term.deliversMessages;) {
         const [row]: Iterable<Row> = this.#term.copy.scan(outboxRowsAfter(name), 1);
         if (row === undefined) return;
         this.#note(row);
@@ -112,7 +112,7 @@ export class Outbox implements TermPart {
     const delivery = this.#deliveries.getOrInsert(name, { backlog: 1 });
     await host.barrier(); // The log is applying an entry.
     let failures = 0;
-    while (term.isActive) {
+    while (term.deliversMessages) {
       try {
         const { restore } = term;
         const row = this.#firstBatch(name);

@@ -16,6 +16,7 @@ import {
   FairShareQuota,
   type Host,
   onAbort,
+  statedReason,
   type Timer,
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
@@ -91,7 +92,10 @@ export class QueryAdmission {
     this.#host = host;
   }
 
-  /** Runs a query in its turn. @throws `overloaded` or `aborted` without running it. */
+  /**
+   * Runs a query in its turn, and once more if its type is resharded meanwhile.
+   * @throws `overloaded` or `aborted` without running it.
+   */
   async run<T>(request: QueryRequest, query: (admitted: AdmittedQuery) => Promise<T>): Promise<T> {
     const gate = this.#gateOf(request.kind);
     let leftMs = request.timeoutMs;
@@ -102,7 +106,9 @@ export class QueryAdmission {
     const runningAtStart = gate.running;
     const concurrency = (): number => Math.max(runningAtStart, gate.running);
     try {
-      const result = await query(slot);
+      const result = await query(slot).catch((error) =>
+        statedReason(error) === "resharded" ? query(slot) : Promise.reject(error)
+      );
       gate.limit.recordSuccess(concurrency(), this.#host.now() - sinceMs, request.timeoutMs);
       return result;
     } catch (error) {

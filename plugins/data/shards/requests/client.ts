@@ -25,6 +25,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
+import { layoutId, layoutsOf, resharded } from "../../../shared/shards/layout.ts";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type { AnyHostOptions, HostAnswer, OpenAnyShards, ShardsOptions } from "./type_shards.ts";
@@ -34,8 +35,8 @@ import { type DataRequest, type DataResponse, hostRequest, inspectRequest } from
 export const defaultTimeoutMs = 30_000;
 /** The timeout of one attempt, in ms. */
 const attemptMs = 15_000;
-/** The requests that carry a backup's blocks. They must not delay calls or lease renewals. */
-const bulkRequests: readonly string[] = ["read", "load"];
+/** The requests that carry a backup's blocks, or rows to new shards. They must not delay calls or lease renewals. */
+const bulkRequests: readonly string[] = ["read", "load", "readRows", "loadRows"];
 /** Their timeout, in ms. On a slow link they queue, and a retry would only add to the queue. */
 const bulkMs = 120_000;
 const inspectMs = 5000;
@@ -69,8 +70,8 @@ export function shardOpener(dependencies: ClientDependencies): OpenAnyShards {
   const existing = new Set<string>();
   return async (type, options = {}) => {
     const isFollowed = existing.has(type) || log.hosts?.(type);
-    const { shards: count, partitioned }: Partial<LogRoutes> = isFollowed ? log.routes(type) : {};
-    const layout = count === undefined ? await findLayout(log, type) : { count, partitioned };
+    const routes = options.planned ?? (isFollowed ? log.routes(type) : undefined);
+    const layout = (routes && layoutIn(routes)) ?? await findLayout(log, type);
     existing.add(type);
     // It sends any request by its name. Only the caller knows the types of a feature's requests.
     return new ShardClient(dependencies, type, layout, options) as never;
@@ -79,14 +80,27 @@ export function shardOpener(dependencies: ClientDependencies): OpenAnyShards {
 
 /** How a type's keys are placed. */
 interface Layout {
+  readonly id: number;
   readonly count: number;
   readonly partitioned: boolean | undefined;
+}
+
+function layoutIn(routes: LogRoutes): Layout | undefined {
+  const { shards: count, partitioned } = routes;
+  if (count === undefined) return undefined;
+  return { id: layoutId(layoutsOf(routes).layout), count, partitioned };
 }
 
 async function findLayout(log: ReplicationLog, type: string): Promise<Layout> {
   const logs = await log.status();
   const found = logs.find((it) => it.name === type);
-  if (found !== undefined) return { count: found.shards.length, partitioned: found.partitioned };
+  if (found !== undefined) {
+    return {
+      id: found.generation ?? 0,
+      count: found.shards.length,
+      partitioned: found.partitioned,
+    };
+  }
   const hint = didYouMean(type, logs.map((it) => it.name));
   throw new MycnetError("not_found", `no node has hosted the session type "${type}"${hint}`, {
     remedy: "`mycnet sessions` lists the types. After node.host(), await whenReady().",
@@ -99,6 +113,7 @@ type Request = Pick<DataRequest, "request" | "operation" | "input">;
 /** Implements `TypeShards`, `ShardAsker` and `HostAsker`. */
 class ShardClient {
   readonly type: string;
+  readonly layout: number;
   readonly isPartitioned: boolean;
   readonly count: number;
   readonly #dependencies: ClientDependencies;
@@ -108,13 +123,14 @@ class ShardClient {
   constructor(
     dependencies: ClientDependencies,
     type: string,
-    { count, partitioned = false }: Layout,
+    { id, count, partitioned = false }: Layout,
     options: ShardsOptions,
   ) {
     this.#dependencies = dependencies;
-    this.#routes = dependencies.log.routes(type);
+    this.#routes = options.planned ?? dependencies.log.routes(type);
     this.#options = options;
     this.type = type;
+    this.layout = id;
     this.isPartitioned = partitioned;
     this.count = count;
   }
@@ -138,13 +154,18 @@ class ShardClient {
   shardsOf(partition: string | undefined): readonly number[] {
     if (partition === undefined) return this.all;
     if (this.isPartitioned) return [this.shardOf(partition)];
+    if (this.layout !== 0) return this.all;
     throw new MycnetError("conflict", `"${this.type}" was created without partitions`, {
-      remedy: "Back the type up, drop it, host it with partitioned: true, and restore it.",
+      remedy: `Run \`mycnet sessions reshard ${this.type} --partitioned\`.`,
     });
   }
 
   ownerOf(shard: number): string | undefined {
-    return this.#routes.owner(shard);
+    return this.#knownLayout === this.layout ? this.#routes.owner(shard) : undefined;
+  }
+
+  get #knownLayout(): number {
+    return layoutId(layoutsOf(this.#routes).layout);
   }
 
   async ask(shard: number, request: string, input: unknown): Promise<unknown> {
@@ -235,6 +256,8 @@ class ShardClient {
         this.#checkWanted();
         if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
         if (statedReason(error) === "newer_state") throw error;
+        // No retry reaches these shards again.
+        if (this.#knownLayout > this.layout) throw resharded(this.type);
         // A host refuses after half of the time, and a retry would then only add to its load.
         const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
         if (isShed && this.#options.query !== undefined) throw error;
@@ -269,8 +292,9 @@ class ShardClient {
       if (shards.some((it) => this.ownerOf(it) !== owner)) end("the shard has moved");
     });
     const client = query?.client?.slice(0, 512);
+    const address = { type: this.type, shards, ...this.layout !== 0 && { layout: this.layout } };
     const body = encode(
-      { type: this.type, shards, ...request, by, timeoutMs, client } satisfies DataRequest,
+      { ...address, ...request, by, timeoutMs, client } satisfies DataRequest,
     );
     const priority = isBulk(request.request) ? "low" : "normal";
     const options = { priority, timeout: timeoutMs + attemptMs, signal: ended.signal } as const;

@@ -1,5 +1,6 @@
 /** The client of a type's shards. A feature declares each of its requests as a method of an interface. */
 import type { LogRoutes } from "../../../../core/mod.ts";
+import type { LayoutRoutes } from "../../../shared/shards/layout.ts";
 import type { HostFacts, ShardRequests } from "./requests.ts";
 
 /** The input of a request. */
@@ -75,13 +76,15 @@ export interface AnyHostOptions {
 /** The shards of one type. */
 export interface TypeShards extends ShardAsker<ShardRequests> {
   readonly type: string;
+  /** The `layoutId` of these shards. After resharding, requests to them fail with `unavailable`. */
+  readonly layout: number;
   readonly count: number;
   /** The numbers of all shards. */
   readonly all: readonly number[];
   /** Returns the shard of a session's key, or of the group of an engine's row. */
   shardOf(key: string): number;
   readonly isPartitioned: boolean;
-  /** Returns a partition's shard, or all shards. @throws `conflict` if the type has no partitions. */
+  /** Returns the shards that have keys of a partition, or all shards. @throws `conflict` if the type was created without partitions. */
   shardsOf(partition: string | undefined): readonly number[];
   ownerOf(shard: number): string | undefined;
   readonly routes: LogRoutes;
@@ -103,6 +106,8 @@ export interface ShardsOptions {
    * client for whom it asks.
    */
   readonly query?: { readonly client?: string | undefined } | undefined;
+  /** Reaches the shards of a plan instead of those that serve. */
+  readonly planned?: LayoutRoutes | undefined;
   /** The admin token on whose behalf this node asks, for the audit log. */
   readonly by?: string | undefined;
 }

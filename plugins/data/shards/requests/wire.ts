@@ -10,6 +10,8 @@ export const inspectRequest = "inspect";
 export interface DataRequest {
   readonly type: string;
   readonly shards: readonly number[];
+  /** The generation that numbers them, if resharding has made it. */
+  readonly layout?: number | undefined;
   readonly request: string;
   /** The name of a request for the host, which has one result for all its shards. */
   readonly operation?: string | undefined;

@@ -37,6 +37,8 @@ export interface StoredType {
 export interface CopySource extends AsyncDisposable {
   /** @throws `unavailable` while there is no database. */
   open(name: string, shard: number): Promise<ShardCopy>;
+  /** Deletes the closed copies of a name, if they are in memory. The log's sweeper erases others. */
+  release(name: string): Promise<void>;
 }
 
 /** Opens no database until the first type is added, and frees the space of deleted rows. */
@@ -104,6 +106,10 @@ export class ShardDatabases implements AsyncDisposable {
         if (type.isReadByKey) stored.expectReadsByKey();
         return new ShardCopy(stored, await stored.open(), host, this.#budget, changed);
       },
+      release: async (name) => {
+        if (own === undefined && this.#standIn === undefined) return;
+        await eraseIn(current(), (it) => it === name, changed);
+      },
       [Symbol.asyncDispose]: async () => {
         this.#durable.delete(type);
         this.#memoryFiles.delete(type);
@@ -118,11 +124,7 @@ export class ShardDatabases implements AsyncDisposable {
     if (!(this.#file ?? this.#standIn) && !databases.exists(fileName)) return;
     const database = this.#openDurable()();
     await encryptAll(database, host.log); // It would write rows back.
-    for (const rows of StoredRows.allOf(database)) {
-      if (!isErased(rows.name.type)) continue;
-      await rows.erase();
-      this.#shrinker.changed();
-    }
+    await eraseIn(database, isErased, this.#shrinker.changed);
   }
 
   /** Ends the work in the background, before the types close their copies. */
@@ -204,5 +206,17 @@ export class ShardDatabases implements AsyncDisposable {
     if (this.#isStopping) return [];
     const databases = Array.from(this.#memoryFiles.values(), (it) => it.current());
     return this.#standIn === undefined ? databases : [...databases, this.#standIn.database];
+  }
+}
+
+async function eraseIn(
+  database: ShardDatabase,
+  isErased: (name: string) => boolean,
+  changed: () => void,
+): Promise<void> {
+  for (const rows of StoredRows.allOf(database)) {
+    if (!isErased(rows.name.type)) continue;
+    await rows.erase();
+    changed();
   }
 }

@@ -5,7 +5,7 @@ export { MemoryCut } from "./cuts/memory_cut.ts";
 export type { PrimaryTerm } from "./cuts/primary_term.ts";
 export { type CopySource, ShardDatabases, type StoredType } from "./databases.ts";
 export * from "./repair/loss_rows.ts";
-export { bulkBlockOf, bulkFormat, encodeBulk } from "./replication/bulk_entry.ts";
+export { bulkFormat, encodeBulk, encodeReceipts, isBulkEntry } from "./replication/bulk_entry.ts";
 export { ChangeBatch, entryBytesOf, type PendingChange } from "./replication/change_batch.ts";
 export { differencesFormat, encodeWithDifferences } from "./replication/differences.ts";
 export type { ShardCopy } from "./copy/shard_copy.ts";

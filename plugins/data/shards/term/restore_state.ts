@@ -1,6 +1,10 @@
-/** Whether a restore has closed a shard or paused its timers. It is a row, so it survives failovers. */
+/**
+ * Whether a restore or a resharding has closed a shard, or paused its timers. It is a row, so it
+ * survives failovers.
+ */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { ReadRow, Row } from "@mycnet/protocols/sessions";
+import type { ShardLayout } from "../../../shared/shards/layout.ts";
 
 const row = "m";
 
@@ -8,17 +12,24 @@ const row = "m";
 export interface RestoreState {
   /** Requests of any other run are refused. */
   readonly run: number;
-  /** A run only moves forward: closed, loading, open. */
-  readonly phase: "closed" | "loading" | "open";
+  /**
+   * A restore only moves forward: closed, loading, open. Resharding takes the old shards from
+   * closed to frozen, where they take no change of any kind, and starts the new ones as loading.
+   */
+  readonly phase: "closed" | "frozen" | "loading" | "open";
+  /** The generation of the plan that has closed it, if no restore has. */
+  readonly resharding?: number | undefined;
   readonly isPaused: boolean;
   /** The number above which events continue. It is fixed before the load, which may be repeated. */
   readonly eventFloor?: number;
 }
 
-/** Reads the state. */
-export function readRestoreState(read: ReadRow): RestoreState {
+/** Reads the state. A shard that resharding has made starts closed. */
+export function readRestoreState(read: ReadRow, layout: ShardLayout | undefined): RestoreState {
   const stored = read(row);
-  return stored ? decode(stored) as RestoreState : { run: 0, phase: "open", isPaused: false };
+  if (stored !== undefined) return decode(stored) as RestoreState;
+  if (layout === undefined) return { run: 0, phase: "open", isPaused: false };
+  return { run: 0, phase: "loading", isPaused: false, resharding: layout.generation };
 }
 
 /** Returns the write that stores the state. */
@@ -29,8 +40,9 @@ export function restoreRow(state: RestoreState): Row {
 /** Returns why a shard runs no timers, if it does not. */
 export function restoreProblem(
   type: string,
-  { phase, isPaused }: RestoreState,
+  { phase, isPaused, resharding }: RestoreState,
 ): string | undefined {
+  if (resharding !== undefined) return `"${type}" is being resharded`;
   if (phase !== "open") {
     return `"${type}" is being restored; if \`mycnet restore\` was interrupted, run it again`;
   }

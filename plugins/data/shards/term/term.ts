@@ -26,16 +26,18 @@ import {
   textOf,
 } from "../../../../core/mod.ts";
 import { yieldToEventLoop } from "../../../shared/network/input_budget.ts";
+import type { ShardLayout } from "../../../shared/shards/layout.ts";
 import { followsLoss } from "../../../shared/shards/lineage.ts";
 import { deletionOf, type LiveRow, overlay, type RowRange, sortedKeys } from "../rows/row_order.ts";
 import {
-  bulkBlockOf,
   bulkFormat,
   ChangeBatch,
   differencesFormat,
   encodeBulk,
+  encodeReceipts,
   encodeWithDifferences,
   entryBytesOf,
+  isBulkEntry,
   type PendingChange,
   type PrimaryTerm,
   readRepairState,
@@ -44,7 +46,7 @@ import {
 } from "../store/mod.ts";
 import { GrowthLimit } from "./growth_limit.ts";
 import { KeyLocks } from "./key_locks.ts";
-import { readRestoreState, type RestoreState } from "./restore_state.ts";
+import { readRestoreState, restoreRow, type RestoreState } from "./restore_state.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import { deletionLimits, readStep } from "./scan.ts";
 import type { ShardType } from "./shard_type.ts";
@@ -66,6 +68,8 @@ const refusals = new WeakSet<object>();
 export class Term implements PrimaryTerm {
   readonly primary: ShardPrimary;
   readonly copy: ShardCopy;
+  /** Set if resharding has made this shard. */
+  readonly layout: ShardLayout | undefined;
   readonly locks: KeyLocks;
   readonly growth: GrowthLimit;
   readonly deadlines: Deadlines;
@@ -93,14 +97,21 @@ export class Term implements PrimaryTerm {
   /** The changes that the log has not asked for yet. */
   #batch: ChangeBatch | undefined;
 
-  constructor(type: ShardType, primary: ShardPrimary, copy: ShardCopy, deadlines: Deadlines) {
+  constructor(
+    type: ShardType,
+    primary: ShardPrimary,
+    copy: ShardCopy,
+    deadlines: Deadlines,
+    layout?: ShardLayout,
+  ) {
+    this.layout = layout;
     this.#type = type.name;
     this.#host = type.host;
     this.#format = type.format;
     this.primary = primary;
     this.copy = copy;
     this.deadlines = deadlines;
-    this.restore = readRestoreState(this.read);
+    this.restore = readRestoreState(this.read, layout);
     const repair = followsLoss(primary.lineage) ? readRepairState(this.read) : undefined;
     const isRepaired = repair?.isDone && repair.lineage === primary.lineage;
     this.needsRepair = followsLoss(primary.lineage) && !isRepaired;
@@ -129,8 +140,7 @@ export class Term implements PrimaryTerm {
   /** Applies a committed entry to the copy, and tells the parts of its changes. */
   apply(entry: Uint8Array, sequence: number): void {
     // A restore's rows need no attention here, since all of the shard is looked at when it opens.
-    const block = bulkBlockOf(entry);
-    if (block !== undefined) return this.copy.applyBlock(block, sequence);
+    if (isBulkEntry(entry)) return this.copy.applyBulk(entry, sequence);
     const changes: readonly PendingChange[] = this.take(sequence) ??
       [this.copy.decode(entry, sequence)];
     this.copy.applyAll(changes, sequence);
@@ -187,7 +197,13 @@ export class Term implements PrimaryTerm {
     return [...this.#rows.keys()];
   }
 
-  /** True if timers may fire and messages may be delivered. */
+  /** True if messages may be delivered. They leave a shard before it is resharded. */
+  get deliversMessages(): boolean {
+    const { phase, resharding } = this.restore;
+    return this.isActive || (this.isOpen && phase === "closed" && resharding !== undefined);
+  }
+
+  /** True if timers may fire. */
   get isActive(): boolean {
     return this.isOpen && !this.needsRepair && this.restore.phase === "open" &&
       !this.restore.isPaused;
@@ -233,6 +249,7 @@ export class Term implements PrimaryTerm {
 
   /** Appends a change, which `read` sees from now on. @throws a `CallError` if it was refused. */
   append(given: PendingChange, cause?: Cause): void {
+    if (this.restore.phase === "frozen") throw this.refuse(this.notOwner(true));
     const change = this.hooks.run(given, cause);
     const { receipt } = change;
     const bytes = sizeOf(change);
@@ -260,6 +277,27 @@ export class Term implements PrimaryTerm {
     if (!isBulk) return this.append({ time, rows });
     this.#checkRoom({ time, rows }, 0);
     this.#toLog(() => this.primary.append(encodeBulk(rows)));
+  }
+
+  /** Like `load`, for a chunk from `ReceiptTable.save`. */
+  loadReceipts(chunk: Uint8Array): void {
+    this.#toLog(() => this.primary.append(encodeReceipts(chunk)));
+  }
+
+  /** Changes `restore` in one entry with other writes, and tells the parts. */
+  setRestore(change: Partial<RestoreState>, rows: readonly Row[] = []): void {
+    const before = this.restore;
+    const state = { ...before, ...change };
+    // This is the only change that a frozen shard takes.
+    if (before.phase === "frozen") this.restore = { ...before, phase: "closed" };
+    try {
+      this.write([restoreRow(state), ...rows]);
+    } catch (error) {
+      this.restore = before;
+      throw error;
+    }
+    this.restore = state;
+    this.resume();
   }
 
   /** Like `append`, for rows that no call has caused. It appends nothing if there are none. */

@@ -8,6 +8,9 @@ export interface Cause extends ChangeCause {
   readonly erased?: readonly string[] | undefined;
 }
 
+/** Small values that the codec can encode, by name. One that is undefined is left out. */
+export type Inheritance = Readonly<Record<string, unknown>>;
+
 /** A part of a term. See `Term.add`. */
 export interface TermPart {
   /**
@@ -24,6 +27,18 @@ export interface TermPart {
   derivedBytes?(rows: readonly Row[], staged: ReadonlyMap<string, Row>, read: ReadRow): number;
   /** Gives up its rows, because a restore is about to replace all records. It may be called again. */
   clear?(): void;
+  /**
+   * Returns what the shards that replace this one by resharding need of it, under a name of the
+   * part's own. They get the records, but none of a feature's rows.
+   */
+  leave?(): Inheritance;
+  /**
+   * Called on each new shard before its records are loaded, perhaps more than once.
+   * @param left returns the distinct values that the old shards have left under a name.
+   */
+  inherit?(left: (name: string) => readonly unknown[]): void;
+  /** True while it derives its rows from the records again. */
+  readonly isRebuilding?: boolean;
   /** Stops its work, because the shard is about to move. */
   close?(): void;
   /** Makes health degraded, and stops a deploy. */

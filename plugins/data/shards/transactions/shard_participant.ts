@@ -34,6 +34,7 @@ import type { Term } from "../term/term.ts";
 import type { Cause } from "../term/term_part.ts";
 import { PendingOutcomes } from "./pending_outcomes.ts";
 import { type Notice, PreparedStore, type PreparedWork } from "./prepared_store.ts";
+import { ReplacedShards } from "./replaced_shards.ts";
 import { ShardLocks } from "./shard_locks.ts";
 import type { StagedCall, StagedWork, TransactionRunner } from "./staging.ts";
 import {
@@ -100,6 +101,7 @@ export class ShardParticipant {
   readonly #termId: string;
   readonly #locks: ShardLocks;
   readonly #store: PreparedStore;
+  readonly #replaced: ReplacedShards;
   readonly #branches = new Map<string, Branch>();
   readonly #prepared = new Map<string, PreparedWork>();
   /** The first calls of the branches that may start only in this term. */
@@ -115,6 +117,12 @@ export class ShardParticipant {
     this.#termId = termId(term.primary);
     this.#locks = new ShardLocks(term.locks, (id, why) => this.#drop(id, why));
     this.#store = new PreparedStore(term, type.host);
+    this.#replaced = term.add(new ReplacedShards(term, () => this.#recovery !== undefined));
+    term.add({
+      resume: () => {
+        if (!this.#replaced.isEmpty) this.#startRecovery();
+      },
+    });
     const found = this.#store.load();
     for (const work of found ?? []) {
       for (const key of work.keys) this.#locks.acquire(work.id, key);
@@ -139,6 +147,9 @@ export class ShardParticipant {
   ): Promise<unknown> {
     const { term } = this.#dependencies;
     const header = parseHeader(context.sessionCall.transaction);
+    // After resharding, its coordinator may take two shards for one, or one for two.
+    const isOfOtherShard = lineageOf(header.term ?? this.#termId) !== lineageOf(this.#termId);
+    if (isOfOtherShard && term.layout !== undefined) throw branchLost("its type was resharded");
     if (term.handlers.isMoving && !this.#branches.has(header.id)) {
       await runner.holdForMove?.(method, context);
       if (!term.isOpen) throw term.notOwner(false);
@@ -474,8 +485,10 @@ export class ShardParticipant {
   }
 
   #startRecovery(): void {
-    if (this.#recovery !== undefined) return;
     const { type: { host }, term, transactions } = this.#dependencies;
+    // Until the switch, an old shard has this one's name.
+    const isPlanned = term.restore.phase === "loading" && term.restore.resharding !== undefined;
+    if (this.#recovery !== undefined || isPlanned) return;
     const idOf = (xid: string) => this.#fieldsOf(xid)?.id ?? "";
     const finish = async (xid: string, commit: boolean) => {
       if (!term.isOpen) throw term.notOwner(false);
@@ -490,6 +503,7 @@ export class ShardParticipant {
       listPrepared: () =>
         [...this.#prepared.values(), ...this.#store.decisions.values()].map((it) => it.xid),
       decisionOf: (xid, aborts) => term.answer(this.#decisionOf(xid, aborts)),
+      hasReplaced: (lineage) => this.#replaced.has(lineage),
       hasCommitted: (xid) => this.#store.hasCommitted(idOf(xid)),
     };
     const stack = this.#recovery = new DisposableStack();

@@ -23,6 +23,7 @@ export * from "./quorum_loss.ts";
 export * from "./refused_reload.ts";
 export * from "./reload.ts";
 export * from "./replace.ts";
+export * from "./reshard.ts";
 export * from "./restore.ts";
 export * from "./rollback.ts";
 export * from "./scale.ts";

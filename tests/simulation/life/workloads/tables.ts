@@ -5,7 +5,7 @@ import type { Life } from "../life.ts";
 import type { Workload } from "../workload.ts";
 
 const noteOf = (release: number) =>
-  defineTable("note", {
+  defineTable("memo", {
     version: release,
     shards: 2,
     state: z.object({

@@ -16,15 +16,15 @@ import {
   type Row,
 } from "@mycnet/protocols/sessions";
 import { type Host, MycnetError, textOf } from "../../../../../core/mod.ts";
-import type { Checkpoint, DecryptedRows } from "../stored/decrypted_rows.ts";
+import { groupOfRange, type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
 import { RowCursor } from "../lsm/block.ts";
 import { CachingReader } from "../memory/caching_reader.ts";
 import { Memtable, rowsOf } from "../memory/memtable.ts";
 import type { RowBudget, RowBuffer } from "../memory/row_budget.ts";
-import { bulkBlockOf } from "../replication/bulk_entry.ts";
+import { bulkContentOf, isBulkEntry } from "../replication/bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "../replication/differences.ts";
 import { chunkKinds, Snapshot } from "../replication/snapshot.ts";
-import { groupOfRange, type LiveRow, recordRows, type RowRange } from "../../rows/row_order.ts";
+import type { Checkpoint, DecryptedRows } from "../stored/decrypted_rows.ts";
 import { DeletedRanges } from "./deleted_ranges.ts";
 import { newestRows, type ScannedRow } from "./group_rows.ts";
 
@@ -265,9 +265,16 @@ export class ShardCopy implements Disposable {
     this.#checkBacklog();
   }
 
-  /** Like `apply`, for the block of a bulk entry. */
-  applyBlock(block: Uint8Array, sequence: number): void {
+  /** Like `apply`, for a bulk entry. */
+  applyBulk(entry: Uint8Array, sequence: number): void {
     this.catchUp();
+    const content = bulkContentOf(entry);
+    if ("block" in content) return this.#applyBlock(content.block, sequence);
+    this.receipts.load(content.receipts);
+    this.applyAll([], sequence);
+  }
+
+  #applyBlock(block: Uint8Array, sequence: number): void {
     // Rows take several times the memory of their block, which the budget must see in time.
     if (this.#snapshots.size > 0 || !this.#stored.takesBlocks(this.#storedIsStale)) {
       return this.apply({ time: 0, rows: [...rowsOf(block)] }, sequence);
@@ -283,8 +290,7 @@ export class ShardCopy implements Disposable {
 
   /** Like `apply`, for a backup: reads see the entry only after {@linkcode catchUp}. */
   defer(entry: Uint8Array, sequence: number): void {
-    const block = bulkBlockOf(entry);
-    if (block !== undefined) return this.applyBlock(block, sequence);
+    if (isBulkEntry(entry)) return this.applyBulk(entry, sequence);
     const before = this.#deferred.bytes;
     if (hasDifferences(entry) || !this.#deferred.add(entry)) {
       const change = this.decode(entry, sequence);

@@ -1,15 +1,18 @@
 /**
- * The log entries of a restore: the byte 3, followed by rows in the form of an SSTable's block.
- * Each copy stores that block without decoding its rows.
+ * The log entries that load a shard. The byte 3 is followed by rows in the form of an SSTable's
+ * block, which each copy stores without decoding them. From format 7, the byte 4 is followed by a
+ * chunk of saved call results.
  */
+import { joinBytes } from "@mycnet/protocols/bytes";
 import type { Row } from "@mycnet/protocols/sessions";
-import { encodeRows } from "../lsm/block.ts";
 import { inKeyOrder, sortable } from "../../rows/row_order.ts";
+import { encodeRows } from "../lsm/block.ts";
 
 /** The cluster's format from which there may be such entries. */
 export const bulkFormat = 5;
 
 const entryVersion = 3;
+const receiptsVersion = 4;
 
 /** Encodes rows that exist. Of several with one key, the last counts. */
 export function encodeBulk(rows: readonly Row[]): Uint8Array {
@@ -35,7 +38,18 @@ function latestInOrder(rows: readonly Row[]): Row[] {
   return inKeyOrder([...latest.values()]);
 }
 
-/** Returns a view of an entry's block, or undefined for any other kind of entry. */
-export function bulkBlockOf(entry: Uint8Array): Uint8Array | undefined {
-  return entry[0] === entryVersion ? entry.subarray(1) : undefined;
+/** Encodes a chunk from `ReceiptTable.save`. */
+export function encodeReceipts(chunk: Uint8Array): Uint8Array {
+  return joinBytes([Uint8Array.of(receiptsVersion), chunk]);
+}
+
+/** True for either kind of these entries. */
+export function isBulkEntry(entry: Uint8Array): boolean {
+  return entry[0] === entryVersion || entry[0] === receiptsVersion;
+}
+
+/** Returns a view of what such an entry holds. */
+export function bulkContentOf(entry: Uint8Array): { block: Uint8Array } | { receipts: Uint8Array } {
+  const content = entry.subarray(1);
+  return entry[0] === entryVersion ? { block: content } : { receipts: content };
 }

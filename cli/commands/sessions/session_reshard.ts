@@ -1,0 +1,127 @@
+/** `mycnet sessions reshard`. */
+import { logLimits, MycnetError, type ReshardReport } from "../../../core/mod.ts";
+import { describeLayout } from "../../../plugins/shared/shards/layout.ts";
+import { AdminClient } from "../../admin_client.ts";
+import type { CommandContext } from "../../command.ts";
+import { printable } from "../../output.ts";
+import { formatBytes, formatTime } from "../cp/progress.ts";
+import { ask } from "./session_data.ts";
+import { migrationOptions } from "./session_migration.ts";
+import { Steps } from "./steps.ts";
+
+const pollMs = 250;
+const route = "/api/v1/sessions/:type/reshard";
+
+/** The options of the subcommand. */
+export const reshardOptions = {
+  ...migrationOptions,
+  shards: { type: "string", value: "N", description: "With reshard: the new number of shards." },
+  partitioned: { type: "boolean", description: "With reshard: place keys by their partition." },
+  unpartitioned: { type: "boolean", description: "With reshard: place each key by itself." },
+  "drop-history": { type: "boolean", description: "With reshard: give up the recorded changes." },
+  cancel: { type: "boolean", description: "With reshard: cancel the one that is running." },
+} as const;
+
+type Context = CommandContext<typeof reshardOptions>;
+
+/** The subcommand. */
+export const reshardCommands = {
+  reshard: {
+    options: ["shards", "partitioned", "unpartitioned", "drop-history", "dry-run", "cancel"],
+    run: (context: Context, type: string): Promise<void> =>
+      context.options.cancel ? cancel(context, type) : reshard(context, type),
+  },
+};
+
+async function reshard(context: Context, type: string): Promise<void> {
+  const { out, options } = context;
+  const body = {
+    ...layoutOption(context),
+    dropHistory: options["drop-history"],
+    dryRun: options["dry-run"],
+  };
+  const steps = new Steps(context);
+  const checked = await steps.run(() => ask(context, `POST ${route}`, { params: { type }, body }));
+  if (!out.json) out.line(printable(describeCheck(type, checked)));
+  const isOver = body.dryRun || checked.phase === "unchanged";
+  const report = isOver ? checked : await follow(context, steps, type, checked).catch((error) => {
+    return context.signal.aborted ? cancelOnInterrupt(context, type, error) : Promise.reject(error);
+  });
+  if (out.json) out.value({ type, ...report });
+  else if (!isOver) out.line(printable(describeResult(type, report)));
+}
+
+function layoutOption({ options }: Context): { shards?: number; partitioned?: boolean } {
+  const { shards, partitioned, unpartitioned } = options;
+  if (partitioned && unpartitioned) {
+    throw new MycnetError("usage", "--partitioned: cannot be combined with --unpartitioned");
+  }
+  if (shards === undefined && !partitioned && !unpartitioned) {
+    const message = "sessions reshard: expected --shards, --partitioned or --unpartitioned";
+    throw new MycnetError("usage", message);
+  }
+  if (shards !== undefined && (!/^[1-9]\d*$/.test(shards) || Number(shards) > logLimits.shards)) {
+    const message = `--shards: expected a number from 1 to ${logLimits.shards}, not "${shards}"`;
+    throw new MycnetError("usage", message);
+  }
+  return {
+    ...shards !== undefined && { shards: Number(shards) },
+    ...(partitioned || unpartitioned) && { partitioned: partitioned === true },
+  };
+}
+
+/** Waits for the end. If the node has restarted, the cluster's records tell how it has ended. */
+async function follow(
+  context: Context,
+  steps: Steps,
+  type: string,
+  checked: ReshardReport,
+): Promise<ReshardReport> {
+  for (;;) {
+    await context.runtime.host.sleep(pollMs, context.signal);
+    const { run, resharding, ...layout } = await steps.run(() =>
+      ask(context, `GET ${route}`, { params: { type } })
+    );
+    if (run?.hasEnded === false) steps.showProgress(describeProgress(run.report));
+    if (run?.hasEnded === false || resharding !== undefined) continue;
+    if (describeLayout(layout) === describeLayout(checked.to)) {
+      return run?.failure === undefined && run?.report || { ...checked, phase: "indexing" };
+    }
+    const { code = "unavailable", message = "its node has stopped", remedy } = run?.failure ?? {};
+    throw new MycnetError(code, `"${type}" keeps its ${describeLayout(layout)}: ${message}`, {
+      remedy: remedy ?? "Run the command again.",
+    });
+  }
+}
+
+async function cancelOnInterrupt(context: Context, type: string, cause: unknown): Promise<never> {
+  await cancel({ ...context, signal: new AbortController().signal }, type);
+  throw cause;
+}
+
+async function cancel(context: Context, type: string): Promise<void> {
+  const { out } = context;
+  const client = await AdminClient.open(context);
+  const { isCancelled } = await client.call(`DELETE ${route}`, { params: { type } });
+  if (out.json) out.value({ type, isCancelled });
+  else if (isCancelled) out.line(printable(`Cancelled. "${type}" keeps its shards.`));
+  else out.line(printable(`Nothing was cancelled: "${type}" is not being copied.`));
+}
+
+function describeCheck(type: string, report: ReshardReport): string {
+  const { phase, from, to, sessions, bytes, estimatedPauseMs } = report;
+  if (phase === "unchanged") return `"${type}" has ${describeLayout(from)} already.`;
+  return `"${type}" goes from ${describeLayout(from)} to ${describeLayout(to)}. ` +
+    `It has ${sessions} sessions (${formatBytes(bytes)}), ` +
+    `so calls will wait for about ${formatTime(estimatedPauseMs / 1000)}.`;
+}
+
+function describeProgress({ phase, copiedSessions, sessions }: ReshardReport): string {
+  return `Now ${phase}; copied ${copiedSessions} of ${sessions} sessions`;
+}
+
+function describeResult(type: string, { phase, to, pauseMs }: ReshardReport): string {
+  const pause = pauseMs === undefined ? "" : ` Calls waited for ${formatTime(pauseMs / 1000)}.`;
+  const indexes = phase === "done" ? "" : ` \`mycnet sessions ${type}\` shows whether it is ready.`;
+  return `Done: "${type}" has ${describeLayout(to)}.${pause}${indexes}`;
+}

@@ -1,0 +1,59 @@
+/**
+ * Changes a log's layout. `plugins/data/sessions/reshard` copies the data between these steps.
+ *
+ * A plan in the log's drop record has the hosts open a second generation. Switching to it and
+ * cancelling it both replace that record, so exactly one of them happens.
+ */
+import { type Coordination, type Host, MycnetError } from "../../../../core/mod.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { type LayoutChanges, reshardFormat } from "../../../shared/shards/layout.ts";
+import { dropKey } from "../../../shared/shards/log_generation.ts";
+import { nextGeneration, switchedTo } from "../records/generations.ts";
+import { readRecords } from "../records/read.ts";
+import type { LogRecords } from "../records/records.ts";
+import type { FollowedLogs } from "../routing/followed_logs.ts";
+
+/** The dependencies of {@linkcode layoutChanges}. */
+export interface LayoutDependencies {
+  readonly host: Host;
+  readonly coordination: Coordination;
+  readonly followed: FollowedLogs;
+  readonly signal: AbortSignal;
+}
+
+/** Returns the changes that any node can make. */
+export function layoutChanges(dependencies: LayoutDependencies): LayoutChanges {
+  const { host, followed, signal } = dependencies;
+  const read = async (name: string): Promise<LogRecords> => {
+    const [records] = await readRecords(dependencies, { key: dropKey(name) }, [name]);
+    return records;
+  };
+  return {
+    read: async (name) => (await read(name)).drop,
+
+    async propose(name, wanted) {
+      const records = await read(name);
+      if (records.format < reshardFormat) throw notFinalized(reshardFormat, `resharding "${name}"`);
+      const { drop } = records;
+      const plan = { ...wanted, generation: nextGeneration(drop, host.wallTime()) };
+      const isFree = drop.phase === undefined && drop.plan === undefined;
+      const proposed = { ...drop, plan, planned: plan.generation };
+      if (isFree && await records.writeDrop(proposed, signal)) return plan;
+      throw new MycnetError("conflict", `"${name}" is being resharded or dropped already`, {
+        remedy: "Wait until that has ended.",
+      });
+    },
+
+    async settle(name, generation, outcome) {
+      for (;;) {
+        const records = await read(name);
+        const { plan, ...rest } = records.drop;
+        if (plan?.generation !== generation) return rest.layout?.generation === generation;
+        const settled = outcome === "switch" ? switchedTo(plan) : rest;
+        if (await records.writeDrop(settled, signal)) return outcome === "switch";
+      }
+    },
+
+    follow: (name, plan, ended) => followed.pinned(name, plan, ended),
+  };
+}

@@ -1,0 +1,66 @@
+/**
+ * The record `<log>/drop`, which says which generations of a log exist. commands/drop.ts and
+ * commands/layouts.ts change it.
+ */
+import { z } from "zod";
+import { boundedInt, logLimits } from "../../../../core/mod.ts";
+import type { Layouts, ShardLayout } from "../../../shared/shards/layout.ts";
+import { parseRecord } from "./parse.ts";
+
+/** The state of a log's drops and layouts. */
+export interface DropRecord extends Layouts {
+  /** The generation that serves. */
+  readonly generation: number;
+  readonly phase?: "proposed" | "deleting" | undefined;
+  /** The host that has refused the last proposal. */
+  readonly vetoedBy?: string | undefined;
+  /** The generation of the latest plan, also after it has ended. */
+  readonly planned?: number | undefined;
+}
+
+/** The schema of a {@linkcode ShardLayout}. */
+export const layoutSchema = z.lazy(() =>
+  z.object({
+    generation: boundedInt(1),
+    shards: boundedInt(1).max(logLimits.shards),
+    partitioned: z.boolean(),
+  })
+);
+const dropSchema = z.lazy(() =>
+  z.object({
+    generation: boundedInt(0),
+    phase: z.enum(["proposed", "deleting"]).optional(),
+    vetoedBy: z.string().optional(),
+    layout: layoutSchema.optional(),
+    plan: layoutSchema.unwrap().extend({ node: z.string(), run: z.int() }).optional(),
+    planned: boundedInt(1).optional(),
+  })
+);
+
+/** The record of a log that has none. */
+export const neverDropped: DropRecord = { generation: 0 };
+
+/** Decodes a drop record, which may be absent. */
+export function decodeDrop(bytes: Uint8Array | undefined): DropRecord {
+  return parseRecord(dropSchema, bytes) ?? neverDropped;
+}
+
+/** True if a generation serves, or is being filled. */
+export function isLive(drop: DropRecord, generation: number | undefined): boolean {
+  return generation === drop.generation || (generation ?? -1) === drop.plan?.generation;
+}
+
+/** True if a generation that resharding has made is over. A later one may be news to the record. */
+export function hasEnded(drop: DropRecord, generation: number): boolean {
+  return !isLive(drop, generation) && generation <= Math.max(drop.generation, drop.planned ?? 0);
+}
+
+/** The clock keeps a number from being used again after a restore of the coordination store. */
+export function nextGeneration({ generation, planned = 0 }: DropRecord, wallTime: number): number {
+  return Math.max(generation + 1, planned + 1, Math.floor(wallTime));
+}
+
+/** Returns the record after the switch to a layout. */
+export function switchedTo({ generation, shards, partitioned }: ShardLayout): DropRecord {
+  return { generation, layout: { generation, shards, partitioned } };
+}

@@ -1,0 +1,86 @@
+/** Checks that a type can be resharded, and estimates the pause. It changes nothing. */
+import {
+  MycnetError,
+  type ReshardOptions,
+  type ReshardReport,
+  type SessionLayout,
+} from "../../../../core/mod.ts";
+import { notFinalized } from "../../../shared/node/cluster_format.ts";
+import { internalTypes } from "../../../shared/shards/internal_types.ts";
+import { describeLayout, type LayoutRoutes, reshardFormat } from "../../../shared/shards/layout.ts";
+import { megabytes } from "../../../shared/storage/disk_reserve.ts";
+import { totalOf } from "../requests/listing.ts";
+import type { ReshardShards } from "./requests.ts";
+
+/** The estimate's parts, measured with `bench/reshard.ts`: for any type, a shard, a session and a byte. */
+const pauseCosts = { baseMs: 300, shardMs: 10, sessionMs: 0.01, byteMs: 0.00002 };
+/** The most that the journal and the write-ahead log hold of a load at a time, in bytes. */
+const transientBytes = 24_000_000;
+
+/** Returns the report of the phase `checked` or `unchanged`. @throws `conflict`, `too_large`. */
+export async function checkReshard(
+  shards: ReshardShards,
+  routes: LayoutRoutes,
+  options: ReshardOptions,
+): Promise<ReshardReport> {
+  const from = { shards: shards.count, partitioned: shards.isPartitioned };
+  const to = {
+    shards: options.shards ?? from.shards,
+    partitioned: options.partitioned ?? from.partitioned,
+  };
+  if (await shards.ask(0, "hasEngine", null) || internalTypes.has(shards.type)) {
+    throw new MycnetError("invalid_argument", `"${shards.type}" is not a session type or a table`, {
+      remedy: "Queues and workflows cannot be resharded.",
+    });
+  }
+  const sessions = await totalOf(shards, "sessions");
+  const bytes = await totalOf(shards, "bytes");
+  const report = { from, to, sessions, bytes, copiedSessions: 0 };
+  if (describeLayout(from) === describeLayout(to)) {
+    return { ...report, phase: "unchanged", estimatedPauseMs: 0 };
+  }
+  if ((routes.format ?? 0) < reshardFormat) {
+    throw notFinalized(reshardFormat, `resharding "${shards.type}"`);
+  }
+  checkHistory(shards.type, await shards.askAll("checkReshardable", null), options);
+  await checkRoom(shards, routes, bytes, to);
+  const { baseMs, shardMs, sessionMs, byteMs } = pauseCosts;
+  const pauseMs = baseMs + shardMs * (from.shards + to.shards) + sessionMs * sessions +
+    byteMs * bytes;
+  return { ...report, phase: "checked", estimatedPauseMs: Math.round(pauseMs) };
+}
+
+/** @throws `conflict` if a history would be lost without consent. */
+export function checkHistory(
+  type: string,
+  shards: readonly { readonly keepsHistory: boolean }[],
+  { dropHistory }: ReshardOptions,
+): void {
+  if (dropHistory || !shards.some((it) => it.keepsHistory)) return;
+  throw new MycnetError("conflict", `resharding "${type}" would drop its recorded changes`, {
+    remedy: "To accept that, add --drop-history (dropHistory: true). " +
+      "A new history starts, and consumers list all sessions again.",
+  });
+}
+
+/** Each host stores its share of the new shards beside the old ones. */
+async function checkRoom(
+  shards: ReshardShards,
+  routes: LayoutRoutes,
+  bytes: number,
+  to: SessionLayout,
+): Promise<void> {
+  const copies = shards.all.map((it) => routes.copiesOf(it));
+  const hosts = new Set(copies.flat());
+  const perShard = Math.max(...copies.map((it) => it.length));
+  const ownShards = Math.min(to.shards, Math.ceil(to.shards * perShard / hosts.size));
+  const ownBytes = bytes * ownShards / to.shards;
+  await Promise.all(Array.from(hosts, async (node) => {
+    const { freeBytes, reserveBytes = 0 } = await shards.inspect(node);
+    const neededBytes = ownBytes + Math.max(reserveBytes, Math.min(2 * ownBytes, transientBytes));
+    if (!routes.isDurable || freeBytes === undefined || neededBytes <= freeBytes) return;
+    const message = `the new shards of "${shards.type}" do not fit on "${node}": it needs about ` +
+      `${megabytes(neededBytes)}, and has ${megabytes(freeBytes)} free`;
+    throw new MycnetError("too_large", message, { remedy: "Make room there, or add hosts." });
+  }));
+}

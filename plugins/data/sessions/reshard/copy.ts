@@ -1,0 +1,87 @@
+/** Freezes the old shards, and copies what they hold into the new ones. */
+import { encode } from "@mycnet/protocols/codec";
+import { receiptLimits, ReceiptTable, sessionOfRow } from "@mycnet/protocols/sessions";
+import { backOff, forEachConcurrently, type Host, MycnetError } from "../../../../core/mod.ts";
+import { eachPage } from "../../../shared/shards/paging.ts";
+import { concurrentShards } from "../../shards/requests/client.ts";
+import { recordRows } from "../../shards/rows/row_order.ts";
+import type { FrozenShard, MergedShards, ReshardShards } from "./requests.ts";
+
+/** How long closed shards get to finish their handlers, transactions and deliveries, in ms. */
+const drainMs = 10_000;
+const drainPauses = { initial: 10, cap: 200, least: 0.5 };
+/** The pages in flight, which bound the memory of the node that copies. */
+const concurrentPages = 4;
+/** Leaves each new shard room for the results of new calls. */
+const maxMergedBytes = receiptLimits.bytes / 4;
+
+/** The two generations of a resharding. */
+export interface Generations {
+  readonly host: Host;
+  readonly plan: number;
+  readonly old: ReshardShards;
+  readonly next: ReshardShards;
+  readonly signal: AbortSignal;
+}
+
+/** Closes the old shards, and waits until nothing changes them. @throws `timeout`. */
+export async function freezeAll({ host, plan, old, signal }: Generations): Promise<FrozenShard[]> {
+  await old.askAll("closeForPlan", { plan });
+  const untilMs = host.now() + drainMs;
+  const frozen: FrozenShard[] = [];
+  await forEachConcurrently(old.all, concurrentShards, async (shard) => {
+    for (let waits = 0;; waits++) {
+      const answer = await old.ask(shard, "freeze", { plan });
+      if (!("waitsFor" in answer)) return void frozen.push(answer);
+      if (host.now() >= untilMs) {
+        const message = `shard ${shard} of "${old.type}" has waited ${drainMs / 1000} s for ` +
+          answer.waitsFor;
+        throw new MycnetError("timeout", message, { remedy: "Try again once that has ended." });
+      }
+      await backOff(host, drainPauses, waits, signal);
+    }
+  });
+  return frozen;
+}
+
+/** A receipt names no key, so each new shard gets all. Otherwise a retry would run twice. */
+export function mergeShards(type: string, frozen: readonly FrozenShard[]): MergedShards {
+  const receipts = new ReceiptTable();
+  for (const chunk of frozen.flatMap((it) => it.receipts)) receipts.load(chunk);
+  if (receipts.bytes > maxMergedBytes) {
+    const message = `"${type}" holds ${receipts.bytes} bytes of results for retries`;
+    throw new MycnetError("overloaded", message, { remedy: "Try again under less load." });
+  }
+  const distinct = new Map<string, Map<string, unknown>>();
+  for (const [name, value] of frozen.flatMap((it) => Object.entries(it.inheritance))) {
+    if (value === undefined) continue;
+    distinct.getOrInsert(name, new Map()).set(encode(value).toBase64(), value);
+  }
+  const left = Array.from(distinct, ([name, values]) => [name, [...values.values()]]);
+  return { left: Object.fromEntries(left), receipts: receipts.save() };
+}
+
+/** Copies the rows of all keys. @param onCopied gets the number of sessions in each page. */
+export async function copyRows(
+  { plan, old, next }: Generations,
+  onCopied: (sessions: number) => void,
+): Promise<void> {
+  await forEachConcurrently(old.all, concurrentPages, async (source) => {
+    for await (
+      const { rows } of eachPage((after) => old.ask(source, "readRows", { plan, after }))
+    ) {
+      const byShard = Map.groupBy(rows, ([row]) => next.shardOf(keyOf(row)));
+      await forEachConcurrently(
+        byShard,
+        concurrentShards,
+        ([shard, rows]) => next.ask(shard, "loadRows", { plan, rows }),
+      );
+      if (rows[0]?.[0].startsWith(recordRows[0])) onCopied(rows.length);
+    }
+  });
+}
+
+/** The row of a record, an event or a result has the key as its first JSON string. */
+function keyOf(row: string): string {
+  return sessionOfRow(row) ?? JSON.parse(/"(?:[^"\\]|\\.)*"/.exec(row)![0]);
+}
