@@ -13,7 +13,7 @@ import { totalOf } from "../requests/listing.ts";
 import type { ReshardShards } from "./requests.ts";
 
 /** The estimate's parts, measured with `bench/reshard.ts`: for any type, a shard, a session and a byte. */
-const pauseCosts = { baseMs: 300, shardMs: 10, sessionMs: 0.01, byteMs: 0.00002 };
+const pauseCosts = { baseMs: 300, shardMs: 12, sessionMs: 0.02, byteMs: 0.00003 };
 /** The most that the journal and the write-ahead log hold of a load at a time, in bytes. */
 const transientBytes = 24_000_000;
 
