@@ -58,7 +58,7 @@ async function measure(sessions: number) {
   const backup = await mycnet(cluster, "backup", file);
   const restore = await mycnet(cluster, "restore", file, "--overwrite");
 
-  await client.ask("startUpdates", { writers: 1, timeout: "10m" });
+  await client.ask("startUpdates", { writers: 1, timeout: 600_000 });
   const { output } = await mycnet(cluster, "sessions", "reshard", "account", "--shards", "64");
   const { pauseMs, failed } = await client.ask<Updates>("stopUpdates");
   const back = mycnet(cluster, "sessions", "reshard", "account", "--shards", "32");

@@ -1,7 +1,7 @@
 /** A node as a process: a host of sessions of 200 bytes, or the client that lists and calls them. */
 import { z } from "zod";
 import { forEachConcurrently } from "../../core/kit/concurrency.ts";
-import { defineSession, type Duration, type Node } from "../../mod.ts";
+import { defineSession, type Node } from "../../mod.ts";
 import { load, type LoadOptions, type Start } from "../lib/load.ts";
 import { memory } from "../lib/memory.ts";
 import { type Commands, serveCommands } from "../lib/program.ts";
@@ -27,7 +27,7 @@ export interface Updates {
 
 interface UpdateOptions {
   readonly writers?: number;
-  readonly timeout?: Duration;
+  readonly timeout?: number;
 }
 
 function clientCommands(node: Node): Commands {

@@ -41,7 +41,7 @@ export function defineTable<
   V extends AnySchema | undefined = undefined,
   const I extends SessionIndexes = SessionIndexes,
 >(
-  name: DefinitionName<M, ReservedBySessions | TableMethodName>,
+  name: DefinitionName<M, ReservedBySessions | keyof TableMethods<AnySchema>>,
   parts: TableParts<S, M, E, V, I> & { readonly indexes?: NoInfer<IndexesOfSchema<S, I>> },
 ): TableDefinition<S, M, E, V, I> {
   const { state, stateVersion = 1, version = stateVersion, shards = defaultShards } = parts ?? {};

@@ -141,9 +141,6 @@ import {
 } from "./methods/sessions.ts";
 import { hostWorkflow, runClient, runCollection } from "./methods/workflows.ts";
 
-/** What the context of a session's handler has beyond `SessionContext`. */
-type HandlerExtras = SessionJobs & SessionRuns & SessionExistence & HandlerLog;
-
 /** Options of {@linkcode Node.serve}. */
 export interface NodeServeOptions extends ServeOptions {
   /**
@@ -499,8 +496,8 @@ export class Node extends NodeMessages implements AsyncDisposable {
     // With overloads, the literal types that handlers return would widen.
     handlers:
       | NoInfer<
-        | SessionHandlers<D, HandlerExtras>
-        | TableHandlers<D, HandlerExtras>
+        | SessionHandlers<D, SessionJobs & SessionRuns & SessionExistence & HandlerLog>
+        | TableHandlers<D, SessionJobs & SessionRuns & SessionExistence & HandlerLog>
         | WorkflowBody<D, HandlerLog>
       >
       | GivenHandlers<Given>,

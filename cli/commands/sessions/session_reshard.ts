@@ -29,7 +29,7 @@ export const reshardCommands = {
   reshard: {
     options: ["shards", "partitioned", "unpartitioned", "drop-history", "dry-run", "cancel"],
     run: (context: Context, type: string): Promise<void> =>
-      context.options.cancel ? cancel(context, type) : reshard(context, type),
+      context.options.cancel ? cancelAlone(context, type) : reshard(context, type),
   },
 };
 
@@ -97,6 +97,13 @@ async function follow(
 async function cancelOnInterrupt(context: Context, type: string, cause: unknown): Promise<never> {
   await cancel({ ...context, signal: new AbortController().signal }, type);
   throw cause;
+}
+
+function cancelAlone(context: Context, type: string): Promise<void> {
+  const others = ["shards", "partitioned", "unpartitioned", "drop-history", "dry-run"] as const;
+  const other = others.find((it) => context.options[it]);
+  if (other === undefined) return cancel(context, type);
+  throw new MycnetError("usage", `--cancel: cannot be combined with --${other}`);
 }
 
 async function cancel(context: Context, type: string): Promise<void> {

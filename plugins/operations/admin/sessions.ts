@@ -28,6 +28,10 @@ const shardsSchema = z.lazy(() =>
     logs: z.array(z.object({
       name,
       durability: z.enum(["disk", "memory"]),
+      partitioned: z.boolean().optional(),
+      generation: figure.optional(),
+      resharding: z.object({ shards: z.int(), partitioned: z.boolean(), node: name }).optional(),
+      advice: z.array(z.string()).optional(),
       hosts: z.array(name),
       shards: z.array(z.object({
         shard: z.int(),

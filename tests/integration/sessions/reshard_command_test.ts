@@ -50,6 +50,7 @@ clusterTest("the command estimates, is cancelled, and reshards", async () => {
   const waiting = node.session(ticket, "acme/2").wait();
   await using held = start("reshard", "ticket", ...wanted);
   await waitFor("the closing", () => node.health().reasons.join().includes("is being resharded"));
+  assert.match(await reshard("--cancel", "--dry-run"), /cannot be combined.*exit 2/s);
   assert.match(await reshard("--cancel"), /Cancelled.*exit 0/s);
   assert.match(await outputOf(held), /keeps its 2 shards.*exit [1-9]/s);
   released.resolve();

@@ -123,6 +123,6 @@ scenario("the status says when a log has too few shards for its hosts", once, as
   assert.equal((await world.status()).advice, undefined);
   await world.add("d");
   await sim.run(3000);
-  assert.match((await world.status()).advice.join(), /only 2 of its 4 hosts.*shards: 16/);
+  assert.match((await world.status()).advice.join(), /only 2 of its 4 hosts.*--shards 16/);
   assert.equal(health(world, "a").status, "healthy");
 });

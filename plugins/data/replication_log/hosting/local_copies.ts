@@ -130,13 +130,12 @@ function mismatchOf(
 ): string | undefined {
   if (stored !== undefined && (stored.partitioned ?? false) !== partitioned) {
     return `it is defined here with partitioned: ${partitioned}, but was created with ` +
-      `${!partitioned}; restore that value, or change it with \`mycnet sessions reshard\``;
+      `${!partitioned}; restore that value and restart, and then change it with \`mycnet sessions reshard\``;
   }
   if (!stored || (stored.shards === shards && stored.durability === durability)) return undefined;
-  const alternative = stored.durability === durability
-    ? "change a session type's shards with `mycnet sessions reshard`"
-    : "use a new name";
+  const nextStep = stored.durability === durability
+    ? "and restart; `mycnet sessions reshard` then changes a session type's shards"
+    : "or use a new name";
   return `it is defined here with ${shards} shards and durability "${durability}", but was ` +
-    `created with ${stored.shards} and "${stored.durability}"; restore those values, or ` +
-    alternative;
+    `created with ${stored.shards} and "${stored.durability}"; restore those values, ${nextStep}`;
 }

@@ -31,7 +31,7 @@ function tooFewShards({ name, hosts, shards = Infinity }: LogRecords): string | 
   // Queues and workflows cannot be resharded.
   const remedy = name.startsWith("mycnet.")
     ? `move its data to a new name with shards: ${enough}`
-    : `run \`mycnet sessions reshard ${name} --shards ${enough}\` (a workflow needs a new name instead)`;
+    : `run \`mycnet sessions reshard ${name} --shards ${enough}\` (a workflow or a plain log needs a new name)`;
   return `"${name}" has too few shards: only ${shards} of its ${hosts.length} hosts can own one; ` +
     `to use all, ${remedy}, or else host it on fewer nodes`;
 }

@@ -134,7 +134,7 @@ export class Follower {
     };
     const routes = needs.log.routes(type);
     using _layout = routes.onChange(() => {
-      if (layoutId(layoutsOf(routes).layout) > shards.layout) restart();
+      if (layoutId(layoutsOf(routes).layout) !== shards.layout) restart();
     });
     const stored = running.mustRestart ? undefined : await claimShards(shards, running.claim);
     const claims = stored ?? await this.#startListing(running, shards);

@@ -36,6 +36,7 @@ export const shardUndo: HistoryHandlers<"undo" | "revert"> = {
   async undo(primary, { id, target, after, dryRun }, { runQuery, by }) {
     const { type, term, history } = primary;
     await untilCurrent(primary);
+    checkServing(primary);
     history.checkKept();
     const from = Math.max(after, history.start);
     await term.copy.prefetchRange(changeRow(from), page.changes);

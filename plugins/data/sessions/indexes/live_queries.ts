@@ -272,7 +272,7 @@ export class LiveQueries {
     const terms = () => shards.map((it) => `${routes.owner(it)} ${routes.term?.(it)?.epoch}`);
     let known = terms();
     return routes.onChange(() => {
-      if (layoutId(layoutsOf(routes).layout) > layout) return this.#startOver();
+      if (layoutId(layoutsOf(routes).layout) !== layout) return this.#startOver();
       const current = terms();
       this.#resume(shards.filter((_, at) => current[at] !== known[at]));
       known = current;

@@ -3,7 +3,7 @@ import { sessionOfRow } from "@mycnet/protocols/sessions";
 import { MycnetError, raceTimeout } from "../../../../core/mod.ts";
 import { notFinalized } from "../../../shared/node/cluster_format.ts";
 import { needsNewerCode } from "../requests/state_conversion.ts";
-import { checkServing } from "../../shards/primary/primary.ts";
+import { checkReadable } from "../../shards/primary/primary.ts";
 import type { ShardIndex } from "./catalog.ts";
 import type { IndexedPrimary } from "./primary_indexes.ts";
 import { answering, maxProjections, needsConversion, type Projection } from "./projections.ts";
@@ -27,7 +27,7 @@ export interface Part {
 /** Returns a shard's part of an index that is maintained. @throws `unavailable`, `not_finalized`. */
 export function indexOn(primary: IndexedPrimary, signature: string): ShardIndex {
   const { type, term, indexes } = primary;
-  checkServing(primary);
+  checkReadable(primary);
   const index = indexes.own.catalog.find(signature);
   if (index !== undefined) return index;
   const label = labelOf(type.name, { name: JSON.parse(signature)[0] });

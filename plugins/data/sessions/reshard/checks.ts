@@ -1,4 +1,5 @@
 /** Checks that a type can be resharded, and estimates the pause. It changes nothing. */
+import { receiptLimits } from "@mycnet/protocols/sessions";
 import {
   MycnetError,
   type ReshardOptions,
@@ -42,7 +43,9 @@ export async function checkReshard(
   if ((routes.format ?? 0) < reshardFormat) {
     throw notFinalized(reshardFormat, `resharding "${shards.type}"`);
   }
-  checkHistory(shards.type, await shards.askAll("checkReshardable", null), options);
+  const facts = await shards.askAll("checkReshardable", null);
+  checkHistory(shards.type, facts, options);
+  checkReceipts(shards.type, facts.reduce((sum, it) => sum + it.receiptBytes, 0));
   await checkRoom(shards, routes, bytes, to);
   const { baseMs, shardMs, sessionMs, byteMs } = pauseCosts;
   const pauseMs = baseMs + shardMs * (from.shards + to.shards) + sessionMs * sessions +
@@ -60,6 +63,15 @@ export function checkHistory(
   throw new MycnetError("conflict", `resharding "${type}" would drop its recorded changes`, {
     remedy: "To accept that, add --drop-history (dropHistory: true). " +
       "A new history starts, and consumers list all sessions again.",
+  });
+}
+
+/** Each new shard gets all results, and needs room for those of new calls. @throws `overloaded`. */
+export function checkReceipts(type: string, bytes: number): void {
+  if (bytes <= receiptLimits.bytes / 4) return;
+  const message = `"${type}" holds ${megabytes(bytes)} of results that callers may still ask for`;
+  throw new MycnetError("overloaded", message, {
+    remedy: "Try again later: each is dropped about 10 s after its call's timeout.",
   });
 }
 

@@ -1,10 +1,11 @@
 /** Freezes the old shards, and copies what they hold into the new ones. */
 import { encode } from "@mycnet/protocols/codec";
-import { receiptLimits, ReceiptTable, sessionOfRow } from "@mycnet/protocols/sessions";
+import { ReceiptTable, sessionOfRow } from "@mycnet/protocols/sessions";
 import { backOff, forEachConcurrently, type Host, MycnetError } from "../../../../core/mod.ts";
 import { eachPage } from "../../../shared/shards/paging.ts";
 import { concurrentShards } from "../../shards/requests/client.ts";
 import { recordRows } from "../../shards/rows/row_order.ts";
+import { checkReceipts } from "./checks.ts";
 import type { FrozenShard, MergedShards, ReshardShards } from "./requests.ts";
 
 /** How long closed shards get to finish their handlers, transactions and deliveries, in ms. */
@@ -12,8 +13,6 @@ const drainMs = 10_000;
 const drainPauses = { initial: 10, cap: 200, least: 0.5 };
 /** The pages in flight, which bound the memory of the node that copies. */
 const concurrentPages = 4;
-/** Leaves each new shard room for the results of new calls. */
-const maxMergedBytes = receiptLimits.bytes / 4;
 
 /** The two generations of a resharding. */
 export interface Generations {
@@ -28,18 +27,26 @@ export interface Generations {
 export async function freezeAll({ host, plan, old, signal }: Generations): Promise<FrozenShard[]> {
   await old.askAll("closeForPlan", { plan });
   const untilMs = host.now() + drainMs;
-  const frozen: FrozenShard[] = [];
-  await forEachConcurrently(old.all, concurrentShards, async (shard) => {
-    for (let waits = 0;; waits++) {
-      const answer = await old.ask(shard, "freeze", { plan });
-      if (!("waitsFor" in answer)) return void frozen.push(answer);
-      if (host.now() >= untilMs) {
-        const message = `shard ${shard} of "${old.type}" has waited ${drainMs / 1000} s for ` +
-          answer.waitsFor;
-        throw new MycnetError("timeout", message, { remedy: "Try again once that has ended." });
+  const untilAll = (waitsOf: (shard: number) => Promise<string | undefined>) =>
+    forEachConcurrently(old.all, concurrentShards, async (shard) => {
+      for (let waits = 0;; waits++) {
+        const waitsFor = await waitsOf(shard);
+        if (waitsFor === undefined) return;
+        if (host.now() >= untilMs) {
+          const message = `shard ${shard} of "${old.type}" has waited ${drainMs / 1000} s for ` +
+            waitsFor;
+          throw new MycnetError("timeout", message, { remedy: "Try again once that has ended." });
+        }
+        await backOff(host, drainPauses, waits, signal);
       }
-      await backOff(host, drainPauses, waits, signal);
-    }
+    });
+  // A handler may call any shard, so none is frozen while one runs.
+  await untilAll(async (shard) => (await old.ask(shard, "drain", { plan })).waitsFor);
+  const frozen: FrozenShard[] = [];
+  await untilAll(async (shard) => {
+    const answer = await old.ask(shard, "freeze", { plan });
+    if ("waitsFor" in answer) return answer.waitsFor;
+    frozen.push(answer);
   });
   return frozen;
 }
@@ -48,10 +55,7 @@ export async function freezeAll({ host, plan, old, signal }: Generations): Promi
 export function mergeShards(type: string, frozen: readonly FrozenShard[]): MergedShards {
   const receipts = new ReceiptTable();
   for (const chunk of frozen.flatMap((it) => it.receipts)) receipts.load(chunk);
-  if (receipts.bytes > maxMergedBytes) {
-    const message = `"${type}" holds ${receipts.bytes} bytes of results for retries`;
-    throw new MycnetError("overloaded", message, { remedy: "Try again under less load." });
-  }
+  checkReceipts(type, receipts.bytes);
   const distinct = new Map<string, Map<string, unknown>>();
   for (const [name, value] of frozen.flatMap((it) => Object.entries(it.inheritance))) {
     if (value === undefined) continue;

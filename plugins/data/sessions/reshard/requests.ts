@@ -28,9 +28,11 @@ export interface MergedShards {
 /** The requests. */
 export interface ReshardRequests {
   /** @throws `conflict` if the shard could not be frozen now. */
-  checkReshardable(input: null): { keepsHistory: boolean };
+  checkReshardable(input: null): { keepsHistory: boolean; receiptBytes: number };
   /** Stops an old shard's calls and timers. It opens by itself if the plan is cancelled. */
   closeForPlan(input: OfPlan): void;
+  /** Says what a closed shard still waits for. Its handlers may call the other shards. */
+  drain(input: OfPlan): { waitsFor?: string };
   /** Ends all changes of a closed shard, or says what it still waits for. */
   freeze(input: OfPlan): FrozenShard | { waitsFor: string };
   readRows(input: OfPlan & { after: string }): { rows: SentRow[]; next?: string | undefined };

@@ -42,7 +42,9 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
   checkReshardable(primary) {
     const { type, term, outbox } = primary;
     checkCanClose(primary);
-    if (outbox.problem === undefined) return term.answer({ keepsHistory: term.keepsHistory });
+    term.copy.receipts.expire(type.host.wallTime());
+    const facts = { keepsHistory: term.keepsHistory, receiptBytes: term.copy.receipts.bytes };
+    if (outbox.problem === undefined) return term.answer(facts);
     throw new MycnetError("conflict", `"${type.name}" cannot be resharded: ${outbox.problem}`, {
       remedy: "Try again once they are delivered.",
     });
@@ -58,11 +60,15 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
     return term.answer(undefined);
   },
 
+  async drain(primary, { plan }) {
+    const isDrained = phaseIn(primary, plan) !== "closed" || await becomesIdle(primary);
+    return isDrained ? {} : { waitsFor: "a handler or a transaction" };
+  },
+
   async freeze(primary, { plan }) {
-    const { type, term } = primary;
+    const { term } = primary;
     if (phaseIn(primary, plan) === "closed") {
-      const idle = term.locks.idle().then(() => true);
-      const isIdle = await raceTimeout(type.host, handlersMs, idle, () => false);
+      const isIdle = await becomesIdle(primary);
       const waitsFor = isIdle ? unfinishedWork(primary) : "a handler or a transaction";
       if (waitsFor !== undefined) return { waitsFor };
       if (phaseIn(primary, plan) === "closed") term.setRestore({ phase: "frozen" });
@@ -118,6 +124,11 @@ export const shardSteps: ShardHandlers<Primary, ReshardRequests> = {
     return primary.term.answer(!primary.term.parts.some((it) => it.isRebuilding));
   },
 };
+
+async function becomesIdle({ type, term }: Primary): Promise<boolean> {
+  const idle = term.locks.idle().then(() => true);
+  return await raceTimeout(type.host, handlersMs, idle, () => false);
+}
 
 function checkCanClose(primary: Primary): void {
   checkServing(primary);

@@ -324,7 +324,7 @@ export class HostedType implements StoredType, AsyncDisposable {
   }
 
   /** A caller that did not know this host's version learns it from the directory, and retries. */
-  #primaryFor({ key, version = 1 }: SessionCall): Primary {
+  #primaryFor({ key, chain, version = 1 }: SessionCall): Primary {
     const own = this.type.definition.version;
     if (version > own) {
       const message = `this node hosts version ${own}, but the caller has version ${version}`;
@@ -332,7 +332,12 @@ export class HostedType implements StoredType, AsyncDisposable {
     }
     const primary = this.#primaryOf(key);
     const { restore, needsRepair } = primary.term;
-    if (restore.phase !== "open") throw notOwner(restoreProblem(this.type.name, restore)!, false);
+    // A resharding waits for the type's handlers, so their own calls must not wait for it.
+    const isAwaited = primary.term.isDraining &&
+      chain.some((it) => it.startsWith(`${this.type.name}/`));
+    if (restore.phase !== "open" && !isAwaited) {
+      throw notOwner(restoreProblem(this.type.name, restore)!, false);
+    }
     if (needsRepair) throw notOwner(primary.repair.problem!, false);
     return primary;
   }

@@ -86,12 +86,17 @@ export function checkServing({ type, term, repair }: Primary): void {
   throw new MycnetError("unavailable", restoreProblem(type.name, term.restore)!);
 }
 
+/** Like `checkServing`, but lets the handlers that a resharding waits for read. */
+export function checkReadable(primary: Primary): void {
+  if (!primary.term.isDraining) checkServing(primary);
+}
+
 /** Waits until the committed rows have every change that was answered before. */
 export async function untilCurrent(primary: Primary): Promise<void> {
   const { type, term, participant } = primary;
   await raceTimeout<unknown>(type.host, outcomesMs, participant.outcomes.all(), () => {});
   await term.confirmRead();
-  checkServing(primary);
+  checkReadable(primary);
 }
 
 /** Returns the error for a lock that was not free in time. */

@@ -2,7 +2,7 @@
 import { recordRow, sessionOfRow, viewRecord } from "@mycnet/protocols/sessions";
 import { z } from "zod";
 import type { ShardHandlers } from "../primary/feature.ts";
-import { checkServing, type Primary, untilCurrent } from "../primary/primary.ts";
+import { checkReadable, type Primary, untilCurrent } from "../primary/primary.ts";
 import type { ListedSession, Page, PageQuery, RecordReads } from "../requests/requests.ts";
 import { keyOrder, rowPrefix } from "../rows/row_keys.ts";
 import { byOrder, type LiveRow, recordRows, sortable } from "../rows/row_order.ts";
@@ -40,7 +40,7 @@ export const recordReads: ShardHandlers<Primary, RecordReads> = {
       let total = 0;
       for await (const part of parts) {
         total += part;
-        await step(() => checkServing(primary), totalPartMs);
+        await step(() => checkReadable(primary), totalPartMs);
       }
       return total;
     }),
@@ -55,7 +55,7 @@ export const recordReads: ShardHandlers<Primary, RecordReads> = {
       for (let after = rowPrefix(`${partition}/`);;) {
         await copy.prefetchRange(after, countedRows);
         const keys = await step(() => {
-          checkServing(primary);
+          checkReadable(primary);
           return copy.scan([after, before], countedRows).take(countedRows).map((it) => it.key)
             .toArray();
         });
@@ -85,7 +85,7 @@ export const recordReads: ShardHandlers<Primary, RecordReads> = {
 async function listPage(primary: Primary, query: PageQuery): Promise<Page> {
   const { type, term, runner } = primary;
   const { stateVersion: hosted = 1 } = type.definition.session;
-  checkServing(primary);
+  checkReadable(primary);
   const { rows, hasMore } = recordsAfter(term.copy, query);
   const time = type.host.wallTime();
   const migrates = query.states === "migrated" && (query.stateVersion ?? hosted) === hosted;

@@ -197,10 +197,15 @@ export class Term implements PrimaryTerm {
     return [...this.#rows.keys()];
   }
 
-  /** True if messages may be delivered. They leave a shard before it is resharded. */
-  get deliversMessages(): boolean {
+  /** True while a resharding waits for the shard's handlers and messages. Its rows are still whole. */
+  get isDraining(): boolean {
     const { phase, resharding } = this.restore;
-    return this.isActive || (this.isOpen && phase === "closed" && resharding !== undefined);
+    return this.isOpen && phase === "closed" && resharding !== undefined;
+  }
+
+  /** True if messages may be delivered. */
+  get deliversMessages(): boolean {
+    return this.isActive || this.isDraining;
   }
 
   /** True if timers may fire. */
