@@ -28,10 +28,10 @@ export function unfinalizedPlacement(records: LogRecords): string[] {
 function tooFewShards({ name, hosts, shards = Infinity }: LogRecords): string | undefined {
   if (hosts.length <= Math.max(shards, redundantHosts)) return undefined;
   const enough = Math.min(logLimits.shards, shardsPerHost * hosts.length);
-  // Queues and workflows cannot be resharded.
+  // The runtime's own types cannot be resharded.
   const remedy = name.startsWith("mycnet.")
     ? `move its data to a new name with shards: ${enough}`
-    : `run \`mycnet sessions reshard ${name} --shards ${enough}\` (a workflow or a plain log needs a new name)`;
+    : `run \`mycnet sessions reshard ${name} --shards ${enough}\` (only for a session type or a table)`;
   return `"${name}" has too few shards: only ${shards} of its ${hosts.length} hosts can own one; ` +
     `to use all, ${remedy}, or else host it on fewer nodes`;
 }

@@ -31,7 +31,7 @@ export async function checkReshard(
   };
   if (await shards.ask(0, "hasEngine", null) || internalTypes.has(shards.type)) {
     throw new MycnetError("invalid_argument", `"${shards.type}" is not a session type or a table`, {
-      remedy: "Queues and workflows cannot be resharded.",
+      remedy: "Name a type from defineSession or defineTable.",
     });
   }
   const sessions = await totalOf(shards, "sessions");
