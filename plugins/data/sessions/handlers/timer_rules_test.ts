@@ -9,7 +9,7 @@ Deno.test("a misspelled option of a timer is refused", () => {
   const methods = { tick: { input: z.void(), output: z.void() } };
   const definition = defineSession("clock", { version: 1, state: z.int(), methods });
   const owner = { definition, host: fakeHost(), format: () => Infinity };
-  const draft = new Draft(owner, { method: "tick" }, "k", 0, new Effects([]));
+  const draft = new Draft(owner, { method: "tick" }, { key: "k", effects: new Effects([]) });
   assert.throws(() => draft.setTimer("t", { method: "tick", after: 1, evry: 1 }), /mean "every"/);
 });
 
