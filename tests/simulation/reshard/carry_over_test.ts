@@ -60,7 +60,8 @@ scenario(
     const load = [..."abc"].flatMap((name, own) => {
       const node = world.cluster.node(name);
       const transfer = async (at) => {
-        const [from, to] = [keys[(at + own) % 40], keys[(7 * at + own + 1) % 40]];
+        const from = keys[(at + own) % 40];
+        const to = keys[(7 * at + own + 1) % 40];
         await node.transaction(async (tx) => {
           await tx.session(account, from).add(-3);
           await tx.session(account, to).add(3);
