@@ -14,7 +14,7 @@ const source = /```ts[^\n]*\n(.*?)```/s.exec(await Deno.readTextFile(readme))![1
 const example = await import(`data:application/typescript,${encodeURIComponent(source)}`);
 
 scenario(
-  "the README's feature counts writes across a failover, and starts anew after a restore",
+  "the README's feature counts writes across a failover, and starts again after a restore",
   once,
   async (sim) => {
     const plugins = { "write-counts": { use: example.default } };

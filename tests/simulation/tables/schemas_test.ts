@@ -50,7 +50,8 @@ scenario("older code keeps the unknown fields of a list's items", once, async (s
   const line = z.object({ id: z.int() });
   const newer = withItem(line.extend({ note: z.string().optional() }));
   const { table, deploy } = await start(sim, newer);
-  const [one, two] = [{ id: 1, note: "one" }, { id: 2, note: "two" }];
+  const one = { id: 1, note: "one" };
+  const two = { id: 2, note: "two" };
   await table.insert("1", { name: "a", lines: [one, two] });
 
   const older = await deploy(withItem(line));

@@ -45,7 +45,8 @@ export const sessionRequests: ShardHandlers<SessionPrimary, SessionRequests> = {
       deleteSession(key, record?.events, term.read, rows);
       if (image) restoreSession(primary, image, record?.events?.[2], rows);
       const time = type.host.wallTime();
-      const [expires, result] = [time + receiptMs, encode(existed)];
+      const expires = time + receiptMs;
+      const result = encode(existed);
       const receipt = { client: id, sequence: 1, acknowledged: 0, expires, result };
       const last = [...new Map(rows.map((it) => [it.key, it])).values()];
       const name = image ? "restore" : "delete";

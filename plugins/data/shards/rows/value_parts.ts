@@ -20,7 +20,8 @@ export function partsOf(base: Uint8Array, value: Uint8Array): Part[] {
   const parts: Part[] = [];
   let searches = 0;
   const compare = (start: number, end: number, from: number, to: number): void => {
-    const [first, last] = [start, end];
+    const first = start;
+    const last = end;
     for (; start < end && from < to && base[start] === value[from]; from++) start++;
     for (; start < end && from < to && base[end - 1] === value[to - 1]; to--) end--;
     if (start > first) parts.push([first, start]);
