@@ -11,7 +11,7 @@ import { list, type ListContext, listParts, once, patient, SessionWorld } from "
 async function statisticsOf({ hosts: [host] }: SessionWorld) {
   let routes: AdminRoutes;
   await using _found = host.value.with(adminRoutes as never, (it: AdminRoutes) => {
-    if (it.path === "/api/v1/sessions") routes = it;
+    if (it.operations?.some(({ path }) => path === "/api/v1/sessions")) routes = it;
   });
   return (await (await routes!.fetch(new Request("http://node/api/v1/sessions"))).json()).types[0];
 }
