@@ -14,15 +14,17 @@ const shortUnits: (number[] | undefined)[] = Array.from({ length: maxShortBytes 
 
 /** Returns the UTF-8 length of `text`, in bytes. */
 export function utf8Length(text: string): number {
-  let length = text.length;
-  for (let i = 0; i < text.length; i++) {
-    const unit = text.charCodeAt(i);
+  // Not `text.length` and `text.charCodeAt`: codec/plain.ts says why.
+  const { length: units } = `${text}`;
+  let length = units;
+  for (let i = 0; i < units; i++) {
+    const unit = charCodeAt.call(text, i);
     if (unit < 0x80) continue;
     if (unit < 0x800) length += 1;
     else {
       length += 2;
       // A pair is two units and four bytes: its second unit adds nothing.
-      if (isHigh(unit) && i + 1 < text.length && isLow(text.charCodeAt(i + 1))) i++;
+      if (isHigh(unit) && i + 1 < units && isLow(text.charCodeAt(i + 1))) i++;
     }
   }
   return length;

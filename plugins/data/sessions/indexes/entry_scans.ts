@@ -28,10 +28,11 @@ export interface Entry {
 }
 
 type Positioned = Pick<Entry, "position">;
+type EntryRow = Pick<LiveRow, "key">;
 
 /** The next entry of one term of one shard. */
 interface Head extends Entry {
-  readonly rest: Iterator<LiveRow>;
+  readonly rest: Iterator<EntryRow>;
 }
 
 /** Reads the blocks at which some scans start, in the background. */
@@ -84,10 +85,19 @@ export function walkPositions(
   step: QueryStep,
   visit: (entry: Positioned) => boolean,
 ): Promise<void> {
-  const { groups, index } = scan.part;
-  // Otherwise the positions tell which entries are of one session, or the values which are visible.
-  const isPlain = groups.length === 1 && index.lastProjection === undefined;
-  return isPlain ? walk(scan, step, undecodedEntries, visit) : walkScan(scan, step, visit);
+  if (!hasOneRowEach(scan.part)) return walkScan(scan, step, visit);
+  return walk(scan, step, undecodedEntries, visit);
+}
+
+/** Counts the sessions of a forward scan, in steps. */
+export async function countScan(scan: Scan, step: QueryStep): Promise<number> {
+  if (hasOneRowEach(scan.part)) return await countRows(scan, step);
+  let total = 0;
+  await walkScan(scan, step, () => {
+    total++;
+    return true;
+  });
+  return total;
 }
 
 /** Returns the part of a scan that follows a position. */
@@ -99,6 +109,27 @@ export function scanAfter(scan: Scan, position: string): Scan {
 export function isPresent({ part, term, position }: Omit<Entry, "order">): boolean {
   const value = part.primary.term.copy.peek(part.groups[term] + position);
   return value !== undefined && isVisible(value, part.within);
+}
+
+/** If not, the positions tell which entries are of one session, or the values which are visible. */
+function hasOneRowEach({ groups, index }: Part): boolean {
+  return groups.length === 1 && index.lastProjection === undefined;
+}
+
+async function countRows(scan: Scan, step: QueryStep): Promise<number> {
+  const { part } = scan;
+  let rest = scan;
+  let total = 0;
+  while (true) {
+    const { rows, last } = await step(() => {
+      checkUnchanged(part);
+      return part.primary.term.copy.countSome(rowsIn(part.groups[0], rest.range));
+    });
+    total += rows;
+    if (last === undefined) return total;
+    rest = scanAfter(rest, positionOfEntry(last));
+    await prefetchRest(rest);
+  }
 }
 
 async function walk<T extends Positioned>(
@@ -133,7 +164,7 @@ function undecodedEntries({ part, range, isBackward }: Scan): Iterable<Positione
 }
 
 class UndecodedEntry {
-  row: { readonly key: string } = { key: "" };
+  row: EntryRow = { key: "" };
 
   get position(): string {
     return positionOfEntry(this.row.key);
@@ -155,16 +186,15 @@ function rowsIn(group: string, [after, before]: PositionRange): RowRange {
   return [group + after, group + before];
 }
 
-function visibleRows({ part, range, isBackward }: Scan, group: string): Iterator<LiveRow> {
+function visibleRows({ part, range, isBackward }: Scan, group: string): Iterator<EntryRow> {
   const { copy } = part.primary.term;
-  const rows = isBackward
-    ? copy.scanBackward(rowsIn(group, range))
-    : copy.scan(rowsIn(group, range));
-  const isPlain = part.index.lastProjection === undefined;
-  return isPlain ? rows : rows.filter((it) => isVisible(it.value, part.within));
+  const rows = rowsIn(group, range);
+  if (part.index.lastProjection === undefined) return copy.scanKeys(rows, isBackward, 16);
+  const decoded = isBackward ? copy.scanBackward(rows) : copy.scan(rows);
+  return decoded.filter((it) => isVisible(it.value, part.within));
 }
 
-function headOf(part: Part, term: number, rest: Iterator<LiveRow>): Head | undefined {
+function headOf(part: Part, term: number, rest: Iterator<EntryRow>): Head | undefined {
   const { done, value } = rest.next();
   if (done) return undefined;
   const position = positionOfEntry(value.key);

@@ -8,7 +8,7 @@
  * Only the first round asks the backups to confirm, unless a shard moves.
  */
 import { indexLimits } from "../../../../core/mod.ts";
-import { sortable } from "../../shards/rows/row_order.ts";
+import { isBelow } from "../../shards/rows/row_order.ts";
 import { restOfRange } from "./conditions.ts";
 import {
   likelyShare,
@@ -137,8 +137,8 @@ class OffsetQuery {
   /** False for an entry before a skipped sample. New ones there must not start the page early. */
   #isBeyondSkipped(position: string): boolean {
     if (this.#skippedTo === undefined) return true;
-    const [order, skipped] = [position, this.#skippedTo].map(sortable);
-    return this.#input.isBackward ? order < skipped : order > skipped;
+    if (this.#input.isBackward) return isBelow(position, this.#skippedTo);
+    return isBelow(this.#skippedTo, position);
   }
 
   /** @param isEven true to assume that the entries are spread evenly over the shards. */

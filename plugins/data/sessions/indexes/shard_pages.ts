@@ -7,6 +7,7 @@ import { byOrder } from "../../shards/rows/row_order.ts";
 import { isParked } from "../../shards/rows/stored_timers.ts";
 import type { PositionRange } from "./encoding.ts";
 import {
+  countScan,
   type Entry,
   isPresent,
   mergeScans,
@@ -245,11 +246,7 @@ async function countIn(
 
 async function countScans(scans: readonly Scan[], step: QueryStep): Promise<number> {
   let total = 0;
-  const count = (): boolean => {
-    total++;
-    return true;
-  };
-  for (const scan of scans) await walkPositions(scan, step, count);
+  for (const scan of scans) total += await countScan(scan, step);
   return total;
 }
 

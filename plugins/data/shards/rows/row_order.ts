@@ -50,6 +50,11 @@ export function sortable(text: string): string {
   });
 }
 
+/** True if a key comes before another. */
+export function isBelow(key: string, other: string): boolean {
+  return sortable(key) < sortable(other);
+}
+
 /** Returns the keys of a range, in order. */
 export function sortedKeys(keys: Iterable<string>, range: RowRange): string[] {
   const [after, before] = range.map(sortable);

@@ -4,7 +4,7 @@
  * Tombstones stay until a flush and a merge remove them. In an index of open tasks they gather
  * at the start, where every query would pass them again. This memory needs no write to the disk.
  */
-import { groupOfRow, type RowRange, sortable } from "../../rows/row_order.ts";
+import { groupOfRow, isBelow, type RowRange } from "../../rows/row_order.ts";
 import { isTombstone, type ScannedRow } from "./group_rows.ts";
 
 /** Fewer tombstones cost less than the search that a jump takes. */
@@ -135,8 +135,4 @@ function join(low: DeletedRange, high: DeletedRange): DeletedRange {
 
 function contains({ first, last }: DeletedRange, key: string): boolean {
   return !isBelow(key, first) && !isBelow(last, key);
-}
-
-function isBelow(key: string, other: string): boolean {
-  return sortable(key) < sortable(other);
 }

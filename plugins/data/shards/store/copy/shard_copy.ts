@@ -25,6 +25,7 @@ import { bulkContentOf, isBulkEntry } from "../replication/bulk_entry.ts";
 import { decodeWithDifferences, hasDifferences } from "../replication/differences.ts";
 import { chunkKinds, Snapshot } from "../replication/snapshot.ts";
 import type { Checkpoint, DecryptedRows } from "../stored/decrypted_rows.ts";
+import { CountedRanges, type PartialCount } from "./counted_ranges.ts";
 import { DeletedRanges } from "./deleted_ranges.ts";
 import { newestRows, type ScannedRow } from "./group_rows.ts";
 
@@ -73,6 +74,10 @@ export class ShardCopy implements Disposable {
   #flushing: Memtable | undefined;
   readonly #cached: CachingReader;
   readonly #deleted = new DeletedRanges();
+  readonly #counted = new CountedRanges({
+    scan: (range) => this.scanKeys(range, false, 256),
+    has: (key) => this.peek(key) !== undefined,
+  });
   /** True if a call has asked for a row since the last flush, which then keeps its rows cached. */
   #isInUse = false;
   /** The stored rows do not count, and the next flush deletes them. */
@@ -224,8 +229,17 @@ export class ShardCopy implements Disposable {
   }
 
   /** Like `scan`, within one group. It decodes only the keys that are read before the next row. */
-  scanKeys(range: RowRange, isBackward: boolean): Generator<{ readonly key: string }> {
-    return this.#scanGroup(range, isBackward, 1024);
+  scanKeys(
+    range: RowRange,
+    isBackward: boolean,
+    expected = 1024,
+  ): Generator<{ readonly key: string }> {
+    return this.#scanGroup(range, isBackward, expected);
+  }
+
+  /** Counts the first rows of a range within one group. */
+  countSome(range: RowRange): PartialCount {
+    return this.#counted.count(groupOfRange(range)!, range);
   }
 
   /** Stores all rows, and then counts those of a range, or their bytes, in parts. */
@@ -281,6 +295,7 @@ export class ShardCopy implements Disposable {
     }
     this.#dirty.addBlock(block);
     this.#deleted.clear();
+    this.#counted.clear();
     this.#replayBytes += block.length;
     this.applied = sequence;
     this.#changed?.();
@@ -379,6 +394,7 @@ export class ShardCopy implements Disposable {
       this.applied = 0;
       this.#cached.clear();
       this.#deleted.clear();
+      this.#counted.clear();
       this.receipts = new ReceiptTable();
       this.#storedIsStale = true;
       return this.#flush();
@@ -477,6 +493,7 @@ export class ShardCopy implements Disposable {
 
   #put(row: Row): void {
     if (row.value !== undefined) this.#deleted.noteLiveRow(row.key);
+    this.#counted.noteChange(row.key);
     if (this.#snapshots.size > 0) this.#snapshots.forEach((it) => it.add(row));
     const before = this.#dirty.bytes;
     this.#dirty.set(row);

@@ -64,6 +64,55 @@ Deno.test("a scan passes the tombstones of a group once, in memory and on disk",
   assert.equal(first(), keyOf(700));
 });
 
+function countOf(copy: ShardCopy, [start, before]: readonly [string, string]): number {
+  let total = 0;
+  for (let after: string | undefined = start; after !== undefined;) {
+    const { rows, last } = copy.countSome([after, before]);
+    total += rows;
+    after = last;
+  }
+  return total;
+}
+
+Deno.test("a second count reads only the rows near those that have changed", async () => {
+  await using database = openInMemory();
+  using copy = await open(database);
+  write(copy, numbers(0, 20_000), true);
+  await copy.checkpoint(0);
+  assert.equal(countOf(copy, whole), 20_000);
+  write(copy, [255, 7000], false);
+  write(copy, [9000, 20_000], true);
+  const afterChanges = rowsReadBy(() => assert.equal(countOf(copy, whole), 19_999));
+  assert.ok(afterChanges < 1500, `${afterChanges} rows`);
+  const unchanged = rowsReadBy(() => assert.equal(countOf(copy, whole), 19_999));
+  assert.ok(unchanged < 200, `${unchanged} rows`);
+});
+
+Deno.test("counts of any range match a set, while rows come and go", async () => {
+  for (let seed = 1; seed <= 4; seed++) {
+    const random = new Random(seed);
+    await using database = openInMemory();
+    using copy = await open(database);
+    const live = new Set(numbers(0, 6000));
+    write(copy, [...live], true);
+    for (let step = 0; step < 200; step++) {
+      const isLive = random.chance(0.5);
+      // Remembered ranges first end at multiples of 256.
+      const first = random.chance(0.5) ? 256 * random.below(24) + 255 : random.below(6000);
+      const places = numbers(first, random.chance(0.8) ? 1 : random.below(400));
+      write(copy, places, isLive);
+      for (const it of places) live[isLive ? "add" : "delete"](it);
+      if (random.chance(0.05)) await copy.checkpoint(0);
+      const low = random.chance(0.5) ? -1 : random.below(3000);
+      const high = random.chance(0.5) ? 9000 : low + 1 + random.below(4000);
+      const expected = [...live].filter((it) => it > low && it < high).length;
+      assert.equal(countOf(copy, [low < 0 ? group : keyOf(low), keyOf(high)]), expected);
+    }
+    await copy.clear();
+    assert.equal(countOf(copy, whole), 0);
+  }
+});
+
 Deno.test("scans of a group match a set, through deletions of ranges and new rows in them", async () => {
   for (let seed = 1; seed <= 4; seed++) {
     const random = new Random(seed);

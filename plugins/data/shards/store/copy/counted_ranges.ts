@@ -1,0 +1,146 @@
+/**
+ * Remembers how many rows the parts of a large group have, so that a count reads only the parts that
+ * have changed. A stored counter would need a read for each write, to tell a new row from a known one.
+ */
+import { groupOfRow, isBelow, type RowRange } from "../../rows/row_order.ts";
+
+/** The rows of a range that is remembered. A change has them all read again. */
+const rangeRows = 256;
+/** Fewer rows are not worth their memory. */
+const minRangeRows = 64;
+/** With these, a copy knows about a million rows, in less than 1 MiB. */
+const maxRanges = 4096;
+/** The rows that one call reads at most. */
+const stepRows = 4096;
+
+/** The keys that follow `after`, up to and including `last`. */
+interface CountedRange {
+  readonly after: string;
+  readonly last: string;
+  readonly rows: number;
+}
+
+/** The live rows of a copy. */
+export interface CountableRows {
+  /** A row is valid only until the next one is taken. */
+  scan(range: RowRange): Iterable<{ readonly key: string }>;
+  has(key: string): boolean;
+}
+
+/** The number of a range's first rows. */
+export interface PartialCount {
+  readonly rows: number;
+  /** The key after which the count goes on, or undefined if it is complete. */
+  readonly last: string | undefined;
+}
+
+/** The known ranges of one copy. */
+export class CountedRanges {
+  readonly #rows: CountableRows;
+  /** The ranges of a group are in order, and do not overlap. The last group was counted last. */
+  readonly #groups = new Map<string, CountedRange[]>();
+  #size = 0;
+
+  constructor(rows: CountableRows) {
+    this.#rows = rows;
+  }
+
+  /** Call this for each row that is written or deleted. */
+  noteChange(key: string): void {
+    if (this.#size === 0) return;
+    const group = groupOfRow(key);
+    const ranges = group === undefined ? undefined : this.#groups.get(group);
+    if (ranges === undefined) return;
+    const at = placeOf(ranges, key);
+    if (at === ranges.length || !isBelow(ranges[at].after, key)) return;
+    ranges.splice(at, 1);
+    this.#size--;
+    if (ranges.length === 0) this.#groups.delete(group!);
+  }
+
+  clear(): void {
+    this.#groups.clear();
+    this.#size = 0;
+  }
+
+  /** Counts the rows of a range within a group, as far as a short time allows. */
+  count(group: string, [start, before]: RowRange): PartialCount {
+    const ranges = this.#groups.get(group) ?? [];
+    let at = placeOf(ranges, start);
+    let after = start;
+    let rows = 0;
+    this.#groups.delete(group);
+    try {
+      for (let reads = 0; reads < stepRows / rangeRows;) {
+        // A range that starts too early or ends too late is of no use.
+        while (at < ranges.length && isBelow(ranges[at].after, after)) at++;
+        const next = at < ranges.length && isBelow(ranges[at].last, before)
+          ? ranges[at]
+          : undefined;
+        if (next?.after === after) {
+          rows += next.rows;
+          after = next.last;
+          continue;
+        }
+        const read = next === undefined
+          ? this.#read([after, before])
+          : this.#readThrough(after, next.after);
+        reads++;
+        rows += read.rows;
+        if (read.last === undefined) return { rows, last: undefined };
+        this.#remember(ranges, at, { after, last: read.last, rows: read.rows });
+        after = read.last;
+      }
+      return { rows, last: after };
+    } finally {
+      if (ranges.length > 0) this.#groups.set(group, ranges);
+    }
+  }
+
+  /** Counts the first `rangeRows` rows of a range. */
+  #read(range: RowRange): PartialCount {
+    let rows = 0;
+    for (const row of this.#rows.scan(range)) {
+      rows++;
+      if (rows === rangeRows) return { rows, last: row.key };
+    }
+    return { rows, last: undefined };
+  }
+
+  /** Like `#read`, but includes the last key. */
+  #readThrough(after: string, last: string): PartialCount {
+    const read = this.#read([after, last]);
+    if (read.last !== undefined) return read;
+    return { rows: read.rows + (this.#rows.has(last) ? 1 : 0), last };
+  }
+
+  /** Inserts a range at its place, unless it is small, overlaps another or finds no room. */
+  #remember(ranges: CountedRange[], at: number, range: CountedRange): void {
+    if (range.rows < minRangeRows) return;
+    if (at > 0 && isBelow(range.after, ranges[at - 1].last)) return;
+    if (at < ranges.length && isBelow(ranges[at].after, range.last)) return;
+    if (this.#size === maxRanges) this.#forgetOldestGroup();
+    if (this.#size === maxRanges) return;
+    ranges.splice(at, 0, range);
+    this.#size++;
+  }
+
+  #forgetOldestGroup(): void {
+    const oldest = this.#groups.keys().next().value;
+    if (oldest === undefined) return;
+    this.#size -= this.#groups.get(oldest)!.length;
+    this.#groups.delete(oldest);
+  }
+}
+
+/** Returns the position of the first range that does not end before a key. */
+function placeOf(ranges: readonly CountedRange[], key: string): number {
+  let low = 0;
+  let high = ranges.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isBelow(ranges[middle].last, key)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
