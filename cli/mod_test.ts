@@ -58,6 +58,9 @@ Deno.test("a line that makes no sense is refused with what was meant", async () 
     [["status", "--admin", "localhost", "--token", "t"], /expected http:\/\/host:port/],
     [["node", "--log-level", "wran"], /did you mean "warn"\?/],
     [["init", "--nodes", "a:sclerotium"], /did you mean "sclerotia"\?/],
+    [["sessions", "reshard", "t", "--shard", "8"], /did you mean "--shards"\?/],
+    [["sessions", "reshard", "--cancel"], /`mycnet sessions reshard <type> --cancel`/],
+    [["sessions", "t", "--cancel"], /only to `reshard <type>`/],
     [["init", "--nodes", "0"], /--nodes 0: expected 1 to 100/],
     [["init", "--nodes", "a", "--id", "b"], /--id cannot be combined with --nodes/],
   ];

@@ -251,15 +251,16 @@ interface Usage {
   readonly takesConditions?: true;
 }
 
+const verbs: Readonly<Record<string, Usage>> = {
+  ...subcommands,
+  "accept-loss": { options: ["shard", "yes"] },
+  "losses": { options: ["shard"] },
+  "migrate": { options: ["dry-run"] },
+};
+
 /** @throws `usage` for an argument or option that a subcommand does not take. */
 function checkUsage(context: CommandContext<typeof options>): void {
   const [verb, type, third, ...conditions] = context.positionals;
-  const verbs: Record<string, Usage> = {
-    ...subcommands,
-    "accept-loss": { options: ["shard", "yes"] },
-    "losses": { options: ["shard"] },
-    "migrate": { options: ["dry-run"] },
-  };
   // A single argument is a type, even if a subcommand has its name.
   const isView = type === undefined && verb !== "accept-loss";
   const [, command] = Object.entries(verbs).find(([it]) => it === verb && type !== undefined) ?? [];
@@ -280,8 +281,20 @@ function checkUsage(context: CommandContext<typeof options>): void {
     Array.isArray(value) ? value.length > 0 : (value ?? false) !== false;
   const stray = subcommandOptions
     .find((it) => isGiven(context.options[it]) && !command?.options.includes(it));
-  if (stray === undefined) return;
-  throw new MycnetError("usage", `--${stray}: does not apply to sessions ${verb ?? "alone"}`);
+  if (stray !== undefined) throw strayOption(stray, verb, command);
+}
+
+/** @param command is undefined if the arguments name no subcommand with a type. */
+function strayOption(name: string, verb: string | undefined, command?: Usage): MycnetError {
+  const takers = Object.keys(verbs).filter((it) => verbs[it].options.includes(name));
+  if (verb !== undefined && takers.includes(verb)) {
+    const example = `mycnet sessions ${verb} <type> --${name}`;
+    return new MycnetError("usage", `sessions ${verb}: expected a type, as in \`${example}\``);
+  }
+  const similar = didYouMean(`--${name}`, command?.options.map((it) => `--${it}`) ?? []);
+  const hint = similar || `, only to ${takers.map((it) => `\`${it} <type>\``).join(", ")}`;
+  const message = `--${name}: does not apply to sessions ${verb ?? "alone"}${hint}`;
+  return new MycnetError("usage", message);
 }
 
 export const sessions: Command = defineCommand({
