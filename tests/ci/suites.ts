@@ -52,6 +52,7 @@ export const extendedTests: readonly string[] = [
   "tests/integration/restarts/replacement_test.ts",
   // surface_test.ts, and the other upgrade tests
   "tests/upgrade/examples_test.ts",
+  "tests/upgrade/reshard_test.ts",
   // the other simulations of their folders, and the life simulation
   "tests/simulation/poison/stored_work_test.ts",
   "tests/simulation/queues/faults_test.ts",

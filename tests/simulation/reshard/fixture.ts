@@ -14,13 +14,19 @@ export const accountWith = (parts = {}) =>
   defineSession("account", {
     version: 1,
     shards: 2,
-    state: z.object({ balance: z.int(), email: z.string().optional(), kind: z.string() }),
+    state: z.object({
+      balance: z.int(),
+      email: z.string().optional(),
+      kind: z.string(),
+      text: z.string().optional(),
+    }),
     events: z.int(),
     indexes: { byEmail: { on: ["email"], unique: true }, byKind: { on: ["kind"] } },
     methods: {
       add: { input: z.int(), output: z.int() },
       balance: { input: z.void(), output: z.int(), readOnly: true },
       claim: { input: z.string(), output: z.void() },
+      describe: { input: z.string(), output: z.void() },
       renewIn: { input: z.int(), output: z.void() },
       renew: { input: z.void(), output: z.void() },
       hang: { input: z.int(), output: z.void() },
@@ -39,9 +45,15 @@ export class World {
 
   constructor(readonly sim, readonly type) {}
 
-  static async start(sim, names: string, type = account, hosts = names): Promise<World> {
+  static async start(
+    sim,
+    names: string,
+    type = account,
+    hosts = names,
+    plugins = {},
+  ): Promise<World> {
     const world = new World(sim, type);
-    world.cluster = await ProgramCluster.start(sim, names, world.program(type), hosts);
+    world.cluster = await ProgramCluster.start(sim, names, world.program(type), hosts, plugins);
     return world;
   }
 
@@ -56,6 +68,7 @@ export class World {
       },
       balance: (_, { state }) => state.balance,
       claim: (email, { state }) => void (state.email = email),
+      describe: (text, { state }) => void (state.text = text),
       renewIn: (after, { setTimer }) => setTimer("renew", { method: "renew", after }),
       renew: (_, { key, queue }) => void queue(charges).add(key),
       hang: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),

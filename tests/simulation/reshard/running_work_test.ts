@@ -6,7 +6,7 @@ import { defineSession } from "../../../mod.ts";
 import { scenario } from "../harness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { ProgramCluster } from "../sessions/program.ts";
-import { keysOf, World } from "./fixture.ts";
+import { account, keysOf, World } from "./fixture.ts";
 
 const user = defineSession("user", {
   version: 1,
@@ -55,4 +55,28 @@ scenario("writes of unique values wait", once, async (sim) => {
   await Promise.all(load);
   assert.deepEqual(errors, []);
   assert.ok(report.pauseMs < 2000, `${report.pauseMs}`);
+});
+
+scenario("queries and unique writes wait until the indexes are built", once, async (sim) => {
+  const world = await World.start(sim, "a");
+  const all = world.node.sessions(account);
+  const keys = keysOf(800);
+  await all.importMany(keys.map((key) => ({ key, state: { balance: 0, kind: "k", email: key } })));
+  const outcomeOf = (work: Promise<unknown>) => work.catch((it) => it.code);
+  const ask = (timeout: string) =>
+    Promise.all([
+      outcomeOf(all.index("byKind", { kind: "k" }).count({ timeout })),
+      outcomeOf(world.session(`taken ${timeout}`).claim(keys.at(-1), { timeout })),
+      outcomeOf(world.session(`free ${timeout}`).claim(timeout, { timeout })),
+    ]);
+  let outcomes;
+  const onProgress = ({ phase }) => {
+    if (phase !== "indexing") return;
+    world.cluster.nodes.get("a").disk.delayMs = 300;
+    outcomes = Promise.all([ask("1s"), ask("60s")]);
+  };
+  await world.reshard({ shards: 1, onProgress });
+  const [hasty, waiting] = await outcomes;
+  assert.deepEqual(hasty, ["unavailable", "unavailable", "unavailable"]);
+  assert.deepEqual(waiting, [800, "unique_violation", undefined]);
 });
