@@ -14,6 +14,9 @@ import {
 /** The cluster's format from which a log may be resharded. */
 export const reshardFormat = 7;
 
+/** The shards of a definition that names no number. */
+export const defaultShards = 32;
+
 /** How one generation of a log places its keys. */
 export interface ShardLayout {
   readonly generation: number;
@@ -74,6 +77,13 @@ export function layoutsOf(routes: LogRoutes): Layouts {
   return routes as LogRoutes & Layouts;
 }
 
+/** True once some routes know that a layout will not serve again. @param layout a `layoutId`. */
+export function isReplaced(routes: LogRoutes, layout: number): boolean {
+  if (layout === 0) return layoutsOf(routes).layout !== undefined;
+  // Only the built-in log has other layouts. After a drop it has none, so no id is higher.
+  return (routes as LayoutRoutes).hasEnded(layout);
+}
+
 /** Returns the number by which requests name a layout. It is 0 for that of the definition. */
 export function layoutId(layout: ShardLayout | undefined): number {
   return layout?.generation ?? 0;
@@ -96,8 +106,20 @@ export function shardKey(log: string, layout: number, shard: number): string {
 
 /** Returns the error for a request to the shards of a layout that has been replaced. */
 export function resharded(type: string): MycnetError {
-  return new MycnetError("unavailable", `"${type}" has been resharded meanwhile`, {
+  return new MycnetError("unavailable", `"${type}" has been resharded or dropped meanwhile`, {
     remedy: "Try again.",
     details: { reason: "resharded" },
   });
+}
+
+/** Adds a `layoutId` to a cursor that names a shard, whose number means nothing in another layout. */
+export function cursorInLayout(layout: number, cursor: string): string {
+  return layout === 0 ? cursor : `${layout}:${cursor}`;
+}
+
+/** Reverses {@linkcode cursorInLayout}. Returns undefined for a cursor of another layout. */
+export function cursorOfLayout(layout: number, text: string): string | undefined {
+  if (text === "") return text;
+  const [, named = 0, cursor] = /^(?:(\d+):)?(.*)$/s.exec(text)!;
+  return Number(named) === layout ? cursor : undefined;
 }

@@ -1,5 +1,6 @@
 /** What programs and the admin endpoint both do with a history. */
 import { type Host, keyProblem, MycnetError } from "../../../../core/mod.ts";
+import { cursorInLayout, cursorOfLayout } from "../../../shared/shards/layout.ts";
 import { addUndoCounts, noUndoCounts, type UndoStep } from "../../../shared/views/undo_views.ts";
 import type { HistoryShards } from "./requests.ts";
 
@@ -19,7 +20,13 @@ export async function undoSome(
   shards: HistoryShards,
   request: { target: string; after: string; dryRun: boolean },
 ): Promise<UndoStep> {
-  const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(request.after || `${host.id()}/0/0`);
+  const start = cursorOfLayout(shards.layout, request.after);
+  if (start === undefined) {
+    throw new MycnetError("conflict", `"${shards.type}" was resharded during the undo`, {
+      remedy: "That has dropped its history, so the remaining changes cannot be undone.",
+    });
+  }
+  const cursor = /^([\w-]{1,64})\/(\d{1,4})\/(\d{1,16})$/.exec(start || `${host.id()}/0/0`);
   if (cursor === null) {
     throw new MycnetError("invalid_argument", "after: expected the `next` of an earlier answer");
   }
@@ -35,5 +42,6 @@ export async function undoSome(
     after = page.next ?? 0;
     if (page.next === undefined) shard++;
   }
-  return { id, ...counts, next: shard < shards.all.length ? `${id}/${shard}/${after}` : undefined };
+  const next = cursorInLayout(shards.layout, `${id}/${shard}/${after}`);
+  return { id, ...counts, next: shard < shards.all.length ? next : undefined };
 }

@@ -1,5 +1,6 @@
 /** What an operator does with indexes: lists, checks, rebuilds and drops them. */
 import { didYouMean, type Host, MycnetError } from "../../../../core/mod.ts";
+import { cursorInLayout, cursorOfLayout } from "../../../shared/shards/layout.ts";
 import type { IndexCheckView, IndexFault, IndexView } from "../../../shared/views/index_views.ts";
 import { dropIndex, readIndexes } from "./coordinator.ts";
 import { allPositions } from "./encoding.ts";
@@ -141,7 +142,7 @@ export async function checkIndex(
   const { signature } = await findIndex(hosts, name);
   const untilMs = host.now() + checkMs;
   const faults: IndexFault[] = [];
-  let { shard, after } = parseCheckCursor(cursor, hosts.all.length);
+  let { shard, after } = parseCheckCursor(cursor, hosts);
   let sessions = 0;
   let entries = 0;
   while (shard < hosts.all.length) {
@@ -157,12 +158,18 @@ export async function checkIndex(
     sessions,
     entries,
     faults,
-    next: shard < hosts.all.length ? `${shard}/${after}` : undefined,
+    next: shard < hosts.all.length ? cursorInLayout(hosts.layout, `${shard}/${after}`) : undefined,
   };
 }
 
-function parseCheckCursor(cursor: string, shards: number): { shard: number; after: string } {
+function parseCheckCursor(text: string, hosts: IndexHosts): { shard: number; after: string } {
+  const cursor = cursorOfLayout(hosts.layout, text);
+  if (cursor === undefined) {
+    throw new MycnetError("conflict", `"${hosts.type}" was resharded during the check`, {
+      remedy: "Start the check again.",
+    });
+  }
   const [, shard, after] = /^(\d{1,4})\/(.*)$/s.exec(cursor || "0/") ?? [];
-  if (Number(shard) < shards) return { shard: Number(shard), after };
+  if (Number(shard) < hosts.all.length) return { shard: Number(shard), after };
   throw new MycnetError("invalid_argument", 'after: expected the "next" of an earlier step');
 }

@@ -25,7 +25,7 @@ import {
   textOf,
   withoutCallContext,
 } from "../../../../core/mod.ts";
-import { layoutId, layoutsOf, resharded } from "../../../shared/shards/layout.ts";
+import { isReplaced, layoutId, layoutsOf, resharded } from "../../../shared/shards/layout.ts";
 import { lossesOf } from "../../../shared/shards/lineage.ts";
 import { shardIn } from "../../../shared/shards/placement.ts";
 import type { AnyHostOptions, HostAnswer, OpenAnyShards, ShardsOptions } from "./type_shards.ts";
@@ -161,11 +161,8 @@ class ShardClient {
   }
 
   ownerOf(shard: number): string | undefined {
-    return this.#knownLayout === this.layout ? this.#routes.owner(shard) : undefined;
-  }
-
-  get #knownLayout(): number {
-    return layoutId(layoutsOf(this.#routes).layout);
+    const knownLayout = layoutId(layoutsOf(this.#routes).layout);
+    return knownLayout === this.layout ? this.#routes.owner(shard) : undefined;
   }
 
   async ask(shard: number, request: string, input: unknown): Promise<unknown> {
@@ -257,7 +254,7 @@ class ShardClient {
         if (!hasTrait(error, "nodeFailure", "closed") || this.#options.isOnce) throw error;
         if (statedReason(error) === "newer_state") throw error;
         // No retry reaches these shards again.
-        if (this.#knownLayout > this.layout) throw resharded(this.type);
+        if (isReplaced(this.#routes, this.layout)) throw resharded(this.type);
         // A host refuses after half of the time, and a retry would then only add to its load.
         const isShed = codeOf(error) === "overloaded" && untilMs - host.now() < 0.6 * timeoutMs;
         if (isShed && this.#options.query !== undefined) throw error;
