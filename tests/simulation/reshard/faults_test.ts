@@ -4,6 +4,7 @@ import { backups } from "../../../core/contracts/backups.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { sessions } from "../../../core/contracts/sessions.ts";
+import { databases } from "../../../core/contracts/store.ts";
 import { transactions } from "../../../core/contracts/transactions.ts";
 import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { ShardParticipant } from "../../../plugins/data/shards/transactions/shard_participant.ts";
@@ -11,7 +12,7 @@ import { scenario } from "../harness.ts";
 import { assertHeals } from "../liveness.ts";
 import { once, patient } from "../sessions/fixture.ts";
 import { hosting, note } from "../sessions/history_fixture.ts";
-import { account, charges, keysOf, World } from "./fixture.ts";
+import { account, accountWith, charges, keysOf, World } from "./fixture.ts";
 
 const keys = keysOf(30);
 const phases = ["preparing", "closing", "copying", "switching", "indexing"];
@@ -131,6 +132,46 @@ scenario("what cannot be resharded is refused before anything closes", once, asy
   await assert.rejects(reshard("account", { shards: 4 }), { code: "not_finalized" });
   assert.equal((await node.get(replicationLog).status())[0].generation, undefined);
 });
+
+scenario("it is refused while a host has no room for the new shards", once, async (sim) => {
+  const world = await World.start(sim, "abc");
+  const large = "x".repeat(100_000);
+  for (const key of keys) await world.session(key).describe(large);
+  const onB = world.cluster.node("b").get(databases);
+  onB.reserveBytes = () => 10_000_000;
+  onB.freeBytes = () => 12_000_000;
+  const phases = [];
+  await assert.rejects(world.reshard({ shards: 5, onProgress: (it) => phases.push(it.phase) }), {
+    code: "too_large",
+    message: /do not fit on "b": it needs about 14 MB, and has 12 MB free/,
+  });
+  assert.deepEqual(phases, []);
+  onB.freeBytes = () => 15_000_000;
+  assert.equal((await world.reshard({ shards: 5 })).phase, "done");
+});
+
+for (const change of [{ shards: 1 }, { shards: 5 }, { partitioned: true }]) {
+  const title = `a definition that has ${JSON.stringify(change)} already is refused at once`;
+  scenario(title, once, async (sim) => {
+    const world = await World.start(sim, "ab", account, "a");
+    await world.addToEach(keys, 1);
+    await world.cluster.nodes.get("a").stop();
+    world.cluster.programs.set("a", world.program(accountWith(change)));
+    await world.cluster.nodes.get("a").start();
+    await sim.run(5000);
+    for (const name of "ab") {
+      const sinceMs = sim.now;
+      await assert.rejects(world.reshard(change, name), {
+        code: "conflict",
+        remedy: /Deploy the definition with 2 shards/,
+      });
+      assert.ok(sim.now - sinceMs < 1000, `${sim.now - sinceMs} ms`);
+    }
+    await world.cluster.deploy("a", world.program(account));
+    assert.equal((await world.reshard(change)).phase, "done");
+    await world.assertBalances(keys, 1);
+  });
+}
 
 scenario("hosts repeat a switch that a restore of the records has undone", once, async (sim) => {
   const world = await World.start(sim, "abc");

@@ -35,7 +35,12 @@ import {
 } from "../../../../core/mod.ts";
 import type { LastName } from "../../../shared/certificates/last_names.ts";
 import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
-import type { LayoutChanges, OpenState, ReshardableLog } from "../../../shared/shards/layout.ts";
+import {
+  defaultShards,
+  type LayoutChanges,
+  type OpenState,
+  type ReshardableLog,
+} from "../../../shared/shards/layout.ts";
 import { parseGenerationName } from "../../../shared/shards/log_generation.ts";
 import type { Disk } from "../../../shared/storage/disk_reserve.ts";
 import { dropLog } from "../commands/drop.ts";
@@ -201,7 +206,7 @@ export class Logs implements AsyncDisposable {
   ): HostedLog {
     const { host, config, policy, identity: { self } } = this.#dependencies;
     validateStrictly("host", { ...definition, name: definition?.name ?? "" }, definitionRules);
-    const { name, shards = 32, durability = "disk", ifLost = "fail" } = definition;
+    const { name, shards = defaultShards, durability = "disk", ifLost = "fail" } = definition;
     if (this.hosts(name)) {
       throw new MycnetError("duplicate_handler", `this node already hosts "${name}"`);
     }

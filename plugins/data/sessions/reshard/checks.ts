@@ -29,6 +29,7 @@ export async function checkReshard(
     shards: options.shards ?? from.shards,
     partitioned: options.partitioned ?? from.partitioned,
   };
+  await checkDefinitions(shards, from);
   if (await shards.ask(0, "hasEngine", null) || internalTypes.has(shards.type)) {
     throw new MycnetError("invalid_argument", `"${shards.type}" is not a session type or a table`, {
       remedy: "Name a type from defineSession or defineTable.",
@@ -51,6 +52,24 @@ export async function checkReshard(
   const pauseMs = baseMs + shardMs * (from.shards + to.shards) + sessionMs * sessions +
     byteMs * bytes;
   return { ...report, phase: "checked", estimatedPauseMs: Math.round(pauseMs) };
+}
+
+/** An owner with another definition does not open its shards, so a request would only time out. */
+async function checkDefinitions(shards: ReshardShards, stored: SessionLayout): Promise<void> {
+  if (shards.layout !== 0) return; // The hosts of a resharded type follow the stored layout.
+  const owners = new Set(shards.all.flatMap((it) => shards.ownerOf(it) ?? []));
+  await Promise.all(Array.from(owners, async (node) => {
+    // The shards of an owner that is down fail over.
+    const facts = await shards.inspect(node).catch(() => undefined);
+    const defined = describeLayout(facts?.definedLayout ?? stored);
+    if (defined === describeLayout(stored)) return;
+    const message = `"${node}" defines "${shards.type}" with ${defined}, and cannot open the ` +
+      `stored ${describeLayout(stored)}`;
+    throw new MycnetError("conflict", message, {
+      remedy: `Deploy the definition with ${describeLayout(stored)} again. ` +
+        "Then reshard, and change the definition afterwards.",
+    });
+  }));
 }
 
 /** @throws `conflict` if a history would be lost without consent. */

@@ -40,6 +40,8 @@ const lockWaitMs = 15_000;
 const copiesMs = 60_000;
 /** How long the plan of a node that has crashed gets to end, in ms. */
 const orphanMs = 5000;
+/** How long a node that does not host the type gets to learn the owners of its shards, in ms. */
+const routesMs = 5000;
 const indexPauses = { initial: 20, cap: 1000, least: 0.5 };
 
 const optionRules: OptionRules<ReshardOptions> = {
@@ -79,6 +81,7 @@ export async function reshard(
   await open(type, { signal: wanted }); // A mistyped name must not start a watch.
   // The routes of the built-in log, which has `layouts`.
   const routes = log.routes(type) as LayoutRoutes;
+  await untilRoutes(host, [routes], () => routes.shards !== undefined, routesMs, wanted);
   const check = async (signal: AbortSignal) =>
     await checkReshard(await open(type, { signal, by }), routes, options);
   if (options.dryRun) return await check(wanted);

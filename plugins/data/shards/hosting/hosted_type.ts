@@ -20,6 +20,7 @@ import {
   type SubscribeInput,
 } from "../../../../core/mod.ts";
 import {
+  defaultShards,
   layoutId,
   layoutsOf,
   type ReshardableLog,
@@ -184,12 +185,14 @@ export class HostedType implements StoredType, AsyncDisposable {
     return [ofParts.find(Boolean), ...ofFeatures].filter((it) => it !== undefined);
   }
 
-  /** What a restore or migration needs to know of this host. */
+  /** What a restore, a migration or a resharding needs to know of this host. */
   get facts(): Omit<HostFacts, "freeBytes"> {
-    const { stateVersion = 1 } = this.type.definition.session;
+    const { session } = this.type.definition;
+    const { stateVersion = 1, shards = defaultShards, partitioned = false } = session;
     const open = this.#primaries.filter((it) => it.term.restore.phase === "open");
     const ofFeatures = this.features.values().map((it) => it.facts);
-    return Object.assign({ stateVersion, openShards: open.length }, ...ofFeatures);
+    const own = { stateVersion, openShards: open.length, definedLayout: { shards, partitioned } };
+    return Object.assign(own, ...ofFeatures);
   }
 
   /**

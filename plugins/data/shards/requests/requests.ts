@@ -1,5 +1,5 @@
 /** The requests that the shards of every type answer. Each can be repeated. */
-import type { Coordination } from "../../../../core/mod.ts";
+import type { Coordination, SessionLayout } from "../../../../core/mod.ts";
 import type { PackedBlock, ResultImage, SessionImage } from "../../../shared/backup/blocks.ts";
 import type { Cut } from "../store/mod.ts";
 
@@ -71,6 +71,8 @@ export interface HostFacts {
   readonly reserveBytes?: number | undefined;
   /** The number of shards that it leads and that no restore has closed. */
   readonly openShards: number;
+  /** The layout in its definition. Release 7 adds it. */
+  readonly definedLayout?: SessionLayout;
   readonly declaresHistory?: boolean;
   /** The signatures of the indexes that it declares. */
   readonly indexes?: readonly string[];
