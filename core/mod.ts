@@ -317,6 +317,7 @@ export { clientMembership } from "./kit/client_membership.ts";
 export { forEachConcurrently } from "./kit/concurrency.ts";
 export { checkQueue, defineQueue, durationIn, integerIn, jobDelay } from "./kit/define_queue.ts";
 export {
+  approximateSchema,
   defineService,
   describeMethod,
   describeService,

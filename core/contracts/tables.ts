@@ -11,8 +11,18 @@ import type {
   SessionsOf,
 } from "./sessions.ts";
 
-/** New values for some fields of a record. An undefined value leaves its field as it is. */
-export type RecordChanges<State> = { readonly [Field in keyof State]?: State[Field] | undefined };
+/**
+ * New values for some fields of a record. Undefined leaves a field as it is. Null removes an
+ * optional field, unless its schema allows null as a value.
+ */
+export type RecordChanges<Input, State = Input> = {
+  readonly [Field in keyof Input]?: Input[Field] | Removal<State, Field> | undefined;
+};
+
+/** Null for a field that a stored record may lack. */
+type Removal<State, Field> = Field extends keyof State
+  ? Record<never, never> extends Pick<State, Field> ? null : never
+  : never;
 
 /** The methods that every table has, as gateways and `authorize` see them. */
 export type TableMethods<S extends AnySchema> = {
@@ -24,7 +34,10 @@ export type TableMethods<S extends AnySchema> = {
   readonly insert: { readonly input: S; readonly output: Schema<void> };
   readonly put: { readonly input: S; readonly output: Schema<void> };
   readonly update: {
-    readonly input: Schema<RecordChanges<SchemaInput<S>>, RecordChanges<SchemaOutput<S>>>;
+    readonly input: Schema<
+      RecordChanges<SchemaInput<S>, SchemaOutput<S>>,
+      RecordChanges<SchemaOutput<S>>
+    >;
     readonly output: S;
   };
   readonly delete: { readonly input: Schema<void>; readonly output: Schema<boolean> };
@@ -78,14 +91,14 @@ export interface TableRecords<State = unknown, Input = State> {
   /** Stores a record, whether or not the key exists. @throws `unique_violation`. */
   put(key: string, state: Input, options?: SessionCallOptions): Promise<void>;
   /**
-   * Changes some fields, and returns the new record.
+   * Changes some fields, and returns the new record. Null removes an optional field.
    * @param changes the new values, or a function that computes them from the record. The key is
    * locked meanwhile, as in a transaction, so the function may run more than once.
    * @throws `not_found` if the key is absent; `unique_violation`.
    */
   update(
     key: string,
-    changes: RecordChanges<Input> | ((state: State) => RecordChanges<Input>),
+    changes: RecordChanges<Input, State> | ((state: State) => RecordChanges<Input, State>),
     options?: SessionCallOptions,
   ): Promise<State>;
   /** Deletes a record with its timers and events. Returns false if the key was absent. */

@@ -267,19 +267,23 @@ export function hasFields(schema: unknown): boolean {
   return "properties" in schema || Object.values(schema).some(hasFields);
 }
 
-/** Describes a zod set by its items and a map by its entries. Other non-JSON values get no type. */
-function approximateSchema(
+/**
+ * Describes a zod set by its items and a map by its entries.
+ * @param other describes the other values that JSON lacks. By default they get no type.
+ */
+export function approximateSchema(
   schema: AnySchema | undefined,
   side: "input" | "output",
+  other: JsonSchema | "any" = "any",
   parents: readonly unknown[] = [],
 ): JsonSchema | undefined {
   type Container = { def?: { type: string; keyType?: AnySchema; valueType?: AnySchema } };
   const unrepresentable = ({ zodSchema }: { zodSchema: Container }) => {
     const { type, keyType, valueType } = zodSchema.def ?? {};
-    if (type !== "map" && type !== "set") return "any";
+    if (type !== "map" && type !== "set") return other;
     if (parents.includes(zodSchema)) return { $ref: "#" };
     const [key, value] = [keyType, valueType].map((it) =>
-      approximateSchema(it, side, [...parents, zodSchema])
+      approximateSchema(it, side, other, [...parents, zodSchema])
     );
     const entry = { type: "object", properties: { 0: key ?? {}, 1: value ?? {} } };
     return { type, items: type === "map" ? entry : value ?? {} };

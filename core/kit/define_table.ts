@@ -3,6 +3,7 @@ import type { DefinitionName, ReservedBySessions } from "../contracts/reserved_n
 import type {
   AnySchema,
   ErrorSchemas,
+  JsonSchema,
   MethodDefinition,
   ServiceDefinition,
 } from "../contracts/services.ts";
@@ -82,10 +83,7 @@ function standardMethods(state: AnySchema): Record<TableMethodName, SessionMetho
   // The host checks the changed record as a whole.
   const changes = schemaOf(
     (value) => isPlain(value) ? { value } : { issues: [{ message: "expected an object" }] },
-    (options) => {
-      const { required: _required, ...schema } = describe("input", options);
-      return schema;
-    },
+    (options) => describeChanges(describe("input", options)),
   );
   return {
     get: { input: nothing, output: stored, readOnly: true },
@@ -94,6 +92,17 @@ function standardMethods(state: AnySchema): Record<TableMethodName, SessionMetho
     update: { input: changes, output: stored, outsideEffects: false },
     delete: { input: nothing, output: boolean, outsideEffects: false },
   };
+}
+
+/** Describes an update's input: no field is required, and an optional one may be null. */
+function describeChanges(record: JsonSchema): JsonSchema {
+  const { required = [], ...schema } = record;
+  if (!isPlain(schema.properties)) return schema;
+  const properties = Object.entries(schema.properties).map(([name, field]) => {
+    const isOptional = !(required as string[]).includes(name) && !("default" in Object(field));
+    return [name, isOptional ? { anyOf: [field, { type: "null" }] } : field];
+  });
+  return { ...schema, properties: Object.fromEntries(properties) };
 }
 
 function undescribed(): never {

@@ -99,6 +99,8 @@ export interface SessionCallContext extends CallContext {
   readonly sessionCall: SessionCall;
   /** The input before parsing, in canonical form. Only a call with an idempotency key has it. */
   readonly sentInput?: Uint8Array | undefined;
+  /** The input before parsing stripped any field. Only a method that every table has gets it. */
+  readonly unparsedInput?: unknown;
   /** The served call, whose deadline and metadata nested calls inherit. */
   readonly ambient: ParentCall;
   /** Like `signal.aborted`, but does not create the signal. */

@@ -7,6 +7,7 @@ export const users = defineTable("user", { state: z.object({ email: z.string() }
 export const articles = defineTable("article", {
   state: z.object({
     title: z.string(),
+    subtitle: z.string().optional(),
     authorId: z.string(),
     createdAt: z.date(),
     likes: z.int().default(0),

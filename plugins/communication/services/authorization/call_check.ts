@@ -22,6 +22,7 @@ import {
   type UntypedAuthorize,
 } from "../../../../core/mod.ts";
 import { isRefusalCode } from "../../../shared/calls/recheck.ts";
+import { withRemovals } from "../../../shared/fields/record_fields.ts";
 import { declaredErrorOf } from "../server/declared_error.ts";
 import { meantForCaller } from "../server/handler_errors.ts";
 
@@ -128,12 +129,17 @@ export class CallCheck {
   }
 }
 
-/** Returns the values that an update would store. Its handler parses them only with the record. */
+/**
+ * Returns the values that an update would store, and null for each field that it would remove. Its
+ * handler parses them only with the record.
+ */
 async function parseChanges(table: AnyTable, sent: unknown): Promise<unknown> {
   const changes = givenFields(sent);
-  const schema = schemaOfFields(table.session.state, changes);
+  const values = givenFields(withRemovals(table.session.state, changes));
+  const schema = schemaOfFields(table.session.state, values);
   if (schema === undefined) return changes;
-  const parsed = await parseValue(schema, changes);
+  const parsed = await parseValue(schema, values);
   if (parsed.issues !== undefined) throw inputError(parsed.issues);
-  return parsed.value;
+  const removals = Object.entries(changes).filter(([name]) => !Object.hasOwn(values, name));
+  return { ...parsed.value as object, ...Object.fromEntries(removals) };
 }

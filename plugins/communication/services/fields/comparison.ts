@@ -15,9 +15,10 @@ import {
   type IsRetired,
   neverSent,
   notAlwaysSent,
+  retiredIn,
   undeclared,
-} from "./gaps.ts";
-import { Shape } from "./shape.ts";
+} from "../../../shared/fields/gaps.ts";
+import { Shape } from "../../../shared/fields/shape.ts";
 
 const parts = ["input", "uploadItem", "output", "streamItem"] as const;
 type Part = (typeof parts)[number];
@@ -50,10 +51,7 @@ export class FieldComparison {
   constructor(callers: readonly MethodDescription[], hosted: HostedMethod) {
     const { method, retiredFields = [] } = hosted;
     const host = this.#host = shapesOf(method);
-    const isRetired = this.#isRetired = (path: FieldPath): boolean => {
-      const full = ["", method.name, ...path].join(".");
-      return retiredFields.some((it) => full.endsWith(`.${it}`));
-    };
+    const isRetired = this.#isRetired = retiredIn(method.name, retiredFields);
     this.#version = hosted.version;
     // A table's host converts or refuses the records of another layout.
     const isConverted = ({ stateVersion }: MethodDescription): boolean =>

@@ -23,6 +23,7 @@ export interface ContextSource extends ParentCall, Omit<CallContext, "service" |
   readonly upload: ParsedUpload;
   readonly sessionCall: SessionCall | undefined;
   readonly sentInput: Uint8Array | undefined;
+  readonly unparsedInput: unknown;
   readonly isAborted: boolean;
   readonly log: Logger;
   endTurn(): void;
@@ -109,6 +110,10 @@ class SessionContext extends Context implements SessionCallContext {
     this.sessionCall = call.sessionCall!;
     this.sentInput = call.sentInput;
     this.ambient = call;
+  }
+
+  get unparsedInput(): unknown {
+    return this.ambient.unparsedInput;
   }
 
   get isAborted(): boolean {

@@ -162,6 +162,11 @@ export class ServedCall implements IncomingHandlers, IncomingCall, IntrusiveSetM
     this.dispatch(input);
   }
 
+  /** See `SessionCallContext.unparsedInput`. */
+  get unparsedInput(): unknown {
+    return this.#session?.unparsedInput;
+  }
+
   /** See `SessionCallContext.sentInput`. */
   get sentInput(): Uint8Array | undefined {
     return this.#session?.sentInput;

@@ -12,6 +12,8 @@ export class ServedSessionCall {
   readonly #owner: ServedCallOwner;
   /** See `SessionCallContext.sentInput`. */
   sentInput: Uint8Array | undefined;
+  /** See `SessionCallContext.unparsedInput`. */
+  unparsedInput: unknown;
   /** The turn of a session call, while the caller's next call may wait for it. */
   #turn: CallTurn | undefined;
   #hasTurnEnded = false;
@@ -68,7 +70,7 @@ export class ServedSessionCall {
 
   #takeTurn(call: SessionCall, input: unknown): void {
     if (this.#call.over) return this.#call.finish();
-    const { admission, name } = this.#call.method;
+    const { admission, definition, name } = this.#call.method;
     if (call.after !== undefined) {
       const mayRun = this.#call.deadline() > 0 && admission?.mayRunAhead(name, call);
       if (!mayRun) return this.#call.threw(outOfTurn());
@@ -81,6 +83,7 @@ export class ServedSessionCall {
         // An input that cannot be encoded again is compared only in its parsed form.
       }
     }
+    if (stateVersionOf(definition) !== undefined) this.unparsedInput = input;
     this.#call.dispatch(input);
   }
 

@@ -16,6 +16,7 @@ import {
   type TableMethodName,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
+import { withRemovals } from "../../../shared/fields/record_fields.ts";
 import { Draft } from "../handlers/draft.ts";
 import {
   andThen,
@@ -24,7 +25,14 @@ import {
   type StandardHandler,
 } from "../handlers/session_type.ts";
 import { fillDefaults } from "../state/state_defaults.ts";
-import { changedRecord, parseRecord, replacedRecord, visibleRecord } from "./records.ts";
+import {
+  changedRecord,
+  parseRecord,
+  replacedRecord,
+  visibleFields,
+  visibleRecord,
+} from "./records.ts";
+import { checkChanges, checkRecord } from "./undeclared_fields.ts";
 
 /** The handlers. The input of a caller with another layout has not been parsed. */
 export const tableHandlers: Record<TableMethodName, StandardHandler> = {
@@ -38,10 +46,10 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
       if (room.bytes < 0) throw new CallError("too_large", "the answer is full");
     }
     const stored = read(type, draft.key, record, stateVersion);
+    if (stateVersion < type.stateVersion) return stored;
     // The function of an update carries unknown fields along when it copies an item of a list.
-    const isInTransaction = call.sessionCall?.transaction !== undefined;
-    if (stateVersion < type.stateVersion || isInTransaction) return stored;
-    return andThen(stored, (it) => visibleRecord(type.definition.session.state, it));
+    const visible = call.sessionCall?.transaction === undefined ? visibleRecord : visibleFields;
+    return andThen(stored, (it) => visible(type.definition.session.state, it));
   },
 
   insert(type, state, draft) {
@@ -60,12 +68,15 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
       if (!isPlain(before)) throw hasNoFields(type, draft.key);
       const given = givenFields(changes);
       if (stateVersion < type.stateVersion) {
+        checkNoNewNull(type, before, given);
         const after = { ...before, ...given };
         return andThen(store(type, after, draft), () => after);
       }
       const schema = type.definition.session.state;
-      return andThen(changedRecord(schema, before, given), (after) => {
-        checkAuthorized(type, draft, given, after);
+      const resolved = withRemovals(schema, given, before);
+      const checked = checkChanges(type, draft, before);
+      return andThen(andThen(checked, () => changedRecord(schema, before, resolved)), (after) => {
+        checkAuthorized(type, draft, resolved, after);
         draft.state = after;
         return visibleRecord(schema, after);
       });
@@ -111,7 +122,9 @@ function read(
 /** Assigns a whole record in the caller's layout. */
 function store(type: SessionType, given: unknown, draft: Draft): Eventual<void> {
   const stateVersion = layoutOfCaller(type, draft);
-  if (stateVersion === type.stateVersion) return assign(type, given, draft);
+  if (stateVersion === type.stateVersion) {
+    return andThen(checkRecord(type, draft, given), () => assign(type, given, draft));
+  }
   const schema = type.definition.session.state;
   const parsed = andThen(type.convert(given, stateVersion), (it) => parseRecord(schema, it));
   return andThen(parsed, (state) => assign(type, state, draft));
@@ -141,6 +154,16 @@ function checkAuthorized(type: SessionType, draft: Draft, given: object, after: 
     const message = `${name}: the schema changes this value, so \`authorize\` could not check it`;
     const remedy = "Send the value as it is stored, or use put.";
     throw new CallError("invalid_argument", message, { remedy });
+  }
+}
+
+/** Only the caller's schema shows whether a null is a value or removes its field. */
+function checkNoNewNull(type: SessionType, before: Record<string, unknown>, given: object): void {
+  for (const [name, value] of Object.entries(given)) {
+    if (value !== null || before[name] === null) continue;
+    const message = `${name}: null cannot be converted to state version ${type.stateVersion} of ` +
+      `"${type.name}"`;
+    throw new CallError("unavailable", message, { remedy: "Finish the deploy, or use put." });
   }
 }
 

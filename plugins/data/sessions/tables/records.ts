@@ -9,6 +9,7 @@ import { isDeepStrictEqual } from "node:util";
 import { encode } from "@mycnet/protocols/codec";
 import {
   type AnySchema,
+  givenFields,
   hasRecordRules,
   inputError,
   isPlain,
@@ -27,6 +28,14 @@ export function visibleRecord(schema: AnySchema, stored: unknown): Eventual<unkn
   });
 }
 
+/** Like {@linkcode visibleRecord}, but the fields that stay keep their own unknown fields. */
+export function visibleFields(schema: AnySchema, stored: unknown): Eventual<unknown> {
+  return andThen(visibleRecord(schema, stored), (visible) => {
+    if (visible === stored || !isPlain(visible) || !isPlain(stored)) return stored;
+    return Object.fromEntries(Object.keys(visible).map((name) => [name, stored[name]]));
+  });
+}
+
 /** Returns what to store for a parsed record that replaces a stored one. */
 export function replacedRecord(
   schema: AnySchema,
@@ -38,19 +47,25 @@ export function replacedRecord(
   });
 }
 
-/** Returns what to store after some fields have changed. @throws `invalid_argument`. */
+/**
+ * Returns what to store after some fields have changed.
+ * @param changes has undefined for each field to remove.
+ * @throws `invalid_argument`.
+ */
 export function changedRecord(
   schema: AnySchema,
   stored: Fields,
   changes: Fields,
 ): Eventual<unknown> {
-  const whole = { ...stored, ...changes };
+  const whole = givenFields({ ...stored, ...changes });
   const parseWhole = (): Eventual<unknown> => parseRecord(schema, whole);
   return andThen(parseValue(schema, stored), (known) => {
     if (known.issues !== undefined) {
       if (hasRecordRules(schema)) return parseWhole();
-      const parsed = parseRecord(schemaOfFields(schema, changes)!, changes);
-      return andThen(parsed, (it) => ({ ...stored, ...it as Fields }));
+      const values = givenFields(changes);
+      const parsed = parseRecord(schemaOfFields(schema, values)!, values);
+      const kept = Object.entries(stored).filter(([name]) => Object.hasOwn(whole, name));
+      return andThen(parsed, (it) => ({ ...Object.fromEntries(kept), ...it as Fields }));
     }
     return andThen(parseWhole(), (parsed) => {
       if (!isPlain(parsed) || !isPlain(known.value)) return parsed;

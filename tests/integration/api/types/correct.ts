@@ -147,7 +147,12 @@ export async function session(node: Node): Promise<void> {
   });
 }
 
-const lamp = z.object({ state, name: z.string(), watts: z.int().default(0) });
+const lamp = z.object({
+  state,
+  name: z.string(),
+  watts: z.int().default(0),
+  room: z.string().optional(),
+});
 const lamps = defineTable("lamp", {
   state: lamp,
   indexes: { byName: { on: ["name"], unique: true } },
@@ -166,6 +171,7 @@ export async function tables(node: Node): Promise<string | undefined> {
   const table = node.table(lamps);
   await table.put("a", { state: "up", name: "desk" });
   await table.update("a", (it) => ({ state: "down", watts: it.watts + 1 }));
+  await table.update("a", { room: null });
   const [first] = await table.getMany(new Set(["a"]));
   await node.transaction((tx) => tx.table(lamps).update("a", { watts: first?.watts }));
   await sessions<typeof lamps>("")("a").update({ state: "up" });

@@ -98,6 +98,7 @@ export async function session(node: Node): Promise<void> {
 const method = { input: z.void(), output: z.void() };
 const lamp = z.object({ state, watts: z.int() });
 const lamps = defineTable("lamp", { state: lamp });
+const fans = defineTable("fan", { state: z.object({ speed: z.int().default(1) }) });
 const dimmers = defineTable("dimmer", { state: lamp, methods: { dim: method } });
 
 /** Reserved names. */
@@ -128,6 +129,10 @@ export async function table(node: Node): Promise<void> {
   await node.table(lamps).update("a", { state: "off" });
   // @ts-expect-error -- there is no such field.
   await node.table(lamps).update("a", { volts: 1 });
+  // @ts-expect-error -- a required field cannot be removed.
+  await node.table(lamps).update("a", { watts: null });
+  // @ts-expect-error -- nor can one with a default.
+  await node.table(fans).update("a", { speed: null });
   // @ts-expect-error -- the function must return the changes.
   await node.table(lamps).update("a", (it) => void it.watts++);
   // @ts-expect-error -- the key may be absent.

@@ -4,7 +4,7 @@
  * Only the presence of fields is compared. A receiver's schema refuses a wrong type by itself, but
  * it drops an unknown field silently.
  */
-import { isPlain } from "../../../../core/mod.ts";
+import { isPlain } from "../../../core/mod.ts";
 import type { Shape, Variant } from "./shape.ts";
 
 /** The names that lead to a field. Lists and the keys of records add none. */
@@ -16,6 +16,14 @@ type Rule = (sender: Variant, receiver: Variant) => readonly string[];
 
 /** Bounds the stack on a schema from another node. */
 const maxDepth = 100;
+
+/** Returns the test for the fields of a method that a definition has retired. */
+export function retiredIn(method: string, retiredFields: readonly string[] = []): IsRetired {
+  return (path) => {
+    const full = ["", method, ...path].join(".");
+    return retiredFields.some((it) => full.endsWith(`.${it}`));
+  };
+}
 
 /** Fields that the sender declares, and the receiver does not. */
 export const undeclared: Rule = (sender, receiver) =>
@@ -113,7 +121,7 @@ export function findDropped(
 }
 
 /** Returns the variants of a shape that an object with these values, or a list, may belong to. */
-function counterparts(
+export function counterparts(
   shape: Shape,
   isList: boolean,
   values: ReadonlyMap<string, unknown>,
@@ -130,11 +138,13 @@ function preferComplete(variants: Variant[], fields: ReadonlyMap<string, unknown
   return complete.length > 0 ? complete : variants;
 }
 
-function shapesOfField(variants: readonly Variant[], name: string): Shape[] {
+/** Returns the shape of a field in each variant that has it. */
+export function shapesOfField(variants: readonly Variant[], name: string): Shape[] {
   return variants.flatMap((it) => it.fields.get(name) ?? it.rest ?? []);
 }
 
-function itemsOf(value: unknown): Iterable<unknown> | undefined {
+/** Returns the contents of an array, a set or a map, and otherwise undefined. */
+export function itemsOf(value: unknown): Iterable<unknown> | undefined {
   if (value instanceof Map) return [...value.keys(), ...value.values()];
   return Array.isArray(value) || value instanceof Set ? value : undefined;
 }

@@ -1,5 +1,5 @@
 /** Reads the fields of a JSON Schema through its references, unions and intersections. */
-import type { JsonSchema } from "../../../../core/mod.ts";
+import type { JsonSchema } from "../../../core/mod.ts";
 
 /** The keywords that concern fields. */
 interface Schema {
@@ -7,6 +7,8 @@ interface Schema {
   readonly $ref?: string;
   readonly type?: unknown;
   readonly const?: unknown;
+  readonly enum?: readonly unknown[];
+  readonly default?: unknown;
   readonly properties?: Readonly<Record<string, Schema>>;
   readonly required?: readonly string[];
   readonly additionalProperties?: Schema | boolean;
@@ -62,6 +64,23 @@ export class Shape {
       // Another node has published a malformed schema.
     }
     return this.#variants;
+  }
+
+  /** True if a missing value is replaced. */
+  get hasDefault(): boolean {
+    return this.#schema.default !== undefined;
+  }
+
+  /** True if null is one of the values. Use it only for a schema of this node. */
+  get allowsNull(): boolean {
+    const { $ref, anyOf, oneOf, allOf, type, enum: values } = this.#schema;
+    if ($ref !== undefined) return this.#part(resolve(this.#root, $ref)).allowsNull;
+    const union = anyOf ?? oneOf;
+    if (union !== undefined) return union.some((it) => this.#part(it).allowsNull);
+    if (allOf !== undefined) return allOf.every((it) => this.#part(it).allowsNull);
+    if (values !== undefined) return values.includes(null);
+    if (this.#schema.const !== undefined) return this.#schema.const === null;
+    return type === undefined || [type].flat().includes("null");
   }
 
   #read(): readonly Variant[] {

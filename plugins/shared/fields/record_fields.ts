@@ -1,0 +1,94 @@
+/** Reads which fields a table's schema declares, and which of them a record may lack. */
+import { type AnySchema, approximateSchema, isPlain } from "../../../core/mod.ts";
+import { counterparts, type FieldPath, itemsOf, shapesOfField } from "./gaps.ts";
+import { Shape, type Variant } from "./shape.ts";
+
+type Fields = Record<string, unknown>;
+
+/** A field that a value has, and its schema does not declare. */
+export interface UndeclaredField {
+  readonly path: FieldPath;
+  readonly value: unknown;
+  /** The objects that the schema allows in place of the one that has the field. */
+  readonly variants: readonly Variant[];
+}
+
+/** Describes a date or a bigint. Without a type, it would seem to allow null. */
+const notJson = Object.freeze({ type: "other" });
+const shapes = { input: new WeakMap<AnySchema, Shape>(), output: new WeakMap<AnySchema, Shape>() };
+
+/**
+ * Returns an update's changes with undefined in place of each null that removes its field.
+ * @param stored the record before the update, which selects the variant of a union.
+ */
+export function withRemovals(schema: AnySchema, changes: Fields, stored: Fields = {}): Fields {
+  if (!Object.values(changes).includes(null)) return changes;
+  const record = { ...stored, ...changes };
+  const inputs = variantsOf([shapeOf(schema, "input")], record);
+  const outputs = variantsOf([shapeOf(schema, "output")], record);
+  const entries = Object.entries(changes).map(([name, value]) => {
+    const isRemoved = value === null && isRemovable(name, inputs, outputs);
+    return [name, isRemoved ? undefined : value];
+  });
+  return Object.fromEntries(entries);
+}
+
+/**
+ * Returns the undeclared fields of a record, at any depth.
+ * @param whole the whole record if `value` is a part of it, to select the variant of a union.
+ */
+export function undeclaredFields(
+  schema: AnySchema,
+  value: unknown,
+  whole: unknown = value,
+): UndeclaredField[] {
+  const found: UndeclaredField[] = [];
+  collectUndeclared(value, variantsOf([shapeOf(schema, "input")], whole), [], found);
+  return found;
+}
+
+function collectUndeclared(
+  value: unknown,
+  variants: readonly Variant[],
+  path: FieldPath,
+  found: UndeclaredField[],
+): void {
+  if (variants.length === 0) return; // The schema says nothing about the fields of this value.
+  const descend = (inner: unknown, allowed: readonly Shape[], at: FieldPath): void => {
+    if (typeof inner === "object") collectUndeclared(inner, variantsOf(allowed, inner), at, found);
+  };
+  if (!isPlain(value)) {
+    const allowed = variants.flatMap((it) => it.rest ?? []);
+    for (const item of itemsOf(value) ?? []) descend(item, allowed, path);
+    return;
+  }
+  for (const [name, field] of Object.entries(value)) {
+    if (field === undefined) continue;
+    const allowed = shapesOfField(variants, name);
+    if (allowed.length === 0) found.push({ path: [...path, name], value: field, variants });
+    else descend(field, allowed, [...path, name]);
+  }
+}
+
+/** A field with a default is not removable, since that would silently reset it. */
+function isRemovable(
+  name: string,
+  inputs: readonly Variant[],
+  outputs: readonly Variant[],
+): boolean {
+  const allowed = shapesOfField(inputs, name);
+  if (allowed.length === 0 || allowed.some((it) => it.allowsNull || it.hasDefault)) return false;
+  const isOptional = (variant: Variant): boolean => !variant.required.includes(name);
+  return inputs.some(isOptional) && (outputs.length === 0 || outputs.some(isOptional));
+}
+
+function variantsOf(allowed: readonly Shape[], value: unknown): Variant[] {
+  const isObject = isPlain(value);
+  const fields = new Map(isObject ? Object.entries(value) : []);
+  return [...new Set(allowed)].flatMap((it) => counterparts(it, !isObject, fields));
+}
+
+function shapeOf(schema: AnySchema, side: "input" | "output"): Shape {
+  const read = (): Shape => Shape.of(approximateSchema(schema, side, notJson));
+  return shapes[side].getOrInsertComputed(schema, read);
+}

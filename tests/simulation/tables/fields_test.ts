@@ -1,0 +1,171 @@
+// Writes that remove a field of a record, or have one that the table does not declare.
+import assert from "node:assert/strict";
+import { z } from "zod";
+import { defineTable } from "../../../mod.ts";
+import { asClient } from "../../../testing.ts";
+import { scenario } from "../harness.ts";
+import { once, patient } from "../sessions/fixture.ts";
+import { ProgramCluster } from "../sessions/program.ts";
+
+const state = z.object({
+  title: z.string(),
+  note: z.string().optional(),
+  due: z.coerce.date().optional(),
+  owner: z.string().nullable(),
+  extra: z.unknown().optional(),
+  likes: z.int().default(0),
+  lines: z.array(z.object({ id: z.int(), text: z.string().optional() })).optional(),
+});
+const tableOf = (state, parts = {}) => defineTable("item", { state, shards: 1, ...parts });
+const unknown = (field: string) => ({
+  code: "invalid_argument",
+  message: new RegExp(`"item" has no field "${field}"`),
+});
+
+/** Hosts a table on one node. `deploy` replaces its definition, and returns the new client. */
+async function start(sim, type, options = {}) {
+  const cluster = await ProgramCluster.start(sim, "a", (it) => it.host(type, {}, options));
+  const node = () => cluster.nodes.get("a")!.value;
+  const deploy = async (next, handlers = {}) => {
+    await cluster.deploy("a", (it) => it.host(next, handlers));
+    await node().table(next).get("any", patient);
+    return node().table(next);
+  };
+  return { node, table: node().table(type), deploy };
+}
+
+scenario("null removes an optional field, and undefined leaves it", once, async (sim) => {
+  const items = tableOf(state, { indexes: { byNote: { on: ["note"], unique: true } } });
+  const { node, table } = await start(sim, items);
+  const full = { title: "a", note: "n", due: new Date(5), owner: "ada", extra: 1, likes: 3 };
+  await table.insert("1", full);
+  assert.deepEqual(await table.update("1", { note: undefined }), full);
+  for (const field of ["title", "likes"]) {
+    const refused = { code: "invalid_argument", message: new RegExp(field) };
+    await assert.rejects(table.update("1", { [field]: null }), refused);
+  }
+  const cleared = { title: "a", owner: null, extra: null, likes: 3 };
+  const nulls = { note: null, due: null, owner: null, extra: null };
+  assert.deepEqual(await table.update("1", nulls), cleared);
+  assert.deepEqual(await table.update("1", () => nulls), cleared);
+
+  await table.insert("2", full); // The unique note is free again.
+  await node().transaction((tx) => tx.table(items).update("2", nulls));
+  assert.deepEqual(await table.getMany(["1", "2"]), [cleared, cleared]);
+});
+
+scenario("null removes a field whatever kind of schema declares it", once, async (sim) => {
+  const note = z.string().optional();
+  const size = z.string().transform(Number);
+  const derived = z.object({ note }).transform((it) => ({ ...it, hasNote: "note" in it }));
+  const union = z.discriminatedUnion("kind", [
+    z.object({ kind: z.literal("a"), note }),
+    z.object({ kind: z.literal("b"), note: z.string().nullable() }),
+  ]);
+  const cases = [
+    [z.strictObject({ note: z.string().exactOptional() }), {}, {}],
+    [z.object({ note, size }), { size: "3" }, { size: 3 }],
+    [derived, {}, { hasNote: false }],
+    [union, { kind: "a" }, { kind: "a" }],
+    [union, { kind: "b" }, { kind: "b", note: null }],
+    [z.record(z.string(), z.string()), { other: "x" }, { other: "x" }],
+    [z.looseObject({}), {}, { note: null }],
+  ] as const;
+  const { node } = await start(sim, tableOf(state));
+  for (const [at, [state, others, expected]] of cases.entries()) {
+    const type = defineTable(`case${at}`, { state, shards: 1 });
+    await node().host(type).whenReady();
+    await node().table(type).insert("1", { ...others, note: "n" });
+    assert.deepEqual(await node().table(type).update("1", { note: null }), expected);
+  }
+});
+
+scenario("a gateway's client removes a field, and authorize sees that", once, async (sim) => {
+  const items = tableOf(state);
+  const authorize = ({ method, input }) => method !== "update" || input.due !== null;
+  const { node } = await start(sim, items, { authorize });
+  const item = asClient(node(), { name: "ada" }).session(items, "1");
+  await item.insert({ title: "a", note: "n", owner: null });
+  await assert.rejects(item.update({ due: null }), { code: "permission_denied" });
+  assert.deepEqual(await item.update({ note: null }), { title: "a", owner: null, likes: 0 });
+  await assert.rejects(item.update({ notte: "n" }), unknown("notte"));
+  await assert.rejects(item.put({ title: "a", owner: null, notte: "n" }), unknown("notte"));
+});
+
+scenario("a write with a field that the table lacks is refused", once, async (sim) => {
+  const items = tableOf(state);
+  const { node, table } = await start(sim, items);
+  const record = { title: "a", owner: null, likes: 0 };
+  await table.insert("1", { ...record, absent: undefined });
+  await assert.rejects(table.update("1", { title: "b", notte: "n" }), {
+    message: /"notte".*title, note, due, owner, extra, likes, lines/,
+    remedy: /retiredFields/,
+  });
+  const mistakes = [
+    [{ notte: "n" }, "notte"],
+    [{ notte: null }, "notte"],
+    [{ constructor: 1 }, "constructor"],
+    [{ lines: [{ id: 1 }, { id: 2, txet: "t" }] }, "lines.txet"],
+  ] as const;
+  for (const [fields, name] of mistakes) {
+    const whole = { ...record, ...fields };
+    await assert.rejects(table.insert("2", whole), unknown(name));
+    await assert.rejects(table.put("1", whole), unknown(name));
+    await assert.rejects(table.update("1", fields), unknown(name));
+    await assert.rejects(table.update("1", () => fields), unknown(name));
+    await assert.rejects(
+      node().transaction((tx) => tx.table(items).put("2", whole)),
+      unknown(name),
+    );
+  }
+  assert.deepEqual(await table.getMany(["1", "2"]), [record, undefined]);
+});
+
+scenario("a field that a schema consumes, derives or keeps is not refused", once, async (sim) => {
+  const consuming = z.object({ password: z.string() })
+    .transform(({ password }) => ({ length: password.length }));
+  const { table, deploy } = await start(sim, tableOf(consuming));
+  await table.insert("1", { password: "abc" });
+
+  const deriving = z.object({ name: z.string(), more: z.looseObject({}) })
+    .transform((it) => ({ ...it, slug: it.name.toLowerCase() }));
+  const derived = await deploy(tableOf(deriving));
+  await derived.insert("2", { name: "A", more: { any: 1 } });
+  await derived.insert("3", await derived.get("2"));
+  assert.equal((await derived.update("3", (it) => ({ ...it, name: "B" }))).slug, "b");
+  await assert.rejects(derived.update("3", { nmae: "C" }), unknown("nmae"));
+});
+
+scenario("the fields of another version are not taken for mistakes", once, async (sim) => {
+  const fields = { title: z.string(), at: z.date().optional() };
+  const newer = tableOf(z.object({ ...fields, color: z.string().optional() }), { version: 2 });
+  const older = tableOf(z.object(fields));
+  const { node, table, deploy } = await start(sim, newer);
+  await table.insert("1", { title: "a", color: "red" });
+
+  const rolledBack = await deploy(older);
+  await rolledBack.update("1", (it) => ({ ...it, title: "b" }));
+  await rolledBack.put("1", { title: "c", color: "red" }); // As a query returns it.
+  await node().transaction(async (tx) => {
+    await tx.table(older).insert("copy", await tx.table(older).get("1"));
+  });
+  await assert.rejects(rolledBack.update("1", { color: "blue" }), unknown("color"));
+  await assert.rejects(node().table(newer).update("1", { color: null }), { code: "unavailable" });
+  assert.deepEqual(await (await deploy(newer)).get("1"), { title: "c", color: "red" });
+
+  await deploy(tableOf(z.object(fields), { version: 3, retiredFields: ["color"] }));
+  await node().table(newer).insert("2", { title: "a", color: "red" });
+  assert.deepEqual(await node().table(newer).update("2", { color: "blue" }), { title: "a" });
+});
+
+scenario("migrate never gets a null that was meant to remove a field", once, async (sim) => {
+  const inCents = tableOf(z.object({ cents: z.int().optional() }));
+  const inEuros = tableOf(z.object({ euros: z.number().optional() }), { stateVersion: 2 });
+  const { node, table, deploy } = await start(sim, inCents);
+  await table.insert("1", { cents: 250 });
+  const migrate = ({ cents }) => cents === undefined ? {} : { euros: cents / 100 };
+  const newer = await deploy(inEuros, { migrate });
+  await assert.rejects(node().table(inCents).update("1", { cents: null }), { code: "unavailable" });
+  assert.deepEqual(await newer.get("1"), { euros: 2.5 });
+  assert.deepEqual(await newer.update("1", { euros: null }), {});
+});
