@@ -126,6 +126,52 @@ clusterTest("a region's counter goes on after its primary is killed", async () =
   ]);
 });
 
+clusterTest("pages of a query for two authors come with their names", async () => {
+  await using child = startExample("table_queries.ts");
+  assert.deepEqual(await outputOf(child), [
+    "1 of 4: Truffles, by Eve",
+    "2 of 4: Lichen, by Ada",
+    "3 of 4: Oaks, by Eve",
+    "4 of 4: Moss, by Ada",
+  ]);
+});
+
+clusterTest("a consumer sees a bulk update and its undo", async () => {
+  await using child = startExample("change_feed.ts");
+  assert.deepEqual(await outputOf(child), [
+    "the consumer starts",
+    "  the cache has cake at 450, tea at 300",
+    "a script sets 2 prices to 0",
+    "  the cache has cake at 0, tea at 0",
+    "undo restores 1, and leaves tea, which has changed since",
+    "  the cache has cake at 450, tea at 320",
+  ]);
+});
+
+const allOrdersStored = /^([1-9]\d+) orders placed, \1 stored$/;
+
+clusterTest("a table gets more shards while it takes writes", async () => {
+  await using child = startExample("resharding.ts");
+  const [before, resharded, totals] = await outputOf(child);
+  assert.equal(before, "20 orders placed, resharding starts");
+  assert.match(resharded, /^2 shards are now 6, after a pause of \d+ ms$/);
+  assert.match(totals, allOrdersStored);
+});
+
+clusterTest("a rolling restart fails no write", async () => {
+  await using child = startExample("rolling_restart.ts");
+  const output = await outputOf(child);
+  const restarts = ["ash", "elm", "oak"].map((id) => `${id} has restarted`);
+  assert.deepEqual(output.slice(0, -1).sort(), restarts);
+  assert.match(output.at(-1)!, allOrdersStored);
+});
+
+clusterTest("a node behind NAT is called through a relay, also at a new address", async () => {
+  await using child = startExample("nat_relay.ts");
+  const reading = "office reads 21 from sensor, via hub";
+  assert.deepEqual(await outputOf(child), [reading, "sensor gets a new public address", reading]);
+});
+
 Deno.test("the list of examples links to each of them", () => {
   const list = Deno.readTextFileSync(`${rootPath}examples/README.md`);
   const linked = Array.from(list.matchAll(/\]\(([^/)]+)/g), ([, name]) => name);
