@@ -71,11 +71,30 @@ export function withStoredFields(
   const unknown = strippedFields(stored, parsedStored ?? noMatch);
   const paths = new Set(unknown.map((it) => it.path));
   const values = new Set(unknown.map(identify));
+  const wasStored = (field: StrippedField): boolean =>
+    (field.path !== undefined && paths.has(field.path)) || values.has(identify(field));
+  return withStrippedFields(state, parsed, wasStored);
+}
+
+/** Like {@linkcode withStoredFields} for a caller's state, so no field gets an unchecked value. */
+export function withCopiedFields(
+  state: unknown,
+  parsed: unknown,
+  stored: unknown,
+  parsedStored: unknown,
+): unknown {
+  const values = new Set(strippedFields(stored, parsedStored).map(identify));
+  return withStrippedFields(state, parsed, (field) => values.has(identify(field)));
+}
+
+function withStrippedFields(
+  state: unknown,
+  parsed: unknown,
+  isKept: (field: StrippedField) => boolean,
+): unknown {
   const copy = decode(encode(parsed, "state")); // A schema may freeze its output.
   for (const field of strippedFields(state, copy)) {
-    if ((field.path !== undefined && paths.has(field.path)) || values.has(identify(field))) {
-      field.target[field.name] = field.value;
-    }
+    if (isKept(field)) field.target[field.name] = field.value;
   }
   return copy;
 }

@@ -33,6 +33,12 @@ export function withRemovals(schema: AnySchema, changes: Fields, stored: Fields 
   return Object.fromEntries(entries);
 }
 
+/** True if a record's schema declares a field, and null is not among its values. */
+export function excludesNull(schema: AnySchema, record: Fields, name: string): boolean {
+  const allowed = shapesOfField(variantsOf([shapeOf(schema, "input")], record), name);
+  return allowed.length > 0 && !allowed.some((it) => it.allowsNull);
+}
+
 /**
  * Returns the undeclared fields of a record, at any depth.
  * @param whole the whole record if `value` is a part of it, to select the variant of a union.

@@ -92,6 +92,14 @@ scenario("a gateway's client removes a field, and authorize sees that", once, as
   await assert.rejects(item.put({ title: "a", owner: null, notte: "n" }), unknown("notte"));
 });
 
+Deno.test("an update's JSON Schema allows null for the optional fields", () => {
+  const fields = state.pick({ title: true, note: true, likes: true });
+  const { jsonSchema } = tableOf(fields).methods.update.input["~standard"];
+  const { properties } = jsonSchema.input({ target: "draft-2020-12" });
+  assert.deepEqual(properties.note, { anyOf: [{ type: "string" }, { type: "null" }] });
+  assert.deepEqual([properties.title.type, properties.likes.type], ["string", "integer"]);
+});
+
 scenario("a write with a field that the table lacks is refused", once, async (sim) => {
   const items = tableOf(state);
   const { node, table } = await start(sim, items);
@@ -168,4 +176,45 @@ scenario("migrate never gets a null that was meant to remove a field", once, asy
   await assert.rejects(node().table(inCents).update("1", { cents: null }), { code: "unavailable" });
   assert.deepEqual(await newer.get("1"), { euros: 2.5 });
   assert.deepEqual(await newer.update("1", { euros: null }), {});
+});
+
+scenario("null is not coerced to a value of a field that must stay", once, async (sim) => {
+  const state = z.object({
+    at: z.coerce.date(),
+    count: z.coerce.number().default(1),
+    label: z.string().nullable().transform((it) => it ?? "none"),
+    custom: z.custom((it) => it === null || it === 1),
+  });
+  const { table } = await start(sim, tableOf(state));
+  const record = { at: new Date(5), count: 5, label: "a", custom: 1 };
+  await table.insert("1", record);
+  for (const field of ["at", "count"]) {
+    const refused = { code: "invalid_argument", message: new RegExp(`${field}: `) };
+    await assert.rejects(table.update("1", { [field]: null }), refused);
+  }
+  const changed = await table.update("1", { label: null, custom: null });
+  assert.deepEqual(changed, { ...record, label: "none", custom: null });
+});
+
+scenario("an update stores no unchecked value in a retired field", once, async (sim) => {
+  const role = z.string().optional();
+  const before = tableOf(z.object({ role, team: z.object({ role }) }));
+  const after = tableOf(z.object({ team: z.object({}) }), { version: 2, retiredFields: ["role"] });
+  const { table, deploy } = await start(sim, before);
+  const record = { role: "guest", team: { role: "guest" } };
+  await table.insert("1", record);
+  await (await deploy(after)).update("1", { role: null, team: { role: 7 } });
+  assert.deepEqual(await (await deploy(before)).get("1"), record);
+});
+
+scenario("an update has the fields of its record's variant", once, async (sim) => {
+  const state = z.discriminatedUnion("kind", [
+    z.object({ kind: z.literal("circle"), radius: z.int() }),
+    z.object({ kind: z.literal("square"), side: z.int() }),
+  ]);
+  const { table } = await start(sim, tableOf(state));
+  await table.insert("1", { kind: "circle", radius: 1 });
+  await assert.rejects(table.update("1", { side: 2 }), unknown("side"));
+  const square = { kind: "square", side: 2 };
+  assert.deepEqual(await table.update("1", (it) => ({ ...it, ...square })), square);
 });

@@ -16,7 +16,7 @@ import {
   type TableMethodName,
 } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
-import { withRemovals } from "../../../shared/fields/record_fields.ts";
+import { excludesNull, withRemovals } from "../../../shared/fields/record_fields.ts";
 import { Draft } from "../handlers/draft.ts";
 import {
   andThen,
@@ -76,6 +76,7 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
       const resolved = withRemovals(schema, given, before);
       const checked = checkChanges(type, draft, before);
       return andThen(andThen(checked, () => changedRecord(schema, before, resolved)), (after) => {
+        checkNullsKept(type, resolved, Object(after));
         checkAuthorized(type, draft, resolved, after);
         draft.state = after;
         return visibleRecord(schema, after);
@@ -153,6 +154,17 @@ function checkAuthorized(type: SessionType, draft: Draft, given: object, after: 
     if (isDeepStrictEqual(sent, Object(after)[name])) continue;
     const message = `${name}: the schema changes this value, so \`authorize\` could not check it`;
     const remedy = "Send the value as it is stored, or use put.";
+    throw new CallError("invalid_argument", message, { remedy });
+  }
+}
+
+/** A schema that coerces would turn an attempt to remove a field into 0, or the year 1970. */
+function checkNullsKept(type: SessionType, changes: object, after: Record<string, unknown>): void {
+  for (const [name, value] of Object.entries(changes)) {
+    if (value !== null || after[name] === null) continue;
+    if (!excludesNull(type.definition.session.state, after, name)) continue;
+    const message = `${name}: null cannot remove a field that is required or has a default`;
+    const remedy = "Send a value, or leave the field out to keep it.";
     throw new CallError("invalid_argument", message, { remedy });
   }
 }

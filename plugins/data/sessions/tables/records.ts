@@ -16,7 +16,7 @@ import {
   parseValue,
   schemaOfFields,
 } from "../../../../core/mod.ts";
-import { hasStrippedFields, withStoredFields } from "../../../shared/encoding/unknown_fields.ts";
+import { hasStrippedFields, withCopiedFields } from "../../../shared/encoding/unknown_fields.ts";
 import { andThen, type Eventual } from "../handlers/session_type.ts";
 
 type Fields = Record<string, unknown>;
@@ -70,7 +70,7 @@ export function changedRecord(
     return andThen(parseWhole(), (parsed) => {
       if (!isPlain(parsed) || !isPlain(known.value)) return parsed;
       const carried = hasStrippedFields(whole, parsed)
-        ? withStoredFields(whole, parsed, stored, known.value)
+        ? withCopiedFields(whole, parsed, stored, known.value)
         : parsed;
       const after = { ...withUnknownFields(carried, stored, known.value) as Fields };
       // A field that is derived from a changed one differs between the two parsed forms.

@@ -35,7 +35,7 @@ function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown)
   const undeclared = undeclaredFields(schema, unparsedInput, whole);
   if (undeclared.length === 0) return;
   const isRetired = retiredIn(method!, retiredFields);
-  const known = new Set(undeclaredFields(schema, stored).map(identify));
+  const known = new Set(undeclaredFields(schema, stored, whole).map(identify));
   const added = undeclared.filter((it) => !isRetired(it.path) && !known.has(identify(it)));
   if (added.length === 0) return;
   return andThen(unknownFieldsOf(schema, whole), (stripped) => {
