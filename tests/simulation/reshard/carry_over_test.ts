@@ -297,3 +297,23 @@ scenario("status recommends the command for a type with too few shards", once, a
   const { advice } = logs.find((it) => it.name === "account");
   assert.match(advice.join(), /`mycnet sessions reshard account --shards 16`/);
 });
+
+scenario("a transaction whose body outlasts a resharding runs again", once, async (sim) => {
+  const world = await World.start(sim, "abc");
+  const { node } = world;
+  const groups = Array.from({ length: 8 }, (_, at) => keys.slice(3 * at, 3 * at + 1 + at % 3));
+  for (const [round, layouts] of [[5], [3, 1]].entries()) {
+    const switched = Promise.withResolvers<void>();
+    const runs = groups.map((own, at) =>
+      node.transaction(async (tx) => {
+        for (const key of own) await tx.session(account, key).add(1);
+        await switched.promise;
+      }, { timeout: "50s", ...at >= 4 && { idempotencyKey: `${round} ${at}` } })
+    );
+    await sim.run(500);
+    for (const shards of layouts) await world.reshard({ shards });
+    switched.resolve();
+    await Promise.all(runs);
+    await world.assertBalances(groups.flat(), round + 1);
+  }
+});

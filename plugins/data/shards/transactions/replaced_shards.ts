@@ -1,8 +1,9 @@
 /**
- * The lineages of the shards that resharding has replaced, in a row of shard 0.
+ * The lineages of the shards that resharding has replaced, in a row of each new shard.
  *
  * A shard is replaced only once it holds no decision. But a participant elsewhere may still wait to
- * hear from it that a transaction was aborted, because that is not stored.
+ * hear from it that a transaction was aborted, because that is not stored. And a coordinator may
+ * ask for a commit late. A new shard has all results of the replaced ones, so it knows if none was made.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import type { Term } from "../term/term.ts";
@@ -39,12 +40,15 @@ export class ReplacedShards implements TermPart {
 
   leave(): Inheritance {
     if (!this.#hasTransactions() && this.isEmpty) return {};
-    return { [inheritance]: [lineageOf(termId(this.#term.primary)), ...this.#lineages] };
+    const { primary } = this.#term;
+    // All shards have the same earlier ones.
+    const earlier = primary.shard === 0 ? this.#lineages : [];
+    return { [inheritance]: [lineageOf(termId(primary)), ...earlier] };
   }
 
   inherit(left: (name: string) => readonly unknown[]): void {
     const lists = left(inheritance) as readonly string[][];
-    if (this.#term.primary.shard !== 0 || lists.length === 0) return;
+    if (lists.length === 0) return;
     const earlier = lists.flatMap((it) => it.slice(1));
     const lineages = [...lists.map(([own]) => own), ...earlier].slice(0, maxLineages);
     this.#term.write([{ key: row, value: encode(lineages), due: 0 }]);

@@ -120,7 +120,8 @@ export class ShardParticipant {
     this.#replaced = term.add(new ReplacedShards(term, () => this.#recovery !== undefined));
     term.add({
       resume: () => {
-        if (!this.#replaced.isEmpty) this.#startRecovery();
+        // One shard is enough to answer for the replaced ones.
+        if (term.primary.shard === 0 && !this.#replaced.isEmpty) this.#startRecovery();
       },
     });
     const found = this.#store.load();
@@ -147,9 +148,7 @@ export class ShardParticipant {
   ): Promise<unknown> {
     const { term } = this.#dependencies;
     const header = parseHeader(context.sessionCall.transaction);
-    // After resharding, its coordinator may take two shards for one, or one for two.
-    const isOfOtherShard = lineageOf(header.term ?? this.#termId) !== lineageOf(this.#termId);
-    if (isOfOtherShard && term.layout !== undefined) throw branchLost("its type was resharded");
+    this.#checkNotResharded(header);
     if (term.handlers.isMoving && !this.#branches.has(header.id)) {
       await runner.holdForMove?.(method, context);
       if (!term.isOpen) throw term.notOwner(false);
@@ -351,6 +350,13 @@ export class ShardParticipant {
     branch.result = { value: result };
   }
 
+  /** After resharding, a coordinator may take two shards for one, or one for two. */
+  #checkNotResharded(header: CallHeader): void {
+    if (this.#dependencies.term.layout === undefined) return;
+    if (lineageOf(header.term ?? this.#termId) === lineageOf(this.#termId)) return;
+    throw branchLost("its type was resharded");
+  }
+
   #checkLive(branch: Branch): void {
     if (this.#branches.get(branch.id) !== branch) throw branchLost("it has ended on this shard");
   }
@@ -362,6 +368,7 @@ export class ShardParticipant {
 
   #prepare(branch: Branch | undefined, header: CallHeader, xid: string): void {
     const { id } = header;
+    this.#checkNotResharded(header);
     this.#checkXid(xid, id);
     // All its calls were refused before they ran. Recovery will still wait for this shard.
     if (branch === undefined && header.previous === 0) {
@@ -430,7 +437,9 @@ export class ShardParticipant {
     const { client, sequence } = context.sessionCall;
     const result = this.#dependencies.term.resultOf(client, sequence);
     if (result instanceof Uint8Array || header.previous + others.length === 0) return;
-    if (result === undefined && lineageOf(header.term ?? "") === lineageOf(this.#termId)) {
+    const lineage = lineageOf(header.term ?? "");
+    const hasAllResults = lineage === lineageOf(this.#termId) || this.#replaced.has(lineage);
+    if (result === undefined && hasAllResults) {
       throw branchLost("an older one needed them, or the shard has moved");
     }
     throw new CallError("answer_gone", `${this.#name} no longer knows whether it has committed`);
