@@ -38,3 +38,23 @@ scenario(
     assert.ok(sim.now - since < 2500, `${sim.now - since} ms`);
   },
 );
+
+scenario(
+  "a dead host is dialled less and less often, and its next death is noticed at once",
+  { seeds: 1, runs: 1 },
+  async (sim) => {
+    const world = await LogWorld.start(sim, "abc", { voters: "v", definition: { shards: 6 } });
+    const hasAllPrimaries = () => world.applied.every((_, at) => world.primaries(at).length > 0);
+    const failedDials = () => world.nodes.a.value.metrics().communication.connection_errors;
+    world.nodes.c.crash();
+    await sim.run(10_000);
+    const before = failedDials();
+    await sim.run(10_000);
+    assert.ok(failedDials() - before < 100, `${failedDials() - before} dials`);
+
+    await sim.restart("c");
+    await sim.until(() => world.applied.some((_, at) => world.primaries(at).includes("c")), 60_000);
+    world.nodes.c.crash();
+    await sim.until(hasAllPrimaries, 700);
+  },
+);

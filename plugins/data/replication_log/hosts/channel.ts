@@ -30,7 +30,7 @@ export class Channel extends HostLinks {
   #queued = new Map<string, { readonly logs: LogMessages[]; bytes: number }>();
 
   constructor(host: Host, peers: Peers, signal: AbortSignal) {
-    super(peers, signal);
+    super(host, peers, signal);
     this.#peers = peers;
     this.#log = new RateLimitedLogger(host);
   }

@@ -40,7 +40,7 @@ export class FollowedLogs implements Disposable {
     const { host, peers, coordination, isHosted } = dependencies;
     this.#dependencies = dependencies;
     this.#writer = new RecordWriter(host, coordination, this.#stopped.signal);
-    const links = new HostLinks(peers, this.#stopped.signal);
+    const links = new HostLinks(host, peers, this.#stopped.signal);
     this.#reachability = new Reachability(host, links, isHosted);
   }
 
