@@ -1,10 +1,12 @@
 /** `mycnet sessions reshard`. */
-import { logLimits, MycnetError, type ReshardReport } from "../../../core/mod.ts";
-import { describeLayout } from "../../../plugins/shared/shards/layout.ts";
+import { hasTrait, logLimits, MycnetError, type ReshardReport, textOf } from "../../../core/mod.ts";
+import { describeLayout, reshardFormat } from "../../../plugins/shared/shards/layout.ts";
 import { AdminClient } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
+import { withReleases } from "../../releases.ts";
 import { formatBytes, formatTime } from "../cp/progress.ts";
+import { outcomeOf, ownRun } from "./reshard_outcome.ts";
 import { ask } from "./session_data.ts";
 import { migrationOptions } from "./session_migration.ts";
 import { Steps } from "./steps.ts";
@@ -40,6 +42,7 @@ async function reshard(context: Context, type: string): Promise<void> {
     dropHistory: options["drop-history"],
     dryRun: options["dry-run"],
   };
+  await warnOfOlderNodes(context, type);
   const steps = new Steps(context);
   const checked = await steps.run(() => ask(context, `POST ${route}`, { params: { type }, body }));
   if (!out.json) out.line(printable(describeCheck(type, checked)));
@@ -79,19 +82,34 @@ async function follow(
 ): Promise<ReshardReport> {
   for (;;) {
     await context.runtime.host.sleep(pollMs, context.signal);
-    const { run, resharding, ...layout } = await steps.run(() =>
-      ask(context, `GET ${route}`, { params: { type } })
-    );
-    if (run?.hasEnded === false) steps.showProgress(describeProgress(run.report));
-    if (run?.hasEnded === false || resharding !== undefined) continue;
-    if (describeLayout(layout) === describeLayout(checked.to)) {
-      return run?.failure === undefined && run?.report || { ...checked, phase: "indexing" };
-    }
-    const { code = "unavailable", message = "its node has stopped", remedy } = run?.failure ?? {};
-    throw new MycnetError(code, `"${type}" keeps its ${describeLayout(layout)}: ${message}`, {
-      remedy: remedy ?? "Run the command again.",
-    });
+    const status = await steps.run(() => ask(context, `GET ${route}`, { params: { type } }))
+      .catch((cause) => Promise.reject(outcomeUnknown(type, cause)));
+    const outcome = outcomeOf(type, checked, status);
+    if (outcome !== undefined) return outcome;
+    const run = ownRun(checked, status);
+    if (run !== undefined) steps.showProgress(describeProgress(run.report));
   }
+}
+
+function outcomeUnknown(type: string, cause: unknown): unknown {
+  if (!hasTrait(cause, "transient", "closed")) return cause;
+  const message = `whether "${type}" was resharded is unknown: ${textOf(cause)}`;
+  const remedy = "Run `mycnet sessions` on another node, which shows the type's shards.";
+  return new MycnetError("unavailable", message, { cause, remedy });
+}
+
+/** A node of an older release cannot follow a stored layout. */
+async function warnOfOlderNodes(context: Context, type: string): Promise<void> {
+  const client = await AdminClient.open(context);
+  const { nodes } = await client.call("GET /api/v1/cluster");
+  const running = nodes.filter((it) => it.state !== "left" && it.state !== "dead");
+  const older = (await withReleases(client, running, () => true))
+    .filter(({ release = reshardFormat }) => release < reshardFormat);
+  if (older.length === 0) return;
+  const names = older.map((it) => it.id).join(", ");
+  context.out.note(
+    printable(`Upgrade these nodes, or they cannot call "${type}" afterwards: ${names}.`),
+  );
 }
 
 async function cancelOnInterrupt(context: Context, type: string, cause: unknown): Promise<never> {
@@ -124,7 +142,9 @@ function describeCheck(type: string, report: ReshardReport): string {
 }
 
 function describeProgress({ phase, copiedSessions, sessions }: ReshardReport): string {
-  return `Now ${phase}; copied ${copiedSessions} of ${sessions} sessions`;
+  // They were counted while the type still served.
+  const total = Math.max(sessions, copiedSessions);
+  return `Now ${phase}; copied ${copiedSessions} of ${total} sessions`;
 }
 
 function describeResult(type: string, { phase, to, pauseMs }: ReshardReport): string {

@@ -50,7 +50,7 @@ scenario(
     await sim.run(10_000);
     const before = failedDials();
     await sim.run(10_000);
-    assert.ok(failedDials() - before < 100, `${failedDials() - before} dials`);
+    assert.ok(failedDials() - before < 40, `${failedDials() - before} dials`);
 
     await sim.restart("c");
     await sim.until(() => world.applied.some((_, at) => world.primaries(at).includes("c")), 60_000);
