@@ -1,5 +1,6 @@
 /**
- * A counter in replicated memory goes on after the node that holds it is killed.
+ * A counter in replicated memory goes on after the node that holds it is killed, and after all
+ * nodes have stopped.
  *
  *   deno run examples/memory_region.ts
  *
@@ -7,7 +8,7 @@
  * `mycnet demo --memory` kills real processes.
  */
 import { defineService, type Node } from "@mycnet/runtime";
-import { simulate, simulatedNode } from "@mycnet/runtime/simulation";
+import { type SimNode, simulate, simulatedNode } from "@mycnet/runtime/simulation";
 import { z } from "zod";
 
 const seats = defineService("seats", {
@@ -17,7 +18,15 @@ const seats = defineService("seats", {
 
 /** Every node runs this. The callback runs on the region's primary, and then on its successor. */
 function app(node: Node): void {
-  node.hostRegion("seats", { bytes: "4Ki", requireBackup: true }, (region) => {
+  const options = {
+    bytes: "4Ki",
+    // Updates wait until a second node has a copy. Leave this out to run a single node.
+    requireBackup: true,
+    // Without this, a stop of all nodes loses the region, as each edit under `--watch` would.
+    // A crash of both holders still does. For a mere cache, add `ifLost: "empty"` to start again.
+    saveOnStop: true,
+  };
+  node.hostRegion("seats", options, (region) => {
     const sold = new Uint32Array(region.bytes.buffer, 0, 1);
     node.serve(seats, {
       // `update` resolves once the backup has the change.
@@ -28,17 +37,15 @@ function app(node: Node): void {
 
 await simulate({ seed: 1, runs: 1 }, async (sim) => {
   const seeds = ["oak:7000", "elm:7000", "ash:7000"];
-  const start = simulatedNode({ plugins: { raft: true, replication: {}, static: { seeds } } });
-  const nodes: Node[] = [];
-  for (const id of ["oak", "elm", "ash"]) {
-    const { value: node } = await sim.node(id, start);
-    nodes.push(node);
-  }
+  const plugins = { raft: true, file: {}, replication: {}, static: { seeds } };
+  const start = simulatedNode({ plugins });
+  const nodes: SimNode<Node>[] = [];
+  for (const id of ["oak", "elm", "ash"]) nodes.push(await sim.node(id, start));
   await sim.run(30_000); // Until all three have a vote. This takes no real time.
-  for (const node of nodes) app(node);
+  for (const node of nodes) app(node.value);
 
-  async function buySeat(caller: Node): Promise<string> {
-    const { number, from } = await caller.client(seats).next(undefined, { timeout: "30s" });
+  async function buySeat(caller: SimNode<Node>): Promise<string> {
+    const { number, from } = await caller.value.client(seats).next(undefined, { timeout: "30s" });
     console.log(`seat ${number} from ${from}`);
     return from;
   }
@@ -50,7 +57,16 @@ await simulate({ seed: 1, runs: 1 }, async (sim) => {
   console.log(`${primary} is killed`);
   await sim.run(1000); // A call that is sent at the moment of the crash would fail.
 
-  const survivor = nodes.find(({ id }) => id !== primary)!;
-  await buySeat(survivor);
-  await buySeat(survivor);
+  const survivors = nodes.filter(({ name }) => name !== primary);
+  await buySeat(survivors[0]);
+  await buySeat(survivors[0]);
+
+  console.log("all nodes stop, and start again");
+  await Promise.all(survivors.map(({ name }) => sim.stop(name)));
+  for (const node of nodes) {
+    await sim.restart(node.name);
+    app(node.value);
+  }
+  await sim.run(30_000);
+  await buySeat(nodes[0]);
 });

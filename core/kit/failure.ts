@@ -14,8 +14,9 @@ import type { SchemaInput, SchemaOutput } from "../kernel/schema.ts";
 import { statedReason } from "./error_reason.ts";
 
 /** The remedy for a call to an unknown service or method. */
-export const unknownServiceRemedy =
-  "Check the name. `mycnet services` lists the available services.";
+export const unknownServiceRemedy: string =
+  "Check the name. `mycnet services` lists the available services, and `mycnet status` shows " +
+  "what keeps a node from serving.";
 
 /** The optional details of a {@linkcode CallError}. */
 export interface CallFailure extends ErrorOptions {

@@ -115,7 +115,7 @@ clusterTest("a seed file joins nodes, and only latent spores work without a quor
   ]);
 });
 
-clusterTest("a region's counter goes on after its primary is killed", async () => {
+clusterTest("a region's counter goes on after a kill, and after a stop of all", async () => {
   await using child = startExample("memory_region.ts");
   assert.deepEqual(await outputOf(child), [
     "seat 1 from oak",
@@ -123,6 +123,8 @@ clusterTest("a region's counter goes on after its primary is killed", async () =
     "oak is killed",
     "seat 3 from elm",
     "seat 4 from elm",
+    "all nodes stop, and start again",
+    "seat 5 from ash",
   ]);
 });
 

@@ -120,11 +120,9 @@ function bytesOf(size: number | string): number {
   throw new MycnetError("invalid_argument", `bytes: "${size}" is not a size such as "256Mi"`);
 }
 
-function withRemedy(error: unknown): string {
+function remedyOf(error: unknown): string | undefined {
   const { remedy } = partsOf(error, "remedy");
-  return typeof remedy === "string" && remedy !== ""
-    ? `${textOf(error)}. ${remedy}`
-    : textOf(error);
+  return typeof remedy === "string" && remedy !== "" ? remedy : undefined;
 }
 
 interface StandbySetup {
@@ -195,10 +193,13 @@ class Standby implements HostedRegion {
         isLost = this.#region === undefined && codeOf(error) === "memory_lost";
         this.#isRefused = this.#region === undefined && codeOf(error) === "invalid_argument";
         this.#failures++;
-        this.#failure = `cannot host region "${name}": ${withRemedy(error)}`;
+        const remedy = remedyOf(error);
+        const failure = `cannot host region "${name}": ${textOf(error)}`;
+        this.#failure = remedy === undefined ? failure : `${failure}. ${remedy}`;
         this.#log.say("warn", "Hosting a region failed; retrying.", {
           memory: name,
           ...errorFields(error),
+          ...remedy !== undefined && { remedy },
         });
       } finally {
         this.#region = undefined;

@@ -7,13 +7,15 @@
 import { errorFields, type MemoryStatus } from "../../../core/mod.ts";
 import type { ReplicationDependencies } from "./dependencies.ts";
 import { type MemoryRecord, rolesChanged } from "./records.ts";
+import { lostRegionRemedy } from "./regions.ts";
 import type { ReplicaManager } from "./replica_manager.ts";
 
 const checkMs = 5000;
 const remedies = new Map([
-  ["region", "load it with `mycnet memory load`"],
-  ["vm", "boot it with `mycnet vm start`"],
+  ["region", lostRegionRemedy],
+  ["vm", "Boot it with `mycnet vm start`, or run `mycnet memory remove`."],
 ]);
+const otherRemedy = "Start it again, or run `mycnet memory remove`.";
 
 interface Finding {
   /** False while a silent holder may still have a copy. */
@@ -100,10 +102,7 @@ export class LostMemories implements Disposable {
       return { isLost: false, problem };
     }
     if (!await this.#replicas.isLost(found)) return undefined;
-    const remedy = remedies.get(kind) ?? "start it again";
-    return {
-      isLost: true,
-      problem: `${kind} "${name}" is lost: ${remedy}, or run \`mycnet memory remove\``,
-    };
+    const remedy = remedies.get(kind) ?? otherRemedy;
+    return { isLost: true, problem: `${kind} "${name}" is lost. ${remedy}` };
   }
 }

@@ -391,7 +391,14 @@ export function checkIsRegion(spec: MemorySpec): void {
   throw new MycnetError("invalid_argument", `name: "${spec.name}" is a ${spec.kind}, not a region`);
 }
 
+/** How to get a lost region back, and how to prevent the next loss. */
+export const lostRegionRemedy: string =
+  "Load it with `mycnet memory load`, or start it empty with `mycnet memory remove`. With " +
+  "saveOnStop: true, hostRegion keeps a region through a stop of all nodes. With " +
+  'ifLost: "empty", a lost region starts empty by itself.';
+
 /** Returns the error for a region of which no copy is left. */
 export function regionLost(name: string): MycnetError {
-  return new MycnetError("memory_lost", `all replicas of region "${name}" were lost`);
+  const message = `all replicas of region "${name}" were lost`;
+  return new MycnetError("memory_lost", message, { remedy: lostRegionRemedy });
 }

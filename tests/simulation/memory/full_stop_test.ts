@@ -50,6 +50,27 @@ scenario("a region outlives stops and starts in any order", once, async (sim) =>
   for (const name of "xy") assert.deepEqual(await filesOn(site, name), []);
 });
 
+scenario("a region that a stop has lost names saveOnStop as a remedy", once, async (sim) => {
+  const site = await Site.start(sim, "x");
+  await count(site, { saveOnStop: false });
+  await site.stop("x");
+  await sim.restart("x");
+  const counted = count(site);
+  await sim.until(() => /is lost/.test(site.nodes.a.value.health().reasons.join()), 30_000);
+  await sim.until(() => /cannot host/.test(reasons(site)), 30_000);
+  const remedy = /memory remove.*saveOnStop/;
+  assert.match(site.nodes.a.value.health().reasons.join(), remedy);
+  assert.match(site.nodes.x.value.health().reasons.find((it) => /cannot host/.test(it)), remedy);
+  const logged = sim.logs.find((it) => it.message.startsWith("Hosting a region failed"));
+  assert.match(logged.fields.remedy, remedy);
+
+  await site.nodes.a.value.get(replication).remove("orders");
+  assert.equal(await counted, 0);
+  await site.stop("x");
+  await sim.restart("x");
+  assert.equal(await count(site), 1);
+});
+
 scenario("a stop while the record changes keeps the file current", once, async (sim) => {
   const site = await Site.start(sim, "x");
   await count(site);
