@@ -75,6 +75,7 @@ export interface TableDefinition<
 export type TableHandlers<D, Extra = unknown> = D extends AnyTable ?
     & Omit<SessionHandlers<D, Extra>, keyof TableMethods<AnySchema> | "create">
     & Partial<Pick<SessionHandlers<D, Extra>, "create" & keyof SessionHandlers<D, Extra>>>
+    & { readonly [Name in keyof TableMethods<AnySchema>]?: never }
   : never;
 
 /** Options of a read from a table. */

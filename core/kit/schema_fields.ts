@@ -2,6 +2,8 @@
 import type { AnySchema, JsonSchema } from "../contracts/services.ts";
 import { jsonSchema } from "./define_service.ts";
 
+const scalarTypes: readonly unknown[] = ["string", "number", "integer", "boolean", "null"];
+
 /** What a schema says about one part of a path. */
 export interface PathStep {
   readonly name: string;
@@ -13,9 +15,12 @@ export interface PathStep {
   readonly hasDefault: boolean;
 }
 
-/** Returns one step for each part of a dotted path. What the schema does not show may be anything. */
+/**
+ * Returns one step for each part of a dotted path. What the schema does not show may be anything.
+ * Zod's dates and bigints, which JSON Schema lacks, have the types "date" and "bigint".
+ */
 export function followPath(schema: AnySchema, side: "input" | "output", path: string): PathStep[] {
-  const root = jsonSchema(schema, side, { libraryOptions: { unrepresentable: "any" } }) ?? {};
+  const root = jsonSchema(schema, side, { libraryOptions: { unrepresentable } }) ?? {};
   let parents = alternativesOf(root);
   return path.split(".").map((name) => {
     const siblings = parents.flatMap((it) => Object.keys(it.properties ?? {}));
@@ -30,6 +35,13 @@ export function followPath(schema: AnySchema, side: "input" | "output", path: st
       hasDefault: [...declared, ...values].some((it) => "default" in it),
     };
   });
+}
+
+function unrepresentable(
+  { zodSchema }: { zodSchema: { def?: { type: string } } },
+): JsonSchema | "any" {
+  const type = zodSchema.def?.type;
+  return type === "date" || type === "bigint" ? { type } : "any";
 }
 
 function alternativesOf(schema: JsonSchema): JsonSchema[] {
@@ -48,6 +60,6 @@ function propertyOf(schema: JsonSchema, name: string): JsonSchema[] {
   if (Object.hasOwn(properties, name)) return [properties[name]];
   const isClosed = schema.type === "object"
     ? schema.additionalProperties === false
-    : typeof schema.type === "string" && schema.type !== "array";
+    : scalarTypes.includes(schema.type);
   return isClosed ? [] : [{}];
 }

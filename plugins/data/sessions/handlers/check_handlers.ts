@@ -6,8 +6,9 @@ import {
   stateVersionOf,
 } from "../../../../core/mod.ts";
 
-/** @throws `invalid_argument` if a handler is missing. */
+/** @throws `invalid_argument` if a handler is missing, or would never run. */
 export function checkHandlers(definition: SessionDefinition, handlers: unknown): void {
+  checkNoStandardHandler(definition, handlers);
   const { stateVersion = 1 } = definition.session;
   const methods = Object.entries(definition.methods)
     .filter(([name, method]) => name !== "subscribe" && stateVersionOf(method) === undefined)
@@ -20,6 +21,17 @@ export function checkHandlers(definition: SessionDefinition, handlers: unknown):
     const remedy = name === "migrate"
       ? `Add migrate(state, version), which converts older states to stateVersion ${stateVersion}.`
       : "";
+    throw new MycnetError("invalid_argument", message, { remedy });
+  }
+}
+
+/** Such a handler is left over from a session type, and may hold a rule that callers rely on. */
+function checkNoStandardHandler(definition: SessionDefinition, handlers: unknown): void {
+  for (const [name, method] of Object.entries(definition.methods)) {
+    if (stateVersionOf(method) === undefined || Object(handlers)[name] === undefined) continue;
+    const message = `${definition.name}: the handler "${name}" would never run, because every ` +
+      "table has that method built in";
+    const remedy = "Remove the handler, or declare it in methods under another name.";
     throw new MycnetError("invalid_argument", message, { remedy });
   }
 }

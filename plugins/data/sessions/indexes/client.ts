@@ -35,8 +35,8 @@ import {
   type QueryRequest,
 } from "../../shards/queries/query_admission.ts";
 import type { OpenShards } from "../../shards/requests/type_shards.ts";
-import { cursorOf, entriesFor, rangeAfter } from "./conditions.ts";
-import { entryWith, fieldsToAsk, maxFields } from "./fields.ts";
+import { cursorOf, declaredEntries, rangeAfter } from "./conditions.ts";
+import { checkFields, entryWith, fieldsToAsk, maxFields } from "./fields.ts";
 import { LiveQueries } from "./live_queries.ts";
 import { PageReader } from "./page_reader.ts";
 import { queryCount } from "./pages.ts";
@@ -127,9 +127,10 @@ export class IndexClient {
     partition?: string,
   ): IndexQuery {
     const spec = declaredSpec(definition, name);
-    const entries = { ...entriesFor(definition.name, spec, conditions), partition };
+    const entries = { ...declaredEntries(definition, spec, conditions), partition };
     const label = labelOf(definition.name, spec);
     const inputOf = (options: PageOptions): PageInput => {
+      if (options.fields !== undefined) checkFields(definition, options.fields);
       const fields = fieldsToAsk(definition, options.fields);
       return { ...pageInputOf(entries, options), ...fields && { fields } };
     };

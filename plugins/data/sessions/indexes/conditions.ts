@@ -8,7 +8,9 @@ import {
   indexLimits,
   type IndexRange,
   invalidOption,
+  isTable,
   type OptionRules,
+  type SessionDefinition,
   validateStrictly,
 } from "../../../../core/mod.ts";
 import { LruCache } from "../../../shared/collections/lru_cache.ts";
@@ -23,6 +25,7 @@ import {
 } from "./encoding.ts";
 import type { EntriesInput } from "./requests.ts";
 import { type IndexSpec, labelOf } from "./spec.ts";
+import { checkKinds } from "./value_kinds.ts";
 
 const valueKinds = "a string, number, boolean, bigint or date";
 /** Above the length of any position, with all its characters escaped. */
@@ -57,6 +60,30 @@ export function entriesFor(type: string, spec: IndexSpec, conditions: object): E
   const isSingle = terms.length === 1 || !on.some((it) => isAnyOf(given.get(it)));
   const wanted = isSingle ? { term: terms[0] ?? absentTerm } : { term: absentTerm, terms };
   return { signature, name, ...wanted, range, stateVersion, defaulted, unchangedSince };
+}
+
+/**
+ * Like {@linkcode entriesFor}, for a program. A table also refuses a value of the wrong kind. Other
+ * session types find nothing for it, on which programs of release 6 may rely.
+ */
+export function declaredEntries(
+  definition: SessionDefinition,
+  spec: IndexSpec,
+  conditions: object,
+): EntriesInput {
+  const entries = entriesFor(definition.name, spec, conditions);
+  if (!isTable(definition)) return entries;
+  for (const [field, condition] of Object.entries(conditions)) {
+    checkKinds(definition, spec, field, valuesOf(condition));
+  }
+  return entries;
+}
+
+/** Returns the values or the bounds of a valid condition. */
+function valuesOf(condition: unknown): readonly unknown[] {
+  if (isAnyOf(condition)) return condition[anyOfKey];
+  if (isIndexValue(condition)) return [condition];
+  return Object.values(condition ?? {}).filter((it) => it !== undefined);
 }
 
 function isAnyOf(condition: unknown): condition is AnyOf<unknown> {

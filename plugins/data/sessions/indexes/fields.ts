@@ -1,6 +1,13 @@
 /** Returns only some top-level fields of the states that a query finds. */
 import { encode } from "@mycnet/protocols/codec";
-import { isPlain, type SessionDefinition, type SessionEntry } from "../../../../core/mod.ts";
+import {
+  didYouMean,
+  followPath,
+  invalidOption,
+  isPlain,
+  type SessionDefinition,
+  type SessionEntry,
+} from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import type { ListedSession } from "../../shards/requests/requests.ts";
 import { entryOf } from "../requests/listing.ts";
@@ -8,6 +15,26 @@ import { hasIndependentDefaults } from "../state/state_defaults.ts";
 
 /** The most names in the option `fields`. */
 export const maxFields = 256;
+
+/** The top-level fields of each type's states, or undefined if they may have any. */
+const declared = new WeakMap<SessionDefinition, readonly string[] | undefined>();
+
+/** @throws `invalid_argument` for a field that no state can have, such as a misspelled one. */
+export function checkFields(definition: SessionDefinition, fields: readonly string[]): void {
+  const names = declared.getOrInsertComputed(definition, declaredFields);
+  if (names === undefined) return;
+  const stray = fields.find((it) => !names.includes(it));
+  if (stray === undefined) return;
+  const problem = `"${definition.name}" has no field ${JSON.stringify(stray)}` +
+    `${didYouMean(stray, names)}; its top-level fields are ${names.join(", ")}`;
+  throw invalidOption("fields", problem);
+}
+
+function declaredFields({ session }: SessionDefinition): readonly string[] | undefined {
+  // If the schema rules out a name that it does not declare, it rules out all such names.
+  const [{ schemas, siblings }] = followPath(session.state, "output", "");
+  return schemas.length === 0 ? [...new Set(siblings)] : undefined;
+}
 
 /** Returns the fields that hosts have to send, or undefined if the caller needs whole states. */
 export function fieldsToAsk(

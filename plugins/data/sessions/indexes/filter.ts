@@ -5,7 +5,7 @@ import { partitionOf } from "../../../shared/shards/placement.ts";
 import type { IndexFilter } from "../bulk/selection.ts";
 import { sortable } from "../../shards/rows/row_order.ts";
 import { declaredSpec, pageInputOf } from "./client.ts";
-import { cursorOf, entriesFor } from "./conditions.ts";
+import { cursorOf, declaredEntries } from "./conditions.ts";
 import { entriesOf } from "./entries.ts";
 import { queryPage } from "./pages.ts";
 import { type EntriesInput, indexHostsOf, termsOf } from "./requests.ts";
@@ -20,7 +20,7 @@ export function declaredFilter(
   dryRun: boolean | undefined,
 ): IndexFilter {
   const spec = declaredSpec(definition, index);
-  return filterOf(spec, { ...entriesFor(definition.name, spec, conditions), dryRun });
+  return filterOf(spec, { ...declaredEntries(definition, spec, conditions), dryRun });
 }
 
 /** Returns the filter for some entries. */

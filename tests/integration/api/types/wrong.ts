@@ -119,6 +119,8 @@ export async function table(node: Node): Promise<void> {
   node.host(dimmers);
   // @ts-expect-error -- nor here.
   node.host(dimmers, {});
+  // @ts-expect-error -- the table's own `get` runs instead.
+  node.host(dimmers, { dim() {}, get: () => ({ state: "up", watts: 1 }) });
   // @ts-expect-error -- a session type needs its handlers.
   node.host(door);
   // @ts-expect-error -- a session type is not a table.
