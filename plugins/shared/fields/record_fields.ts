@@ -91,7 +91,18 @@ function isRemovable(
 function variantsOf(allowed: readonly Shape[], value: unknown): Variant[] {
   const isObject = isPlain(value);
   const fields = new Map(isObject ? Object.entries(value) : []);
-  return [...new Set(allowed)].flatMap((it) => counterparts(it, !isObject, fields));
+  const variants = [...new Set(allowed)].flatMap((it) => counterparts(it, !isObject, fields));
+  if (variants.length < 2) return variants;
+  const fitting = variants.filter((it) => fitsEnums(it, fields));
+  return fitting.length > 0 ? fitting : variants;
+}
+
+/** A union's tag may have several values in a variant. A null may be about to remove its field. */
+function fitsEnums(variant: Variant, fields: ReadonlyMap<string, unknown>): boolean {
+  return variant.fields.entries().every(([name, shape]) => {
+    const value = fields.get(name);
+    return value === undefined || value === null || shape.hasDefault || !shape.excludes(value);
+  });
 }
 
 function shapeOf(schema: AnySchema, side: "input" | "output"): Shape {

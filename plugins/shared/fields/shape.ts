@@ -71,6 +71,13 @@ export class Shape {
     return this.#schema.default !== undefined;
   }
 
+  /** True if the schema lists its values, and this is not among them. */
+  excludes(value: unknown): boolean {
+    const { $ref, enum: values } = this.#schema;
+    const listed = $ref === undefined ? values : resolve(this.#root, $ref).enum;
+    return listed !== undefined && !listed.includes(value);
+  }
+
   /** True if null is one of the values. Use it only for a schema of this node. */
   get allowsNull(): boolean {
     const { $ref, anyOf, oneOf, allOf, type, enum: values } = this.#schema;

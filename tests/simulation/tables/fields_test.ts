@@ -218,3 +218,18 @@ scenario("an update has the fields of its record's variant", once, async (sim) =
   const square = { kind: "square", side: 2 };
   assert.deepEqual(await table.update("1", (it) => ({ ...it, ...square })), square);
 });
+
+scenario("a tag with several values selects its variant of a union", once, async (sim) => {
+  const union = z.discriminatedUnion("kind", [
+    z.object({ kind: z.enum(["a", "b"]), note: z.string().optional() }),
+    z.object({ kind: z.literal(["c", "d"]), note: z.string().nullable(), size: z.int() }),
+  ]);
+  const { table } = await start(sim, tableOf(union));
+  await assert.rejects(table.put("1", { kind: "a", size: 1 }), unknown("size"));
+  await table.put("1", { kind: "a", note: "n" });
+  await assert.rejects(table.update("1", { size: 1 }), unknown("size"));
+  assert.deepEqual(await table.update("1", { note: null }), { kind: "a" });
+  const other = { kind: "d", note: null, size: 1 };
+  assert.deepEqual(await table.update("1", other), other);
+  await assert.rejects(table.update("1", { kind: "e" }), /kind/);
+});
