@@ -192,6 +192,7 @@ scenario("a host with fewer shards never looks fit for a rollout", once, async (
   await sim.run(20_000);
   assert.equal(worker.value.health().waitingFor, undefined);
   assert.equal(worker.value.health().reports["replication-log"].blocksDeploy, true);
+  assert.match(`${worker.value.health().reasons}`, /with 12 shards .* was created with 20/);
 });
 
 test("a caller of release 4 gets an error instead of wrong counts", async (it) => {

@@ -125,7 +125,8 @@ export class LogHost implements HostedLog, LogContext {
     if (format > currentRelease) {
       return `the cluster is finalized at release ${format}; upgrade this node`;
     }
-    return this.#copies.problem ?? this.#copies.mismatch ?? this.#missingFormat ??
+    // A journal with more shards cannot be opened, and only the mismatch has their number.
+    return this.#copies.mismatch ?? this.#copies.problem ?? this.#missingFormat ??
       this.replicator.problem;
   }
 
