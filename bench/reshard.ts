@@ -7,6 +7,7 @@
  * in a second cluster. They go from 32 shards to 64. The pause is the longest time in which one
  * writer gets no answer. Live memory is a host's heap and buffers after a collection, at its
  * highest. Collections lengthen the pause, so it is sampled in a second resharding, back to 32.
+ * Last, the type gets an index, and a third resharding shows how long its queries get no answer.
  */
 import assert from "node:assert/strict";
 import { rootPath } from "../tests/harness/processes.ts";
@@ -23,6 +24,7 @@ type Cluster = Awaited<ReturnType<typeof startOurs>>;
 
 const program = new URL("./programs/backups.ts", import.meta.url);
 const samplePauseMs = 500;
+const timeout = 600_000;
 
 /** Runs a command, and returns its time and what it has printed. */
 async function mycnet({ folder }: Cluster, ...words: string[]) {
@@ -48,6 +50,15 @@ async function peakLiveMiB({ voters }: Cluster, work: Promise<unknown>): Promise
   return peak;
 }
 
+async function queriesThroughResharding(cluster: Cluster): Promise<Updates> {
+  const { client, voters } = cluster;
+  for (const voter of voters) await voter.ask("addIndex");
+  await client.ask("query", timeout);
+  await client.ask("startUpdates", { writers: 1, timeout, queries: true });
+  await mycnet(cluster, "sessions", "reshard", "account", "--shards", "64");
+  return await client.ask<Updates>("stopUpdates");
+}
+
 async function measure(sessions: number) {
   await using stack = new AsyncDisposableStack();
   const cluster = await startOurs(stack, program);
@@ -58,17 +69,19 @@ async function measure(sessions: number) {
   const backup = await mycnet(cluster, "backup", file);
   const restore = await mycnet(cluster, "restore", file, "--overwrite");
 
-  await client.ask("startUpdates", { writers: 1, timeout: 600_000 });
+  await client.ask("startUpdates", { writers: 1, timeout });
   const { output } = await mycnet(cluster, "sessions", "reshard", "account", "--shards", "64");
   const { pauseMs, failed } = await client.ask<Updates>("stopUpdates");
   const back = mycnet(cluster, "sessions", "reshard", "account", "--shards", "32");
   const liveMiB = await peakLiveMiB(cluster, back);
   assert.equal(await client.ask("count"), sessions);
+  const queries = await queriesThroughResharding(cluster);
   return {
     sessions,
     pause: pauseMs / 1000,
     estimate: JSON.parse(output).estimatedPauseMs / 1000,
-    failed,
+    queryPause: queries.pauseMs / 1000,
+    failed: failed + queries.failed,
     backup: backup.seconds,
     restore: restore.seconds,
     times: pauseMs / 1000 / (backup.seconds + restore.seconds),
@@ -83,6 +96,7 @@ export async function benchReshard({ seconds }: BenchOptions): Promise<Report> {
     sessions: "sessions",
     pause: "pause, s",
     estimate: "its estimate, s",
+    queryPause: "pause of an index, s",
     failed: "failed calls",
     backup: "backup, s",
     restore: "restore, s",

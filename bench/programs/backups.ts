@@ -8,16 +8,18 @@ import { type Commands, serveCommands } from "../lib/program.ts";
 import { settled, startNode } from "./sessions.ts";
 
 const state = z.object({ balance: z.int(), notes: z.string() });
-const account = defineSession("account", {
+const parts = {
   version: 1,
   state,
   methods: {
     add: { input: z.int(), output: z.int() },
     read: { input: z.void(), output: state, readOnly: true },
   },
-});
+} as const;
+const account = defineSession("account", parts);
+const indexed = defineSession("account", { ...parts, indexes: { byNotes: { on: ["notes"] } } });
 
-/** The updates between `startUpdates` and `stopUpdates`. */
+/** The updates or queries between `startUpdates` and `stopUpdates`. */
 export interface Updates {
   readonly perSecond: number;
   readonly failed: number;
@@ -28,12 +30,16 @@ export interface Updates {
 interface UpdateOptions {
   readonly writers?: number;
   readonly timeout?: number;
+  /** Queries the index instead. */
+  readonly queries?: boolean;
 }
 
 function clientCommands(node: Node): Commands {
   let filled = 0;
   const session = (at = Math.floor(Math.random() * filled)) => node.session(account, `key-${at}`);
   const read: Start = (done) => void session().read().then(done);
+  const query = (timeout?: number) =>
+    node.sessions(indexed).index("byNotes", { notes: "" }).count({ timeout });
   let stop: () => Promise<Updates>;
   return {
     settled: () => settled(node, 1),
@@ -50,13 +56,15 @@ function clientCommands(node: Node): Commands {
       return count;
     },
     memory,
+    query: (timeout) => query(Number(timeout)),
     startUpdates(options) {
-      const { writers = 256, timeout } = (options ?? {}) as UpdateOptions;
+      const { writers = 256, timeout, queries } = (options ?? {}) as UpdateOptions;
       const startMs = performance.now();
       let [isRunning, calls, failed, pauseMs, lastMs] = [true, 0, 0, 0, startMs];
       const callers = forEachConcurrently(Array(writers), writers, async () => {
         while (isRunning) {
-          await session().add(1, { timeout }).then(() => calls++, () => failed++);
+          const call = queries ? query(timeout) : session().add(1, { timeout });
+          await call.then(() => calls++, () => failed++);
           pauseMs = Math.max(pauseMs, -lastMs + (lastMs = performance.now()));
         }
       });
@@ -70,18 +78,28 @@ function clientCommands(node: Node): Commands {
   };
 }
 
-if (import.meta.main) {
-  await using node = await startNode({
-    admin: { bindAddress: "127.0.0.1:0" },
-    policy: { allow: [{ nodes: ["client"], read: ["sessions"] }] },
-  });
-  if (node.self.type === "sclerotia") {
-    node.host(account, {
+function hostCommands(node: Node): Commands {
+  const host = (definition: typeof account) =>
+    node.host(definition, {
       // Hexadecimal digits compress to about half.
       create: () => ({ balance: 0, notes: crypto.getRandomValues(new Uint8Array(91)).toHex() }),
       add: (amount, { state }) => state.balance += amount,
       read: (_, { state }) => state,
     });
-  }
-  await serveCommands("", clientCommands(node));
+  const hosted = host(account);
+  return {
+    async addIndex() {
+      await hosted[Symbol.asyncDispose]();
+      await host(indexed).whenReady();
+    },
+  };
+}
+
+if (import.meta.main) {
+  await using node = await startNode({
+    admin: { bindAddress: "127.0.0.1:0" },
+    policy: { allow: [{ nodes: ["client"], read: ["sessions"] }] },
+  });
+  const ofHost = node.self.type === "sclerotia" ? hostCommands(node) : {};
+  await serveCommands("", { ...clientCommands(node), ...ofHost });
 }
