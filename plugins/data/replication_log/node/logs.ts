@@ -363,8 +363,13 @@ export class Logs implements AsyncDisposable {
     this.hosted.set(log.id, log);
     this.#hostedShards += log.placers.length;
     if (this.#drain !== undefined) void log.leave(0, this.#drain.returns);
-    this.#ticks ??= repeatEvery(host, () => this.#tickMs, () => this.#tick());
+    this.#startTicks();
     return log;
+  }
+
+  /** A method of its own, so that the timer's closures do not keep the first log in memory. */
+  #startTicks(): void {
+    this.#ticks ??= repeatEvery(this.#dependencies.host, () => this.#tickMs, () => this.#tick());
   }
 
   get #operationDependencies(): OperationDependencies {
