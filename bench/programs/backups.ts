@@ -40,7 +40,7 @@ function clientCommands(node: Node): Commands {
   const read: Start = (done) => void session().read().then(done);
   const query = (timeout?: number) =>
     node.sessions(indexed).index("byNotes", { notes: "" }).count({ timeout });
-  let stop: () => Promise<Updates>;
+  let stop: (() => Promise<Updates>) | undefined;
   return {
     settled: () => settled(node, 1),
     load: (options) => load({ read }, options as LoadOptions),
@@ -74,7 +74,7 @@ function clientCommands(node: Node): Commands {
         return { perSecond: 1000 * calls / (lastMs - startMs), failed, pauseMs };
       };
     },
-    stopUpdates: () => stop(),
+    stopUpdates: () => stop?.(),
   };
 }
 
@@ -101,5 +101,8 @@ if (import.meta.main) {
     policy: { allow: [{ nodes: ["client"], read: ["sessions"] }] },
   });
   const ofHost = node.self.type === "sclerotia" ? hostCommands(node) : {};
-  await serveCommands("", { ...clientCommands(node), ...ofHost });
+  const ofClient = clientCommands(node);
+  await serveCommands("", { ...ofClient, ...ofHost });
+  // After a failed benchmark, they would go on calling a node that has stopped.
+  await ofClient.stopUpdates(undefined);
 }
