@@ -16,13 +16,13 @@ import type {
  * optional field, unless its schema allows null as a value.
  */
 export type RecordChanges<Input, State = Input> = {
-  readonly [Field in keyof Input]?: Input[Field] | Removal<State, Field> | undefined;
+  readonly [Field in keyof Input]?:
+    | Input[Field]
+    | undefined
+    // Null, for a field that a stored record may lack.
+    | (Field extends keyof State ? Record<never, never> extends Pick<State, Field> ? null : never
+      : never);
 };
-
-/** Null for a field that a stored record may lack. */
-type Removal<State, Field> = Field extends keyof State
-  ? Record<never, never> extends Pick<State, Field> ? null : never
-  : never;
 
 /** The methods that every table has, as gateways and `authorize` see them. */
 export type TableMethods<S extends AnySchema> = {
