@@ -233,3 +233,39 @@ scenario("a tag with several values selects its variant of a union", once, async
   assert.deepEqual(await table.update("1", other), other);
   await assert.rejects(table.update("1", { kind: "e" }), /kind/);
 });
+
+scenario("a field that only another variant or position keeps is refused", once, async (sim) => {
+  const email = z.object({ email: z.string() });
+  const phone = z.object({ phone: z.string(), note: z.string().optional() });
+  const contact = z.union([email, phone]);
+  const lost = (field: string) => ({
+    code: "invalid_argument",
+    message: new RegExp(`"item" would lose the field "${field}"`),
+  });
+  const both = { email: "e", phone: "p" };
+  const { table, deploy } = await start(sim, tableOf(contact));
+  await assert.rejects(table.insert("1", both), lost("phone"));
+  await table.insert("1", { email: "e" });
+  await assert.rejects(table.update("1", { note: "n" }), lost("note"));
+  await assert.rejects(table.update("1", { phone: "p" }), lost("phone"));
+  await table.put("1", { phone: "p", note: "n" });
+  assert.deepEqual(await table.update("1", { note: null }), { phone: "p" });
+
+  const fields = { contact, pair: z.tuple([email, phone]), title: z.string() };
+  const nested = await deploy(tableOf(z.object(fields).partial()));
+  const record = { title: "t", contact: { phone: "p" }, pair: [{ email: "e" }, { phone: "p" }] };
+  await nested.insert("2", record);
+  await assert.rejects(nested.update("2", { title: null, contact: both }), lost("contact.phone"));
+  await assert.rejects(nested.update("2", { pair: [{ email: "e" }, both] }), lost("pair.email"));
+  await assert.rejects(nested.update("2", { contact: { phone: 5 } }), /contact/);
+  assert.deepEqual(await nested.get("2"), record);
+});
+
+scenario("a variant of an untagged union may consume a field", once, async (sim) => {
+  const password = z.object({ password: z.string() })
+    .transform(({ password }) => ({ length: password.length }));
+  const login = z.union([z.object({ token: z.string() }), password]);
+  const { table } = await start(sim, tableOf(z.object({ login })));
+  await table.insert("1", { login: { password: "abc" } });
+  assert.deepEqual(await table.get("1"), { login: { length: 3 } });
+});

@@ -1,18 +1,25 @@
 /**
- * Refuses a write with a field that the table does not declare, such as a misspelled one.
+ * Refuses a write with a field that the table would not store: a misspelled one, or one that belongs
+ * to another variant of a union.
  *
  * Three kinds of undeclared field pass: a retired one, one that the schema keeps or derives, and one
  * that the record already has with that value, because a caller may write back what it has read.
  * A timer's input is not checked, since no caller could correct it.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
+import { CallError, givenFields, type SessionCallContext } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { hasStrippedFields, unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
-import { type UndeclaredField, undeclaredFields } from "../../../shared/fields/record_fields.ts";
+import {
+  type UndeclaredField,
+  undeclaredFields,
+  withRemovals,
+} from "../../../shared/fields/record_fields.ts";
 import { Draft } from "../handlers/draft.ts";
 import { andThen, type Eventual, type SessionType } from "../handlers/session_type.ts";
+
+type Fields = Record<string, unknown>;
 
 /** Checks the input of `insert` or `put`, given its parsed form. @throws `invalid_argument`. */
 export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): Eventual<void> {
@@ -23,9 +30,11 @@ export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): E
 }
 
 /** Checks the input of `update`. @throws `invalid_argument`. */
-export function checkChanges(type: SessionType, draft: Draft, stored: object): Eventual<void> {
-  const sent = callOf(draft).unparsedInput as object | undefined;
-  return sent && check(type, draft, { ...stored, ...sent }, stored);
+export function checkChanges(type: SessionType, draft: Draft, stored: Fields): Eventual<void> {
+  const sent = callOf(draft).unparsedInput as Fields | undefined;
+  if (!sent) return;
+  const changes = withRemovals(type.definition.session.state, givenFields(sent), stored);
+  return check(type, draft, givenFields({ ...stored, ...changes }), stored);
 }
 
 /** @param whole the new record before parsing. */
@@ -39,8 +48,9 @@ function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown)
   const added = undeclared.filter((it) => !isRetired(it.path) && !known.has(identify(it)));
   if (added.length === 0) return;
   return andThen(unknownFieldsOf(schema, whole), (stripped) => {
-    const lost = added.find(({ path }) => stripped?.includes(path.at(-1)!) ?? true);
-    if (lost !== undefined) throw undeclaredError(type.name, lost);
+    const lost = added.find((it) => stripped?.includes(it.path.at(-1)!) ?? !it.isInSomeVariant);
+    if (lost === undefined) return;
+    throw lost.isInSomeVariant ? variantError(type.name, lost) : undeclaredError(type.name, lost);
   });
 }
 
@@ -60,5 +70,13 @@ function undeclaredError(table: string, { path, variants }: UndeclaredField): Ca
   const remedy =
     "Correct its name, or leave it out. If it has been removed from the schema, list " +
     "it in retiredFields.";
+  return new CallError("invalid_argument", message, { remedy });
+}
+
+function variantError(table: string, { path }: UndeclaredField): CallError {
+  const field = JSON.stringify(path.join("."));
+  const message = `"${table}" would lose the field ${field}, because the ` +
+    "union's variant or the tuple's position that matches the value does not declare it";
+  const remedy = "Send the fields of one variant only, or declare the field in the matching one.";
   return new CallError("invalid_argument", message, { remedy });
 }
