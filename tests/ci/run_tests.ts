@@ -17,6 +17,7 @@
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { existsSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { readTree, root, type SourceFile } from "../lint/tree.ts";
 import { type Batch, batchesOf } from "./batches.ts";
@@ -175,6 +176,10 @@ async function runAndCount(job: Job, slot: number): Promise<void> {
 const cacheArgs = ["test", "--no-run", "--no-check", "--quiet", ...files];
 await new Deno.Command(Deno.execPath(), { args: cacheArgs, cwd: root }).spawn().status;
 
+/** The state folder of a node without `stateDir`. Once it exists, all such nodes share its lock. */
+const defaultStateDir = new URL(".mycnet", root);
+const hadDefaultStateDir = existsSync(defaultStateDir);
+
 const cores = Number(Deno.env.get("DENO_JOBS")) || navigator.hardwareConcurrency;
 await Promise.all([
   runWeighted(jobs.filter((it) => !it.lowPriority), cores, runAndCount),
@@ -184,6 +189,12 @@ await Promise.all([
 Deno.removeSync(sharedFolder, { recursive: true });
 if (options.record) recordTimings(measured, [...quick, ...slow]);
 for (const name of failures) console.log(`Failed: ${name}`);
+if (!hadDefaultStateDir && existsSync(defaultStateDir)) {
+  console.log(
+    "Failed: a test created .mycnet in the checkout. Give its node a temporary stateDir.",
+  );
+  total.failed++;
+}
 console.log(
   `\n${total.failed === 0 ? "ok" : "FAILED"} | ${total.passed} passed | ${total.failed} failed | ` +
     `${total.ignored} ignored (${secondsSince(start)} s)`,

@@ -15,6 +15,7 @@ import {
   defineWorkflow,
 } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
+import { tempFolder } from "../../harness/processes.ts";
 import { patienceMs, waitFor } from "../../harness/wait.ts";
 
 const account = defineSession("account", {
@@ -148,8 +149,10 @@ Deno.test("a rule and its handler get the same generated default, and null is no
 Deno.test("a gateway forwards nothing in its start-up, nor to a server that has lost its rule", async () => {
   const started = Promise.withResolvers();
   const token = "0123456789abcdef0123";
+  await using folder = await tempFolder();
   await using node = await createNode({
     config: false,
+    cwd: folder.path,
     log() {},
     readyAfter: started.promise,
     plugins: { "public-gateway": gateway, admin: { bindAddress: "127.0.0.1:0", token } },
