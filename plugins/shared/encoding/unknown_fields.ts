@@ -136,7 +136,10 @@ function compare(value: unknown, parsed: unknown, path: unknown[], found: Stripp
 }
 
 /** Returns the parsed form of each item. A schema's transform may have sorted or filtered them. */
-function outputsOf(items: readonly unknown[], parsed: readonly unknown[]): readonly unknown[] {
+export function outputsOf(
+  items: readonly unknown[],
+  parsed: readonly unknown[],
+): readonly unknown[] {
   const left = new Set(parsed);
   const outputs = items.map((it) => {
     const output = left.values().find((candidate) => agrees(it, candidate));

@@ -133,10 +133,7 @@ export function counterparts(
 }
 
 /** A union parses an object with a variant whose required fields it has. */
-export function preferComplete(
-  variants: readonly Variant[],
-  fields: ReadonlyMap<string, unknown>,
-): readonly Variant[] {
+function preferComplete(variants: Variant[], fields: ReadonlyMap<string, unknown>): Variant[] {
   const complete = variants.filter((it) => it.required.every((name) => fields.has(name)));
   return complete.length > 0 ? complete : variants;
 }

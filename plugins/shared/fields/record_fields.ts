@@ -1,21 +1,19 @@
 /** Reads which fields a table's schema declares, and which of them a record may lack. */
 import { type AnySchema, approximateSchema, isPlain } from "../../../core/mod.ts";
-import { counterparts, type FieldPath, itemsOf, preferComplete, shapesOfField } from "./gaps.ts";
+import { counterparts, type FieldPath, itemsOf, shapesOfField } from "./gaps.ts";
 import { Shape, type Variant } from "./shape.ts";
 
 type Fields = Record<string, unknown>;
 
-/** A field that a value has, and that its schema, or a variant that may parse it, does not declare. */
+/** A field that a value has, and its schema does not declare. */
 export interface UndeclaredField {
   readonly path: FieldPath;
   readonly value: unknown;
   /** The objects that the schema allows in place of the one that has the field. */
   readonly variants: readonly Variant[];
-  /** True if one of them declares it. Only parsing then shows whether the field is kept. */
-  readonly isInSomeVariant: boolean;
 }
 
-/** Describes a date or a bigint. Without a type, it would seem to allow null. */
+/** Describes a date, a bigint or a transform's output. Without a type, it would seem to allow null. */
 const notJson = Object.freeze({ type: "other" });
 const shapes = { input: new WeakMap<AnySchema, Shape>(), output: new WeakMap<AnySchema, Shape>() };
 
@@ -51,37 +49,65 @@ export function undeclaredFields(
   whole: unknown = value,
 ): UndeclaredField[] {
   const found: UndeclaredField[] = [];
-  collectUndeclared(value, whole, [shapeOf(schema, "input")], [], found);
+  collectUndeclared(value, variantsOf([shapeOf(schema, "input")], whole), [], found);
   return found;
 }
 
 function collectUndeclared(
   value: unknown,
-  whole: unknown,
-  expected: readonly Shape[],
+  variants: readonly Variant[],
   path: FieldPath,
   found: UndeclaredField[],
 ): void {
-  const variants = variantsOf(expected, whole);
   if (variants.length === 0) return; // The schema says nothing about the fields of this value.
   const descend = (inner: unknown, allowed: readonly Shape[], at: FieldPath): void => {
-    if (typeof inner === "object") collectUndeclared(inner, inner, allowed, at, found);
+    if (typeof inner === "object") collectUndeclared(inner, variantsOf(allowed, inner), at, found);
   };
   if (!isPlain(value)) {
     const allowed = variants.flatMap((it) => it.rest ?? []);
     for (const item of itemsOf(value) ?? []) descend(item, allowed, path);
     return;
   }
-  const likely = variants.length > 1 ? preferComplete(variants, fieldsOf(whole)) : variants;
   for (const [name, field] of Object.entries(value)) {
     if (field === undefined) continue;
     const allowed = shapesOfField(variants, name);
-    if (likely.some((it) => !it.fields.has(name) && it.rest === undefined)) {
-      const isInSomeVariant = allowed.length > 0;
-      found.push({ path: [...path, name], value: field, variants, isInSomeVariant });
-    }
-    descend(field, allowed, [...path, name]);
+    if (allowed.length === 0) found.push({ path: [...path, name], value: field, variants });
+    else descend(field, allowed, [...path, name]);
   }
+}
+
+/**
+ * Returns a field that parsing has stripped although the schema declares it. That happens if it
+ * belongs to another variant of an untagged union, or to another position of a tuple.
+ */
+export function fieldOfOtherVariant(
+  schema: AnySchema,
+  record: unknown,
+  parsed: unknown,
+): FieldPath | undefined {
+  return findStripped(record, parsed, [shapeOf(schema, "output")]);
+}
+
+function findStripped(value: unknown, parsed: unknown, allowed: Shape[]): FieldPath | undefined {
+  if (typeof value !== "object" || value === parsed) return undefined;
+  // A transform may consume fields and move items.
+  if (allowed.some((it) => it.hasType(notJson.type))) return undefined;
+  const variants = variantsOf(allowed, value);
+  if (isPlain(value) && isPlain(parsed)) {
+    for (const [name, field] of Object.entries(value)) {
+      const declared = shapesOfField(variants, name);
+      if (field === undefined || field === null || declared.length === 0) continue;
+      if (!Object.hasOwn(parsed, name)) return [name];
+      const inner = findStripped(field, parsed[name], declared);
+      if (inner !== undefined) return [name, ...inner];
+    }
+    return undefined;
+  }
+  const itemShapes = variants.flatMap((it) => it.rest ?? []);
+  const parsedItems = [...itemsOf(parsed) ?? []];
+  return [...itemsOf(value) ?? []].values()
+    .map((item, at) => findStripped(item, parsedItems[at], itemShapes))
+    .find((it) => it !== undefined);
 }
 
 /** A field with a default is not removable, since that would silently reset it. */
@@ -98,15 +124,11 @@ function isRemovable(
 
 function variantsOf(allowed: readonly Shape[], value: unknown): Variant[] {
   const isObject = isPlain(value);
-  const fields = fieldsOf(value);
+  const fields = new Map(isObject ? Object.entries(value) : []);
   const variants = [...new Set(allowed)].flatMap((it) => counterparts(it, !isObject, fields));
   if (variants.length < 2) return variants;
   const fitting = variants.filter((it) => fitsEnums(it, fields));
   return fitting.length > 0 ? fitting : variants;
-}
-
-function fieldsOf(value: unknown): Map<string, unknown> {
-  return new Map(isPlain(value) ? Object.entries(value) : []);
 }
 
 /** A union's tag may have several values in a variant. A null may be about to remove its field. */

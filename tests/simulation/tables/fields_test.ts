@@ -249,23 +249,46 @@ scenario("a field that only another variant or position keeps is refused", once,
   await assert.rejects(table.update("1", { note: "n" }), lost("note"));
   await assert.rejects(table.update("1", { phone: "p" }), lost("phone"));
   await table.put("1", { phone: "p", note: "n" });
+  await assert.rejects(table.put("1", both), lost("phone"));
+  await assert.rejects(table.update("1", { email: "e" }), lost("phone"));
   assert.deepEqual(await table.update("1", { note: null }), { phone: "p" });
+  assert.deepEqual(await table.update("1", { phone: null, email: "e" }), { email: "e" });
 
-  const fields = { contact, pair: z.tuple([email, phone]), title: z.string() };
+  const title = z.string().transform(Number); // The stored record cannot be parsed again.
+  const fields = { contact, pair: z.tuple([email, phone]), title };
   const nested = await deploy(tableOf(z.object(fields).partial()));
-  const record = { title: "t", contact: { phone: "p" }, pair: [{ email: "e" }, { phone: "p" }] };
+  const record = { title: "5", contact: { phone: "p" }, pair: [{ email: "e" }, { phone: "p" }] };
   await nested.insert("2", record);
+  await assert.rejects(nested.update("2", { contact: both }), lost("contact.phone"));
   await assert.rejects(nested.update("2", { title: null, contact: both }), lost("contact.phone"));
   await assert.rejects(nested.update("2", { pair: [{ email: "e" }, both] }), lost("pair.email"));
   await assert.rejects(nested.update("2", { contact: { phone: 5 } }), /contact/);
-  assert.deepEqual(await nested.get("2"), record);
+  assert.deepEqual(await nested.get("2"), { ...record, title: 5 });
 });
 
-scenario("a variant of an untagged union may consume a field", once, async (sim) => {
-  const password = z.object({ password: z.string() })
-    .transform(({ password }) => ({ length: password.length }));
-  const login = z.union([z.object({ token: z.string() }), password]);
-  const { table } = await start(sim, tableOf(z.object({ login })));
-  await table.insert("1", { login: { password: "abc" } });
-  assert.deepEqual(await table.get("1"), { login: { length: 3 } });
+scenario("a transform may consume fields and move items", once, async (sim) => {
+  const [id, name] = [z.int(), z.string()];
+  const joined = z.object({ first: name, last: name })
+    .transform(({ first, last }) => ({ name: `${first} ${last}` }));
+  const user = z.union([z.object({ id, name }), z.object({ id })]);
+  const reversed = z.array(user).transform((it) => it.toReversed());
+  const users = [{ id: 1, name: "a" }, { id: 2 }];
+  const cases = [
+    [z.union([joined, z.object({ name }).partial()]), { first: "a", last: "b" }, { name: "a b" }],
+    [
+      z.object({ user, tag: z.object({ name }).transform((it) => ({ text: it.name })) }),
+      { user: users[0], tag: { name: "t" } },
+      { user: users[0], tag: { text: "t" } },
+    ],
+    [z.object({ users: reversed }), { users }, { users: users.toReversed() }],
+  ] as const;
+  const { node } = await start(sim, tableOf(state));
+  for (const [at, [state, sent, expected]] of cases.entries()) {
+    const type = defineTable(`case${at}`, { state, shards: 1 });
+    await node().host(type).whenReady();
+    await node().table(type).insert("1", sent);
+    assert.deepEqual(await node().table(type).get("1"), expected);
+    await node().table(type).put("1", sent);
+    assert.deepEqual(await node().table(type).get("1"), expected);
+  }
 });

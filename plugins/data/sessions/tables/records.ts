@@ -16,7 +16,11 @@ import {
   parseValue,
   schemaOfFields,
 } from "../../../../core/mod.ts";
-import { hasStrippedFields, withCopiedFields } from "../../../shared/encoding/unknown_fields.ts";
+import {
+  hasStrippedFields,
+  outputsOf,
+  withCopiedFields,
+} from "../../../shared/encoding/unknown_fields.ts";
 import { andThen, type Eventual } from "../handlers/session_type.ts";
 
 type Fields = Record<string, unknown>;
@@ -102,7 +106,7 @@ function withoutUnknownFields(stored: unknown, known: unknown): unknown {
     return new Map([...stored].map(([key, it]) => [key, withoutUnknownFields(it, known.get(key))]));
   }
   if (!isList(stored) || !isList(known)) return stored;
-  const knownItems = [...known];
+  const knownItems = outputsOf([...stored], [...known]);
   return listLike(stored, [...stored].map((it, at) => withoutUnknownFields(it, knownItems[at])));
 }
 
@@ -130,10 +134,11 @@ function withUnknownFields(value: unknown, stored: unknown, known: unknown): unk
 /** Items move, so a stored item passes its unknown fields only to a new item that equals it. */
 function itemsWithUnknownFields(items: unknown[], stored: unknown[], known: unknown[]): unknown[] {
   const contentOf = (item: unknown): string => encode(item, "state").toBase64();
-  const positions = Map.groupBy(known.keys(), (at) => contentOf(known[at]));
+  const outputs = outputsOf(stored, known);
+  const positions = Map.groupBy(outputs.keys(), (at) => contentOf(outputs[at]));
   return items.map((item) => {
     const at = positions.get(contentOf(item))?.shift();
-    return at === undefined ? item : withUnknownFields(item, stored[at], known[at]);
+    return at === undefined ? item : withUnknownFields(item, stored[at], outputs[at]);
   });
 }
 

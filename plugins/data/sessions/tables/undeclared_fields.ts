@@ -1,40 +1,58 @@
 /**
- * Refuses a write with a field that the table would not store: a misspelled one, or one that belongs
- * to another variant of a union.
+ * Refuses a write with a field that the table does not declare, such as a misspelled one.
  *
  * Three kinds of undeclared field pass: a retired one, one that the schema keeps or derives, and one
  * that the record already has with that value, because a caller may write back what it has read.
  * A timer's input is not checked, since no caller could correct it.
  */
 import { encode } from "@mycnet/protocols/codec";
-import { CallError, givenFields, type SessionCallContext } from "../../../../core/mod.ts";
+import { CallError, type SessionCallContext } from "../../../../core/mod.ts";
 import { decodeState } from "../../../shared/encoding/stored_state.ts";
 import { hasStrippedFields, unknownFieldsOf } from "../../../shared/encoding/unknown_fields.ts";
 import { retiredIn } from "../../../shared/fields/gaps.ts";
 import {
+  fieldOfOtherVariant,
   type UndeclaredField,
   undeclaredFields,
-  withRemovals,
 } from "../../../shared/fields/record_fields.ts";
 import { Draft } from "../handlers/draft.ts";
 import { andThen, type Eventual, type SessionType } from "../handlers/session_type.ts";
-
-type Fields = Record<string, unknown>;
 
 /** Checks the input of `insert` or `put`, given its parsed form. @throws `invalid_argument`. */
 export function checkRecord(type: SessionType, draft: Draft, parsed: unknown): Eventual<void> {
   const sent = callOf(draft).unparsedInput;
   if (!hasStrippedFields(sent, parsed)) return;
+  checkVariants(type, sent, parsed);
   const { record } = Draft.subjectOf(draft);
   return check(type, draft, sent, record && decodeState(record.state));
 }
 
 /** Checks the input of `update`. @throws `invalid_argument`. */
-export function checkChanges(type: SessionType, draft: Draft, stored: Fields): Eventual<void> {
-  const sent = callOf(draft).unparsedInput as Fields | undefined;
+export function checkChanges(type: SessionType, draft: Draft, stored: object): Eventual<void> {
+  const sent = callOf(draft).unparsedInput as object | undefined;
+  return sent && check(type, draft, { ...stored, ...sent }, stored);
+}
+
+/** Checks the result of `update`. @throws `invalid_argument`. */
+export function checkUpdated(
+  type: SessionType,
+  draft: Draft,
+  before: object,
+  after: unknown,
+): void {
+  const sent = callOf(draft).unparsedInput as object | undefined;
   if (!sent) return;
-  const changes = withRemovals(type.definition.session.state, givenFields(sent), stored);
-  return check(type, draft, givenFields({ ...stored, ...changes }), stored);
+  const whole = { ...before, ...sent };
+  if (hasStrippedFields(whole, after)) checkVariants(type, whole, after);
+}
+
+function checkVariants(type: SessionType, whole: unknown, parsed: unknown): void {
+  const path = fieldOfOtherVariant(type.definition.session.state, whole, parsed);
+  if (path === undefined) return;
+  const message = `"${type.name}" would lose the field ${JSON.stringify(path.join("."))}: it ` +
+    "belongs to another variant of a union, or to another position of a tuple";
+  const remedy = "Give the record the fields of one variant only, or declare the field in both.";
+  throw new CallError("invalid_argument", message, { remedy });
 }
 
 /** @param whole the new record before parsing. */
@@ -48,9 +66,8 @@ function check(type: SessionType, draft: Draft, whole: unknown, stored: unknown)
   const added = undeclared.filter((it) => !isRetired(it.path) && !known.has(identify(it)));
   if (added.length === 0) return;
   return andThen(unknownFieldsOf(schema, whole), (stripped) => {
-    const lost = added.find((it) => stripped?.includes(it.path.at(-1)!) ?? !it.isInSomeVariant);
-    if (lost === undefined) return;
-    throw lost.isInSomeVariant ? variantError(type.name, lost) : undeclaredError(type.name, lost);
+    const lost = added.find(({ path }) => stripped?.includes(path.at(-1)!) ?? true);
+    if (lost !== undefined) throw undeclaredError(type.name, lost);
   });
 }
 
@@ -70,13 +87,5 @@ function undeclaredError(table: string, { path, variants }: UndeclaredField): Ca
   const remedy =
     "Correct its name, or leave it out. If it has been removed from the schema, list " +
     "it in retiredFields.";
-  return new CallError("invalid_argument", message, { remedy });
-}
-
-function variantError(table: string, { path }: UndeclaredField): CallError {
-  const field = JSON.stringify(path.join("."));
-  const message = `"${table}" would lose the field ${field}, because the ` +
-    "union's variant or the tuple's position that matches the value does not declare it";
-  const remedy = "Send the fields of one variant only, or declare the field in the matching one.";
   return new CallError("invalid_argument", message, { remedy });
 }
