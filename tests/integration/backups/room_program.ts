@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode, defineSession, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
+import { patienceMs } from "../../harness/wait.ts";
 
 const [folder] = Deno.args;
 const config = `${folder}/disk/mycnet.json`;
@@ -10,7 +11,7 @@ const photo = defineSession("photo", {
   version: 1,
   shards: 2,
   state: z.string(),
-  methods: { set: { input: z.string(), output: z.void() } },
+  methods: { set: { input: z.string(), output: z.void(), timeout: patienceMs } },
 });
 
 function hostOn(node: Node): Promise<void> {

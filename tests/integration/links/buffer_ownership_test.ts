@@ -2,6 +2,7 @@
 // with what is theirs, kept bytes stay as they were sent.
 import assert from "node:assert/strict";
 import { clusterTest } from "../../harness/leaks.ts";
+import { patienceMs } from "../../harness/wait.ts";
 import { FileNodes } from "../bulk/fixture.ts";
 
 const sizes = [1, 100, 512, 513, 4000, 20_000, 65_536, 100_000, 102_400];
@@ -31,8 +32,8 @@ clusterTest("bytes that a handler keeps stay what was sent, over TLS too", async
   });
   const asked = Array.from({ length: count }, async (_, i) => {
     const [answer] = await Promise.all([
-      ada.request("bob", "custom.kept", message(i)),
-      ada.request("bob", "custom.spoilt", message(i)),
+      ada.request("bob", "custom.kept", message(i), { timeout: patienceMs }),
+      ada.request("bob", "custom.spoilt", message(i), { timeout: patienceMs }),
     ]);
     return answer;
   });
