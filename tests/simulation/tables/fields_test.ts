@@ -267,7 +267,8 @@ scenario("a field that only another variant or position keeps is refused", once,
 });
 
 scenario("a transform may consume fields and move items", once, async (sim) => {
-  const [id, name] = [z.int(), z.string()];
+  const id = z.int();
+  const name = z.string();
   const joined = z.object({ first: name, last: name })
     .transform(({ first, last }) => ({ name: `${first} ${last}` }));
   const user = z.union([z.object({ id, name }), z.object({ id })]);
