@@ -32,7 +32,7 @@ import {
   visibleFields,
   visibleRecord,
 } from "./records.ts";
-import { checkChanges, checkRecord, checkUpdated } from "./undeclared_fields.ts";
+import { checkChanges, checkRecord, checkUpdateResult } from "./undeclared_fields.ts";
 
 /** The handlers. The input of a caller with another layout has not been parsed. */
 export const tableHandlers: Record<TableMethodName, StandardHandler> = {
@@ -77,7 +77,7 @@ export const tableHandlers: Record<TableMethodName, StandardHandler> = {
       const checked = checkChanges(type, draft, before);
       return andThen(andThen(checked, () => changedRecord(schema, before, resolved)), (after) => {
         checkNullsKept(type, resolved, Object(after));
-        checkUpdated(type, draft, before, after);
+        checkUpdateResult(type, draft, before, after);
         checkAuthorized(type, draft, resolved, after);
         draft.state = after;
         return visibleRecord(schema, after);

@@ -34,7 +34,7 @@ export function checkChanges(type: SessionType, draft: Draft, stored: object): E
 }
 
 /** Checks the result of `update`. @throws `invalid_argument`. */
-export function checkUpdated(
+export function checkUpdateResult(
   type: SessionType,
   draft: Draft,
   before: object,
