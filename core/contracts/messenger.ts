@@ -206,7 +206,7 @@ export interface ArrivedMessage {
   readonly body: Uint8Array;
   /** The delivery guarantee. */
   readonly level: AcknowledgedLevel;
-  /** True if the message was retransmitted, or an earlier attempt to handle it failed. */
+  /** True if the message was retransmitted, or a handler has failed on it before. */
   readonly redelivered: boolean;
   /** See `MessageContext.transaction`; undefined for `high`. */
   readonly transaction: (<T>(work: (database: SqlDatabase) => T) => T) | undefined;

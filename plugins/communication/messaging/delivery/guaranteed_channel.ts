@@ -88,6 +88,8 @@ interface QueuedMessage {
   readonly endMs: number;
   /** Unsuccessful attempts since the message arrived. */
   tries: number;
+  /** True once a handler has failed on the message. A wait for a handler does not count. */
+  hasFailed: boolean;
 }
 
 /** One attempt to handle a message. */
@@ -113,7 +115,7 @@ class Attempt implements ArrivedMessage {
     this.type = waiting.type;
     this.fields = waiting.fields;
     this.body = waiting.body;
-    this.redelivered = waiting.fields.redelivered === true || waiting.tries > 0;
+    this.redelivered = waiting.fields.redelivered === true || waiting.hasFailed;
   }
 }
 
@@ -209,7 +211,7 @@ export class GuaranteedChannel {
     this.#bytes += cost;
     // Subtract 1 ms: the smallest deadline that a frame can carry means already expired.
     const endMs = host.now() + (fields.deadlineMs ?? Infinity) - 1;
-    this.#queue.push({ from, type, fields, body: copyOf(body), endMs, tries: 0 });
+    this.#queue.push({ from, type, fields, body: copyOf(body), endMs, tries: 0, hasFailed: false });
     this.#run();
     return true;
   }
@@ -323,6 +325,7 @@ export class GuaranteedChannel {
     if (error === undefined || attempt.noted) this.#done(attempt);
     else {
       this.#setup.counters.failures++;
+      waiting.hasFailed = true;
       this.#putOff(waiting, attempt, error);
     }
     this.#run();

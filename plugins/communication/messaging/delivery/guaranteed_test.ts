@@ -269,6 +269,23 @@ Deno.test("a message that nobody handles yet waits for its handler, and is handl
   await end(net, a, b);
 });
 
+for (const verdict of ["unhandled", "busy"] as const) {
+  Deno.test(`a retry after "${verdict}" is not marked as redelivered, since no handler ran`, async () => {
+    const net = new FakeNet();
+    const a = new DeliveryNode(net, "a");
+    a.node.hint("b", "b");
+    const b = new DeliveryNode(net, "b");
+    b.answer = () => verdict;
+    await outcome(net, a.send("b", "1", "guaranteed"));
+    await net.host.advance(5000);
+    const outcomes = [() => Promise.reject(new Error("on purpose")), () => verdict];
+    b.answer = () => outcomes.shift()?.() ?? "taken";
+    await net.host.until(() => outbox(a) === 0, 60_000);
+    assert.deepEqual(b.arrived, ["1", "again:1"]);
+    await end(net, a, b);
+  });
+}
+
 Deno.test("a node that keeps nothing on disk refuses to promise, and takes no promises", async () => {
   const net = new FakeNet();
   const a = new DeliveryNode(net, "a", { databases: MemoryDatabases.none() });
