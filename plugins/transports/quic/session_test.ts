@@ -45,11 +45,19 @@ clusterTest(
   "quic closes a connection without links, and reconnects with the known pin",
   async () => {
     await using a = await startQuic(ofA);
-    await using b = await startQuic(ofB, { config: { idleTimeout: "100ms" } });
+    // The idle timer also runs during a handshake, so it is short only while the test waits for it.
+    const idleTimeout = 3_600_000;
+    let idleMs = idleTimeout;
+    const real = createHost();
+    const after = (ms: number, run: () => void) =>
+      real.after(ms === idleTimeout ? idleMs : ms, run);
+    await using b = await startQuic(ofB, { config: { idleTimeout }, host: { after } });
     using made = recordConnections();
     const [near] = await pair(b, a);
+    idleMs = 100;
     near.connection.close();
     await Promise.all(made.map((it) => it.closed));
+    idleMs = idleTimeout;
     await assertCarries(await pair(b, a));
   },
 );
