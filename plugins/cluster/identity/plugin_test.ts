@@ -327,7 +327,13 @@ clusterTest("new files that do not fit are ignored, once said, until they do", a
   await using authority = await testAuthority(["node-a", "node-b"]);
   await using foreign = await testAuthority(["node-a"]);
   const { host, beat } = beatByHand();
-  await using a = await authority.identity(nodeA, host);
+  // A check reads the clock once it has read all files.
+  let filesRead = () => {};
+  const wallTime = () => {
+    filesRead();
+    return Date.now();
+  };
+  await using a = await authority.identity(nodeA, { ...host, wallTime });
   const before = a.value.credentials;
   const mine = nodePaths(authority.stateDir, "node-a");
   const other = nodePaths(authority.stateDir, "node-b");
@@ -337,6 +343,7 @@ clusterTest("new files that do not fit are ignored, once said, until they do", a
 
   const steps: [() => Promise<void>, RegExp][] = [
     [() => Deno.writeTextFile(mine.certificate, "rubbish"), /cert\.pem: no certificate/],
+    [() => Deno.remove(mine.certificate), /does not exist/],
     [() => Deno.copyFile(other.certificate, mine.certificate), /does not match the certificate/],
     [
       () => Deno.copyFile(other.privateKey, mine.privateKey),
@@ -349,7 +356,6 @@ clusterTest("new files that do not fit are ignored, once said, until they do", a
       },
       /unknown CA/,
     ],
-    [() => Deno.remove(mine.certificate), /does not exist/],
   ];
   for (const [at, [step, problem]] of steps.entries()) {
     await step();
@@ -359,7 +365,11 @@ clusterTest("new files that do not fit are ignored, once said, until they do", a
     assert.equal(healthOf(a).status, "degraded");
     assert.match(healthOf(a).reason!, problem);
   }
-  beat();
+  // The same problem again. A check that still ran would see the writes below, and miss a beat.
+  await new Promise<void>((resolve) => {
+    filesRead = resolve;
+    beat();
+  });
   await Deno.writeTextFile(mine.privateKey, good.privateKey);
   await Deno.writeTextFile(mine.certificate, good.certificate);
   await authority.issue([nodeA], { renew: true });
