@@ -4,6 +4,7 @@ import { RecordingEnd } from "../conformance/connection_ends.ts";
 import { clusterTest } from "../../tests/harness/leaks.ts";
 import { testSettings } from "../../tests/harness/settings.ts";
 import { startPlugin } from "../../tests/harness/start_plugin.ts";
+import { patienceMs } from "../../tests/harness/wait.ts";
 import { transportConformance } from "../../testing.ts";
 import tcp from "./tcp.ts";
 
@@ -57,7 +58,7 @@ clusterTest("tcp reports a connection that the other end broke", async () => {
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   const near = new RecordingEnd(
-    await a.value.dial(address, { signal: new AbortController().signal, timeoutMs: 1000 }),
+    await a.value.dial(address, { signal: new AbortController().signal, timeoutMs: patienceMs }),
   );
   await near.write(new Uint8Array(1000));
   await near.closed;
