@@ -38,7 +38,8 @@ Deno.test("the previous release repairs a voter with an older or a damaged journ
   };
   await run(1);
   await a.type("3");
-  assert.equal((await a.event("3 voters")).leader, "a");
+  // Either voter of the previous release may lead: a pause of one second causes an election.
+  assert.match((await a.event("3 voters")).leader, /^[ab]$/);
   await cp(journal, older);
   await run(2);
 
