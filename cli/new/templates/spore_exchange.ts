@@ -40,10 +40,10 @@ function fromLine(line: string): unknown {
   }
 }
 
-/** Returns the lines of all files, and the age of each node's file in ms. */
+/** Returns the lines of all files, and the modification time of each node's file. */
 async function readFolder(folder: string, host: Host, signal: AbortSignal) {
   const lines = new Set<string>();
-  const ages = new Map<string, number>();
+  const modified = new Map<string, number>();
   await Deno.mkdir(folder, { recursive: true });
   for await (const { name } of Deno.readDir(folder)) {
     if (!name.endsWith(suffix)) continue;
@@ -51,14 +51,14 @@ async function readFolder(folder: string, host: Host, signal: AbortSignal) {
       const { mtime } = await Deno.stat(join(folder, name));
       const text = await Deno.readTextFile(join(folder, name), { signal });
       for (const line of text.match(/.+/g) ?? []) lines.add(line);
-      if (mtime !== null) ages.set(basename(name, suffix), host.wallTime() - mtime.getTime());
+      if (mtime !== null) modified.set(basename(name, suffix), mtime.getTime());
     } catch (error) {
       signal.throwIfAborted();
       // One node's file must not stop the exchange among the others.
       host.log.warn("Cannot read a file of spores.", errorFields(error));
     }
   }
-  return { lines, ages };
+  return { lines, modified };
 }
 
 const plugin: Plugin<SporeExchange> = definePlugin({
@@ -94,7 +94,9 @@ const plugin: Plugin<SporeExchange> = definePlugin({
     async function exchange(signal: AbortSignal): Promise<SporeExchangeResult> {
       signal.throwIfAborted();
       await spores.loaded;
-      const { lines, ages } = await readFolder(folder, host, signal);
+      const { lines, modified } = await readFolder(folder, host, signal);
+      // After the last read, because `merge` counts the ages back from the time of its call.
+      const ages = new Map(Array.from(modified, ([node, at]) => [node, host.wallTime() - at]));
       // `merge` verifies the signatures, and keeps the latest version of each spore.
       const outcome = await spores.merge(tier, Array.from(lines, fromLine), folder, ages);
       // Sessions may overlap, and an older table must not overwrite a newer one.
