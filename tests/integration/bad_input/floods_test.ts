@@ -15,17 +15,18 @@ import { Guarded, Impostor, Stranger, tcpNode } from "./raw_client.ts";
 
 const { custom } = messageTypes;
 
-/** A node whose patience with a link that gets nowhere is 600 ms. */
+const link = { maxExchanges: 4096, maxStreams: 100 };
+
+/**
+ * Closes a link that makes no progress for 600 ms. Use it only in a test that waits for that,
+ * because a stall of this process can also close the friend's link.
+ */
+const impatient = {
+  peers: { link, healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" } },
+};
+
 async function guarded(plugins: Record<string, unknown> = {}): Promise<Guarded> {
-  const node = await tcpNode("node", {
-    plugins: {
-      peers: {
-        link: { maxExchanges: 4096, maxStreams: 100 },
-        healthCheck: { interval: "50ms", activeInterval: "50ms", timeout: "20ms" },
-      },
-      ...plugins,
-    },
-  });
+  const node = await tcpNode("node", { plugins: { peers: { link }, ...plugins } });
   return await Guarded.start(node, await tcpNode("friend"));
 }
 
@@ -49,7 +50,7 @@ function grown(since: number): number {
 clusterTest(
   "who asks without end and never reads costs bounded memory, then loses the link",
   async () => {
-    await using target = await guarded();
+    await using target = await guarded(impatient);
     await using _big = target.node.handle("custom.big", () => new Uint8Array(32 * 1024));
     using rude = await Rude.admitted(target.address);
     const before = Deno.memoryUsage().rss;
@@ -99,7 +100,7 @@ clusterTest(
 );
 
 clusterTest("a byte now and then of a frame that never ends loses the link", async () => {
-  await using target = await guarded();
+  await using target = await guarded(impatient);
   using rude = await Rude.admitted(target.address);
   await rude.write(
     message("message", 0, custom, { route: "x" }, new Uint8Array(50_000)).subarray(0, 20),
