@@ -6,6 +6,8 @@ import { createNode } from "../../../mod.ts";
 
 const bodyBytes = 64 * 1024;
 const attempts = 40_000;
+/** The flood lasts until the friend has had this many answers, however slowly it asks. */
+const minAnswers = 11;
 
 const node = await createNode({
   config: false,
@@ -26,7 +28,11 @@ const node = await createNode({
     },
   },
 });
-node.handle("custom.friend", () => new TextEncoder().encode("answered"));
+let answers = 0;
+node.handle("custom.friend", () => {
+  answers++;
+  return new TextEncoder().encode("answered");
+});
 const events = node.events();
 console.log(JSON.stringify({ event: "listens", address: node.addresses[0] }));
 for await (const event of events) if (event.type === "link_up" && event.node === "rude") break;
@@ -36,7 +42,7 @@ const body = new Uint8Array(bodyBytes);
 const before = Deno.memoryUsage().rss;
 let peak = before;
 const refused = new Map<string, number>();
-for (let at = 0; at < attempts; at++) {
+for (let at = 0; at < attempts || answers < minAnswers; at++) {
   const reliability = at % 2 === 0 ? "best-effort" : "high";
   // One that is to be acknowledged resolves then, which is never.
   node.send("rude", "custom.flood", body, { wait: false, reliability }).catch((error) => {
