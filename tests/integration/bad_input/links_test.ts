@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { headerBytes, messageTypes, writeHeader } from "@mycnet/protocols/frame";
 import { clusterTest } from "../../harness/leaks.ts";
+import { patienceMs } from "../../harness/wait.ts";
 import { Guarded, Impostor, Stranger, tcpNode } from "./raw_client.ts";
 
 /** A guarded node with times that suit a test. */
@@ -228,9 +229,10 @@ clusterTest("a peer that does not read makes senders wait, and costs bounded mem
   assert.equal((failure as { code?: string }).code, "overloaded");
   assert.ok(sent * bytes.length < 64 * 1024 * 1024, `${sent} messages were queued`);
   assert.ok(Deno.memoryUsage().rss - before < 256 * 1024 * 1024);
-  // Whoever waits for room waits until the link fails its checks, and no longer.
+  // Whoever waits for room waits until the link fails its checks, and no longer. That takes 6 s,
+  // and up to eight times as long in a process that is short of CPU (`maxSlowdown`).
   await assert.rejects(
-    target.node.request("deaf", "custom.flood", bytes, { timeout: "20s" }),
+    target.node.request("deaf", "custom.flood", bytes, { timeout: patienceMs }),
     (error: Error & { code: string }) => {
       assert.ok(["unreachable", "unavailable", "link_lost"].includes(error.code), error.code);
       return true;
