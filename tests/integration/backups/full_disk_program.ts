@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { z } from "zod";
 import { createNode, defineSession, type Node } from "../../../mod.ts";
 import { backups } from "../../../plugin.ts";
+import { patienceMs } from "../../harness/wait.ts";
 
 const [folder] = Deno.args;
 const config = `${folder}/disk/mycnet.json`;
@@ -37,7 +38,7 @@ async function fill(node: Node): Promise<Map<string, string>> {
   await assert.rejects(async () => {
     for (let at = 0;; at++) {
       const data = crypto.getRandomValues(new Uint8Array(60_000)).toBase64();
-      await node.session(photo, `p${at}`).set(data, { timeout: "1s" });
+      await node.session(photo, `p${at}`).set(data, { timeout: patienceMs });
       written.set(`p${at}`, data);
     }
   }, /disk is full/);
