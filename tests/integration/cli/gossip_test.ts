@@ -62,14 +62,20 @@ Deno.test("events reach members, queries bring their answers, rtt a distance", a
     assert.equal((await run("event", "deploy", "v42", "--no-coalesce")).code, 0);
     assert.equal(await heard.promise, "v42");
     using _queries = b.membership!.onQuery("load", ({ payload }) => payload);
-    const answered = await run("query", "load", "0.5", "--ack", "--timeout", "1s");
+    using _own = a.membership!.onQuery("load", ({ payload }) => payload);
+    // A query ends when all members have responded, so this one does not race its timeout.
+    const answered = await run("query", "load", "0.5", "--ack", "--timeout", "60s");
     assert.equal(answered.code, 0);
     assert.deepEqual(answered.out.trim().split("\n").sort(), [
       "a acknowledged",
+      "a: 0.5",
       "b acknowledged",
       "b: 0.5",
     ]);
-    assert.match(answered.err, /1 responses, 2 acknowledgements/);
+    assert.match(answered.err, /2 responses, 2 acknowledgements/);
+    const acked = await run("query", "nothing", "--to", "a", "--ack", "--timeout", "300ms");
+    assert.deepEqual([acked.code, acked.out], [exitCodes.ok, "a acknowledged\n"]);
+    assert.match(acked.err, /0 responses, 1 acknowledgements/);
     const silent = await run("query", "nothing", "--to", "b", "--timeout", "300ms", "--json");
     assert.deepEqual([silent.code, silent.out], [exitCodes.failed, ""]);
     const bad = await run("query", "load", "--tag", "role=(");
