@@ -1,6 +1,6 @@
 /** Several nodes of one state folder on one machine, as processes. */
 import assert from "node:assert/strict";
-import { freePort } from "../../harness/ports.ts";
+import { freePorts } from "../../harness/ports.ts";
 import { clusterTest } from "../../harness/leaks.ts";
 import {
   nodeArguments,
@@ -13,23 +13,8 @@ import {
 } from "../../harness/processes.ts";
 import { logged, TestCluster } from "../../harness/cluster.ts";
 
-/** The first of several ports in a row that are free now. */
-function freePortsInARow(count: number): number {
-  for (;;) {
-    const first = freePort();
-    const listeners: Deno.Listener[] = [];
-    try {
-      for (let port = first; port < first + count; port++) {
-        listeners.push(Deno.listen({ hostname: "127.0.0.1", port }));
-      }
-      return first;
-    } catch (error) {
-      if (!(error instanceof Deno.errors.AddrInUse)) throw error;
-    } finally {
-      for (const listener of listeners) listener.close();
-    }
-  }
-}
+/** The ports after a free one belong to other tests, but not at this address. */
+const host = "127.0.0.41";
 
 /** Listens where a node that takes links at `address` would gossip. */
 function gossipPortTaken(address: string): { port: number; close: () => void } {
@@ -40,10 +25,10 @@ function gossipPortTaken(address: string): { port: number; close: () => void } {
 
 clusterTest("the commands that init prints start a network on one machine", async () => {
   await using folder = await tempFolder();
-  const [port, admin] = [freePortsInARow(3), freePortsInARow(3)];
+  const [port, admin] = freePorts(2);
   const mycnet = {
-    node: { bindAddress: `127.0.0.1:${port}` },
-    plugins: { admin: { bindAddress: `127.0.0.1:${admin}` } },
+    node: { bindAddress: `${host}:${port}` },
+    plugins: { admin: { bindAddress: `${host}:${admin}` } },
   };
   await Deno.writeTextFile(`${folder.path}/deno.json`, JSON.stringify({ mycnet }));
   await using init = startMycnet(["init", "--nodes", "a,b:rhizomorph,c:hyphae"], {
@@ -65,18 +50,18 @@ clusterTest("the commands that init prints start a network on one machine", asyn
   );
   const said = await Promise.all(nodes.map(started));
   assert.deepEqual(said.map((it) => it.addresses), [
-    [`tls://127.0.0.1:${port}`],
-    [`tls://127.0.0.1:${port + 1}`],
-    [`tls://127.0.0.1:${port + 2}`],
+    [`tls://${host}:${port}`],
+    [`tls://${host}:${port + 1}`],
+    [`tls://${host}:${port + 2}`],
   ]);
   assert.deepEqual(
     said.map((it) => it.admin),
-    [0, 1, 2].map((i) => `http://127.0.0.1:${admin + i}`),
+    [0, 1, 2].map((i) => `http://${host}:${admin + i}`),
   );
   // Nobody has said so: nodes gossip beside their links, and a hyphae does not.
   assert.deepEqual(said.map((it) => it.gossip), [
-    `127.0.0.1:${port + 946}`,
-    `127.0.0.1:${port + 947}`,
+    `${host}:${port + 946}`,
+    `${host}:${port + 947}`,
     undefined,
   ]);
   const joined = ([at, node]: [number, string]) =>
