@@ -378,14 +378,17 @@ export class Progress {
    * @param slowdown multiplies the time that a stall may last.
    */
   stall(nowMs: number, late: boolean, slowdown = 1): string | undefined {
-    const timeoutMs = slowdown * this.#stallTimeoutMs;
     if (!this.#writing || this.#writes !== this.#seenWrites) {
       this.#seenWrites = this.#writes;
       this.#seenMs = nowMs;
     }
-    const graced = late && !this.#graceUsed;
+    const reason = this.#stallReason(nowMs, slowdown * this.#stallTimeoutMs);
+    const graced = reason !== undefined && late && !this.#graceUsed;
     this.#graceUsed = graced;
-    if (graced) return undefined;
+    return graced ? undefined : reason;
+  }
+
+  #stallReason(nowMs: number, timeoutMs: number): string | undefined {
     if (nowMs - this.#seenMs >= timeoutMs) {
       return "the peer is not reading: a write has been blocked for " +
         `${Math.round(nowMs - this.#seenMs)} ms`;

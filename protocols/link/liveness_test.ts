@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { noFields } from "../frame/prefix.ts";
 import { messageTypes } from "../frame/types.ts";
-import { Liveness } from "./liveness.ts";
+import { Liveness, Progress } from "./liveness.ts";
 import { control, Pair } from "./testing.ts";
 import { defaultLimits } from "./types.ts";
 
@@ -109,6 +109,16 @@ Deno.test("checks that are far apart, and a pause of this process, are no lack o
   paused.flush();
   paused.advance(5000);
   assert.equal(paused.dialer.state, "up");
+});
+
+Deno.test("a stall is excused once after a pause, however many timers were late before", () => {
+  for (const lateTimers of [0, 1, 2]) {
+    const progress = new Progress(defaultLimits, 0);
+    progress.asked(0);
+    for (let at = 1; at <= lateTimers; at++) assert.equal(progress.stall(at, true), undefined);
+    assert.equal(progress.stall(patienceMs, true), undefined, `after ${lateTimers} late timers`);
+    assert.match(progress.stall(patienceMs + 1, true)!, /has not completed a frame/);
+  }
 });
 
 /** Answers a link's pings in 1 ms for a while. Returns the time after that. */
