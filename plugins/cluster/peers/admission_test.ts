@@ -191,6 +191,26 @@ Deno.test("a newer start replaces an older one that is silent, without waiting f
   await finish(net, a, first, second);
 });
 
+Deno.test("an older start keeps its link if this node pauses before it reads the answer", async () => {
+  const net = new FakeNet();
+  const a = new FakeNode(net, "a");
+  const first = new FakeNode(net, "b");
+  await outcome(net, first.peers.connect("memory://a"));
+  await net.host.until(() => a.linked("b"));
+  const [wire] = net.open;
+  wire.dialer.blackhole();
+  const second = new FakeNode(net, "b", { generation: 2, address: "second" });
+  assert.equal((await outcome(net, second.peers.connect("memory://a")))?.refusal, "duplicate");
+  // After a pause, the timers that are due run before any input is read.
+  net.host.spend(2500);
+  await net.host.advance(0);
+  wire.dialer.resume();
+  wire.acceptor.resume();
+  await net.host.advance(5000);
+  assert.ok(!a.events.includes("link down b"), a.events.join());
+  await finish(net, a, first, second);
+});
+
 Deno.test("an older start is told that a newer one is known, even when that one is gone", async () => {
   const net = new FakeNet();
   const a = new FakeNode(net, "a");

@@ -406,14 +406,19 @@ export class PeerTable implements Disposable {
     if (this.#probes.has(peer.id)) return;
     const askedAtMs = host.now();
     for (const link of peer.links) link.wake();
-    const timer = host.after(probeMs, () => {
+    const closeSilentLinks = (): void => {
       this.#probes.delete(peer.id);
       for (const link of [...peer.links]) {
         if (link.heardAtMs > askedAtMs) continue;
         link.destroy("a newer incarnation of the node appeared, and this link did not respond");
       }
+    };
+    // Two timers, so that one pause of this process cannot use up the time to read the answers.
+    const halfMs = probeMs / 2;
+    const firstHalf = host.after(halfMs, () => {
+      this.#probes.set(peer.id, host.after(halfMs, closeSilentLinks));
     });
-    this.#probes.set(peer.id, timer);
+    this.#probes.set(peer.id, firstHalf);
   }
 
   /**
