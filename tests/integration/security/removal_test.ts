@@ -268,8 +268,11 @@ clusterTest("the gossip key changes over links, and the removed node does not ge
     JSON.parse(await Deno.readTextFile(clusterPaths(stateDir).gossipKeyring));
   const before = await keysOf(a);
   await remove(a.node!, "b");
-  await waitFor("the new key at c", () => keysOf(c), (keys) => keys.length === 2);
-  assert.deepEqual(await keysOf(c), await keysOf(a));
+  await waitFor(
+    "the same new key at a and c",
+    () => Promise.all([keysOf(a), keysOf(c)]),
+    ([atA, atC]) => atC.length === 2 && `${atC}` === `${atA}`,
+  );
   assert.deepEqual(await keysOf(b), before);
 });
 
