@@ -5,6 +5,7 @@ import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { maintenance } from "../../../core/contracts/node.ts";
 import { defineService } from "../../../mod.ts";
 import { createTestCluster } from "../../../testing.ts";
+import { freePort } from "../../harness/ports.ts";
 
 const order = z.object({ item: z.string() });
 const stock = { input: z.null(), output: z.string() };
@@ -62,9 +63,10 @@ for (const maxConnections of [false, 16]) {
     const { address } = front.get(publicGateway);
     const slow = post(address, "shop/buy", { item: "pear" });
     await begun.promise;
+    const ask = () => post(address, "shop/stock", null).catch(() => undefined);
+    await ask(); // A port that has had no request for a second closes at once.
     const stopped = cluster.remove(front);
     const statuses = new Set<number>();
-    const ask = () => post(address, "shop/stock", null).catch(() => undefined);
     for (let it; (it = await ask()) !== undefined;) statuses.add(it.status);
     assert.deepEqual([...statuses], [200]);
     assert.equal(await isOpen(address), false);
@@ -75,9 +77,7 @@ for (const maxConnections of [false, 16]) {
 }
 
 Deno.test("the port is closed and the node is not ready until the application has started", async () => {
-  const probe = Deno.listen({ hostname: "127.0.0.1", port: 0 });
-  const bindAddress = `127.0.0.1:${probe.addr.port}`;
-  probe.close();
+  const bindAddress = `127.0.0.1:${freePort()}`;
   const started = Promise.withResolvers<void>();
   await using cluster = await start(1, { bindAddress }, { readyAfter: started.promise });
   const [node] = cluster.nodes;
