@@ -257,10 +257,12 @@ Deno.test("a pause of our own does not count against the peer", () => {
 
 Deno.test("an event loop that is always late still notices a dead peer", () => {
   const pair = Pair.up();
-  for (let i = 0; pair.dialer.state === "up"; i++) {
+  // The limit of a stall, and two late checks: one to find it, and one after the grace for a pause.
+  const untilMs = pair.nowMs + 15_000 + 2 * (500 + 300);
+  while (pair.dialer.state === "up") {
     pair.nowMs = pair.dialer.nextTimerMs! + 300;
     pair.dialer.handleTimer(pair.nowMs);
-    assert(i < 20);
+    assert(pair.nowMs <= untilMs);
   }
   assert.equal(pair.dialerEvents.closedBecause?.kind, "unhealthy");
 });
