@@ -257,8 +257,10 @@ Deno.test("a pause of our own does not count against the peer", () => {
 
 Deno.test("an event loop that is always late still notices a dead peer", () => {
   const pair = Pair.up();
-  // The limit of a stall, and two late checks: one to find it, and one after the grace for a pause.
-  const untilMs = pair.nowMs + 15_000 + 2 * (500 + 300);
+  const stallTimeoutMs = 15_000;
+  const lateCheckMs = 500 + 300;
+  // The first check after the timeout is excused because it is late. The second closes the link.
+  const untilMs = pair.nowMs + stallTimeoutMs + 2 * lateCheckMs;
   while (pair.dialer.state === "up") {
     pair.nowMs = pair.dialer.nextTimerMs! + 300;
     pair.dialer.handleTimer(pair.nowMs);

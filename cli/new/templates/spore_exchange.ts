@@ -95,7 +95,7 @@ const plugin: Plugin<SporeExchange> = definePlugin({
       signal.throwIfAborted();
       await spores.loaded;
       const { lines, modified } = await readFolder(folder, host, signal);
-      // After the last read, because `merge` counts the ages back from the time of its call.
+      // Compute the ages after all reads: `merge` takes them as relative to the time of its call.
       const ages = new Map(Array.from(modified, ([node, at]) => [node, host.wallTime() - at]));
       // `merge` verifies the signatures, and keeps the latest version of each spore.
       const outcome = await spores.merge(tier, Array.from(lines, fromLine), folder, ages);

@@ -229,8 +229,8 @@ clusterTest("a peer that does not read makes senders wait, and costs bounded mem
   assert.equal((failure as { code?: string }).code, "overloaded");
   assert.ok(sent * bytes.length < 64 * 1024 * 1024, `${sent} messages were queued`);
   assert.ok(Deno.memoryUsage().rss - before < 256 * 1024 * 1024);
-  // Whoever waits for room waits until the link fails its checks, and no longer. That takes 6 s,
-  // and up to eight times as long in a process that is short of CPU (`maxSlowdown`).
+  // A blocked sender fails when the link's health checks close it. That takes 6 s, and up to eight
+  // times as long in a process that is short of CPU (`maxSlowdown`).
   await assert.rejects(
     target.node.request("deaf", "custom.flood", bytes, { timeout: patienceMs }),
     (error: Error & { code: string }) => {

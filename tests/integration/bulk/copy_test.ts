@@ -70,7 +70,7 @@ clusterTest("links that are cut in the middle resume the copy, up and down", asy
   nodes.wire.cutAfter(4_000_000, 4_000_000, 3_000_000);
   const up = await nodes.copied("big", "bob:big");
   assert.equal(nodes.wire.cuts, 3);
-  // A cut costs a second attempt if a write of the broken one ends after the offset was asked for.
+  // A cut costs an extra attempt if a pending write moves the offset after the sender has read it.
   const attempts = Number(up.attempts);
   assert(attempts >= 4 && attempts <= 7, `${attempts} attempts`);
   assert.equal(up.sha256, hashOf(bytes));

@@ -278,6 +278,7 @@ for (const verdict of ["unhandled", "busy"] as const) {
     b.answer = () => verdict;
     await outcome(net, a.send("b", "1", "guaranteed"));
     await net.host.advance(5000);
+    // A handler fails, and the message waits once more. The mark must survive that wait.
     const outcomes = [() => Promise.reject(new Error("on purpose")), () => verdict];
     b.answer = () => outcomes.shift()?.() ?? "taken";
     await net.host.until(() => outbox(a) === 0, 60_000);
