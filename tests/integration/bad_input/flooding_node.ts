@@ -6,8 +6,9 @@ import { createNode } from "../../../mod.ts";
 
 const bodyBytes = 64 * 1024;
 const attempts = 40_000;
-/** The flood lasts until the friend has had this many answers, however slowly it asks. */
+/** The flood goes on until the friend has had this many answers, or `maxFloodMs` has passed. */
 const minAnswers = 11;
+const maxFloodMs = 30_000;
 
 const node = await createNode({
   config: false,
@@ -42,7 +43,9 @@ const body = new Uint8Array(bodyBytes);
 const before = Deno.memoryUsage().rss;
 let peak = before;
 const refused = new Map<string, number>();
-for (let at = 0; at < attempts || answers < minAnswers; at++) {
+const untilMs = performance.now() + maxFloodMs;
+const awaitsFriend = (): boolean => answers < minAnswers && performance.now() < untilMs;
+for (let at = 0; at < attempts || awaitsFriend(); at++) {
   const reliability = at % 2 === 0 ? "best-effort" : "high";
   // One that is to be acknowledged resolves then, which is never.
   node.send("rude", "custom.flood", body, { wait: false, reliability }).catch((error) => {

@@ -410,7 +410,6 @@ clusterTest(
     using friend = await Rude.admitted(address, "friend");
     using rude = await Rude.admitted(address);
     let asked = 0;
-    // The flood ends only after several answers, so a node that starves its friend fails this wait.
     const { refused, grown, linked } = await during(
       child.event<Flooded>("flooded"),
       5,
@@ -427,5 +426,6 @@ clusterTest(
     // 4 MiB in the link, 16 MiB in the window of what is to be acknowledged, and what is not collected yet.
     assert.ok(grown < 64 * 1024 * 1024, `${grown} bytes`);
     assert.ok(refused.overloaded! > 39_000, `only ${refused.overloaded} were refused`);
+    assert.ok(asked > 10, `a friend was answered ${asked} times`);
   },
 );
