@@ -8,7 +8,7 @@ import { RecordCipher } from "../../../shared/storage/record_cipher.ts";
  * The journal's version for each earlier cluster format. All versions have one layout. A higher one
  * keeps out an older release, which would replay the journal before it learns the cluster's format.
  */
-const earlierVersions: Readonly<Record<number, number>> = { 3: 1, 4: 2, 5: 3, 6: 4 };
+const earlierVersions: Readonly<Record<number, number>> = { 3: 1, 4: 2, 5: 3, 6: 4, 7: 5 };
 /** A checkpoint is due once this many segments are full. */
 export const checkpointSegments = 4;
 /** A write that takes longer counts as a stalled disk, in ms. */
