@@ -14,7 +14,7 @@ import { type Command, type CommandContext, defineCommand, exitCodes } from "../
 import { type Output, printable } from "../../output.ts";
 import { askRelease } from "../../releases.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
-import { isOutdated } from "../../../plugins/shared/node/cluster_format.ts";
+import { isOutdated, oldestFormat } from "../../../plugins/shared/node/cluster_format.ts";
 
 const options = {
   ...adminOptions,
@@ -68,6 +68,16 @@ async function awaitsUnobtainableCopies(
   );
 }
 
+/**
+ * An upgraded worker hosts no shards while the cluster's format is too old, and only a full node may
+ * raise that. Full nodes restart later, so the connected one is asked to finalize its own release.
+ */
+async function raiseFormatForWorker(client: AdminClient): Promise<void> {
+  const { release, format } = await client.call("GET /api/v1/upgrade");
+  if (release !== oldestFormat || format >= oldestFormat) return;
+  await client.call("POST /api/v1/upgrade/finalize");
+}
+
 /** Creates a channel over a full node's admin endpoint, which also records the nodes' releases. */
 async function adminChannel(
   context: Context,
@@ -87,6 +97,10 @@ async function adminChannel(
       // An older node would drop a new field from the reports that it relays.
       const release = releases.getOrInsert(id, {})[isFirst ? "before" : "after"] ??=
         await askRelease(client, id);
+      if (release === currentRelease && report.type !== "sclerotia") {
+        // After a failure, the next report tries again, and the worker's health names the cause.
+        await raiseFormatForWorker(client).catch(() => {});
+      }
       return await awaitsUnobtainableCopies(client, report, release)
         ? { ...report, owes: undefined }
         : report;

@@ -33,7 +33,8 @@ function nextStep(status: UpgradeStatus | Error, target: number, pending: number
     return `Release ${target} is finalized, and cannot be rolled back.${limit}`;
   }
   const skipped = status.format < target - 1
-    ? `The cluster still has the formats of release ${status.format}. Finalizing turns on all later ones.\n`
+    ? `The cluster still has the formats of release ${status.format}. A full node of release ${target} ` +
+      `raises that to ${target - 1} once no older voter or host runs.\n`
     : "";
   return `Release ${target} is not finalized: you can roll back, and its new formats are off.\n` +
     skipped +

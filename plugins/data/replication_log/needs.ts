@@ -13,6 +13,7 @@ import {
   store,
 } from "../../../core/mod.ts";
 import { lastNames } from "../../shared/certificates/last_names.ts";
+import { upgrade } from "../../shared/node/cluster_format.ts";
 import { runningWork } from "../../shared/shards/running_work.ts";
 import type { LogConfig } from "./settings/config.ts";
 
@@ -26,6 +27,7 @@ export const needs = {
   settings: maybe(settings),
   control: maybe(nodeControl),
   lastNames: live(lastNames),
+  upgrades: live(upgrade),
   work: live(runningWork),
 };
 

@@ -12,6 +12,8 @@ import type { UpgradeBlocker } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
 
 const dialTimeoutMs = 3000;
+/** The blockers that a message names. */
+const maxNamed = 10;
 
 /** The dependencies of {@linkcode findBlockers}. */
 export interface BlockerDependencies {
@@ -44,6 +46,16 @@ export async function findBlockers(dependencies: BlockerDependencies): Promise<U
     }),
   );
   return found.flat();
+}
+
+/** Names the first blockers, each with its role and release. */
+export function describeBlockers(blockers: readonly UpgradeBlocker[]): string {
+  const named = blockers.slice(0, maxNamed).map(({ node, role, release }) => {
+    const problem = release === undefined ? "cannot be reached" : `runs release ${release}`;
+    return `"${node}" ${role === "raft" ? "is a Raft member" : "hosts shards"} and ${problem}`;
+  });
+  if (blockers.length > maxNamed) named.push(`and ${blockers.length - maxNamed} more`);
+  return named.join("; ");
 }
 
 /** The voters and learners. Those of another engine, such as etcd, are not nodes. */

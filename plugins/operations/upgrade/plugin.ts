@@ -9,28 +9,29 @@ import {
   coordination,
   definePlugin,
   emptyConfig,
+  healthSources,
   identity,
   MycnetError,
   peers,
   type Plugin,
   services,
 } from "../../../core/mod.ts";
+import { followKey } from "../../shared/coordination/follow_key.ts";
 import {
   decodeFormat,
-  encodeFormat,
   formatRecord,
   notFinalized,
+  oldestFormat,
   type Upgrade,
   upgrade,
   type UpgradeBlocker,
   type UpgradeStatus,
 } from "../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../shared/node/release.ts";
-import { findBlockers } from "./blockers.ts";
+import { describeBlockers, findBlockers } from "./blockers.ts";
+import { FormatRaiser } from "./raiser.ts";
+import { readFormat, writeFormat } from "./record.ts";
 import { typedGroup, typedRoute } from "../../shared/http/router.ts";
-
-/** The blockers that an error names. */
-const maxNamed = 10;
 
 /** Keeps new storage and wire formats off until an upgrade is finalized. */
 const plugin: Plugin<Upgrade> = definePlugin({
@@ -39,15 +40,14 @@ const plugin: Plugin<Upgrade> = definePlugin({
   provides: upgrade,
   needs: { engine: coordination, identity, peers, services },
   config: emptyConfig,
-  setup({ needs, host, signal, contribute }): Upgrade {
+  setup({ needs, host, signal, own, contribute }): Upgrade {
     const { engine, identity: { self } } = needs;
-    const read = async () => {
-      const { entries: [entry] } = await engine.read(formatRecord.table, { signal });
-      return { format: decodeFormat(entry?.value), revision: entry?.revision ?? 0 };
-    };
+    const dependencies = { ...needs, signal };
+    const read = () => readFormat(dependencies);
+    const raiser = new FormatRaiser(host, dependencies);
     const provided: Upgrade = {
       status: async () => statusOf((await read()).format),
-      blockers: () => findBlockers({ ...needs, signal }),
+      blockers: () => findBlockers(dependencies),
       async finalize() {
         if (self.type !== "sclerotia") {
           const message = `only a full node can finalize an upgrade, and this is a ${self.type}`;
@@ -58,17 +58,24 @@ const plugin: Plugin<Upgrade> = definePlugin({
         const { format, revision } = await read();
         if (format >= currentRelease) return statusOf(format);
         refuseFor(await provided.blockers());
-        const { held } = await engine.commit({
-          if: [{ ...formatRecord, revision }],
-          then: [{ ...formatRecord, value: encodeFormat() }],
-        }, { signal });
-        if (held) host.log.info("Finalized the upgrade.", { release: currentRelease });
+        const isFinalized = await writeFormat(dependencies, currentRelease, revision);
+        if (isFinalized) host.log.info("Finalized the upgrade.", { release: currentRelease });
         return await provided.status();
       },
+      raise: () => raiser.start(),
       async require(format, feature) {
         if ((await read()).format < format) throw notFinalized(format, feature);
       },
     };
+    if (self.type === "sclerotia") {
+      own(followKey(host, engine, formatRecord, (value) => {
+        if (decodeFormat(value) < oldestFormat) raiser.start();
+      }));
+    }
+    contribute(healthSources, () => {
+      const reason = raiser.problem;
+      return reason === undefined ? { status: "healthy" } : { status: "degraded", reason };
+    });
     contribute(adminRoutes, upgradeRoutes(provided));
     return provided;
   },
@@ -79,15 +86,9 @@ function statusOf(format: number): UpgradeStatus {
   return { release: currentRelease, format, finalized: format >= currentRelease };
 }
 
-function describe({ node, role, release }: UpgradeBlocker): string {
-  const problem = release === undefined ? "cannot be reached" : `runs release ${release}`;
-  return `"${node}" ${role === "raft" ? "is a Raft member" : "hosts shards"} and ${problem}`;
-}
-
 function refuseFor(blockers: readonly UpgradeBlocker[]): void {
   if (blockers.length === 0) return;
-  const more = blockers.length > maxNamed ? [`and ${blockers.length - maxNamed} more`] : [];
-  const named = [...blockers.slice(0, maxNamed).map(describe), ...more].join("; ");
+  const named = describeBlockers(blockers);
   throw new MycnetError("conflict", `the upgrade cannot be finalized: ${named}`, {
     remedy: `Nothing was changed. Run release ${currentRelease} on these nodes, or remove those ` +
       "that are gone for good with `mycnet remove`.",

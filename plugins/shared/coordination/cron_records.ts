@@ -24,7 +24,7 @@ export const errorLength = 500;
 export interface StoredRun extends CronRun {
   /**
    * While it is running: the registrations that have started it, except those that have since shown
-   * that their process lives. Release 4 drops this field.
+   * that their process lives.
    */
   readonly startedBy?: readonly string[] | undefined;
 }

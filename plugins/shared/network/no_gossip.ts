@@ -5,7 +5,7 @@ import type { PeerLink } from "../../../core/mod.ts";
 
 const sporeGossip = messageTypes["service.directory"];
 
-/** The fields of that reply. Release 6 reads it as gossip without any known field. */
+/** The fields of that reply. */
 export const noGossipFields: MessageFields = Object.freeze({ route: "absent" });
 
 /** Replies to a message that has no handler, if it is spore gossip. */

@@ -3,6 +3,7 @@
  *
  * It is one record in the coordination store, which a new cluster starts with and
  * `mycnet upgrade finalize` raises. Until then, nodes write only what the previous release reads.
+ * A format below that release's is raised automatically, so features never check for one.
  */
 import { decode, encode } from "@mycnet/protocols/codec";
 import { type Capability, capability, MycnetError } from "../../../core/mod.ts";
@@ -13,6 +14,9 @@ export const formatRecord = { table: "mycnet.format", key: "format" } as const;
 
 /** The format of a cluster without the record. */
 export const baseFormat = 3;
+
+/** The oldest format in which this release hosts shards: that of the previous release. */
+export const oldestFormat: number = currentRelease - 1;
 
 /** Returns the record's value for a format, by default that of this release. */
 export function encodeFormat(format: number = currentRelease): Uint8Array {
@@ -29,7 +33,7 @@ export function decodeFormat(value: Uint8Array | undefined): number {
   }
 }
 
-/** Whether a node is too old to vote or to host shards. Only finalizing excludes a release. */
+/** Whether a node is too old to vote or to host shards. The base format excludes no release. */
 export function isOutdated(release: number | undefined, format: number): boolean {
   return format > baseFormat && release !== undefined && release < format;
 }
@@ -70,6 +74,11 @@ export interface Upgrade {
    * @throws `conflict` while a voter or shard host is older or unreachable; `no_quorum`.
    */
   finalize(): Promise<UpgradeStatus>;
+  /**
+   * Starts raising a format that is below {@linkcode oldestFormat} to that one. Full nodes do so by
+   * themselves, but a cluster on etcd may have none.
+   */
+  raise(): void;
   /**
    * Call this before a feature writes anything that releases before `format` would misread.
    * @throws `not_finalized`, naming the feature and the command; `no_quorum`.

@@ -3,13 +3,16 @@ import assert from "node:assert/strict";
 import { encode } from "@mycnet/protocols/codec";
 import { z } from "zod";
 import { type AdminRoutes, adminRoutes } from "../../../core/contracts/admin.ts";
-import { backups } from "../../../core/contracts/backups.ts";
 import { coordination } from "../../../core/contracts/coordination.ts";
 import { nodeRemoval } from "../../../core/contracts/identity.ts";
 import { peers } from "../../../core/contracts/peers.ts";
 import { replicationLog, shardsTable } from "../../../core/contracts/replication_log.ts";
 import { defineSession, type Node } from "../../../mod.ts";
-import { formatRecord, upgrade } from "../../../plugins/shared/node/cluster_format.ts";
+import {
+  formatRecord,
+  oldestFormat,
+  upgrade,
+} from "../../../plugins/shared/node/cluster_format.ts";
 import { currentRelease } from "../../../plugins/shared/node/release.ts";
 import { type SimNode, simulatedNode } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
@@ -33,53 +36,82 @@ function hostCounter({ value: node }: SimNode<Node>): void {
   node.host(counter, { create: () => ({ count: 0 }), add: (_, { state }) => ++state.count });
 }
 
+/** Makes the cluster like one that the previous release has finalized. */
+function unfinalize(node: SimNode<Node>): Promise<unknown> {
+  return setFormat(node, encode({ format: oldestFormat }));
+}
+
+async function formatAt({ value: node }: SimNode<Node>): Promise<number> {
+  return (await node.get(upgrade).status()).format;
+}
+
 scenario("a new cluster is finalized, and an upgraded one only on request", once, async (sim) => {
   const [worker, a, b] = await cluster(sim);
   const { status, finalize, require } = a.value.get(upgrade);
   const finalized = { release: currentRelease, format: currentRelease, finalized: true };
   assert.deepEqual(await status(), finalized);
 
-  await setFormat(a);
-  assert.deepEqual(await status(), { release: currentRelease, format: 3, finalized: false });
-  await assert.rejects(require(4, "A repeating timer"), {
+  await unfinalize(a);
+  await sim.run(10_000);
+  assert.deepEqual(await status(), { ...finalized, format: oldestFormat, finalized: false });
+  await assert.rejects(require(currentRelease, "A new feature"), {
     code: "not_finalized",
-    message: /^A repeating timer needs .* `mycnet upgrade finalize`/,
+    message: /^A new feature needs .* `mycnet upgrade finalize`/,
   });
   await assert.rejects(worker.value.get(upgrade).finalize(), { code: "permission_denied" });
-  await assert.rejects(setFormat(worker, encode({ format: 4 })), { code: "permission_denied" });
+  await assert.rejects(unfinalize(worker), { code: "permission_denied" });
 
   const twice = await Promise.all([finalize(), b.value.get(upgrade).finalize()]);
   assert.deepEqual([...twice, await finalize()], [finalized, finalized, finalized]);
-  await worker.value.get(upgrade).require(4, "A repeating timer");
+  await worker.value.get(upgrade).require(currentRelease, "A new feature");
 });
 
-scenario("the features of release 4 stay on at format 4", once, async (sim) => {
-  const [, a] = await cluster(sim, "a");
-  const node = a.value;
-  await setFormat(a, encode({ format: 4 }));
-  const { status, require } = node.get(upgrade);
-  assert.deepEqual(await status(), { release: currentRelease, format: 4, finalized: false });
-  await assert.rejects(require(5, "A later feature"), { code: "not_finalized" });
+scenario("an older format is raised to that of the previous release", once, async (sim) => {
+  const [worker, ...hosts] = await cluster(sim);
+  hosts.forEach(hostCounter);
+  let count = 0;
+  for (const record of [undefined, encode({ format: 4 }), encode({ format: oldestFormat - 1 })]) {
+    await setFormat(hosts[0], record);
+    assert.equal(await worker.value.session(counter, "key").add(), ++count);
+    await sim.run(5000);
+    assert.equal(await formatAt(worker), oldestFormat);
+  }
+  await sim.until(() => hosts.every((it) => it.value.health().status === "healthy"));
+});
 
-  const hosted = node.host(counter, {
-    create: () => ({ count: 0 }),
-    add(_, { state, setTimer }) {
-      setTimer("again", { method: "add", every: "1h", attempts: 2 });
-      return ++state.count;
-    },
-  });
-  await hosted.whenReady();
-  await node.transaction((tx) => tx.session(counter, "key").add(), { idempotencyKey: "first" });
-  const file = await Array.fromAsync(node.get(backups).take());
-  await node.get(backups).restore(() => file, { overwrite: true });
-  assert.equal(await node.session(counter, "key").add(), 2);
-  await hosted[Symbol.asyncDispose]();
-  await node.get(replicationLog).drop("counter");
+scenario("an unreachable voter and host does not delay that", once, async (sim) => {
+  const [worker, a, b, c] = await cluster(sim);
+  [a, b, c].forEach(hostCounter);
+  const add = () => worker.value.session(counter, "key").add(undefined, { timeout: "30s" });
+  assert.equal(await add(), 1);
+  await sim.run(5000);
+  c.crash();
+  await sim.run(10_000);
+  await setFormat(a);
+  await sim.run(5000);
+  assert.equal(await formatAt(b), oldestFormat);
+  assert.equal(await add(), 2);
+});
+
+scenario("a worker hosts nothing until a full node has raised the format", once, async (sim) => {
+  const plugins = { static: { seeds: ["a:7000"] }, file: {}, raft: {} };
+  const withoutRaiser = { "file": {}, "raft": { bootstrap: true }, "mycnet.upgrade": false };
+  const a = await sim.node("a", simulatedNode({ plugins: withoutRaiser }));
+  await setFormat(a);
+  const worker = await sim.node("w", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
+  hostCounter(worker);
+  const reasons = () => worker.value.health().reasons.join();
+  await sim.until(() => /from 3 to \d+ by this node; upgrade a full node/.test(reasons()));
+  assert.match(reasons(), /cannot host "counter": the cluster's format has yet to be raised/);
+
+  await sim.node("b", simulatedNode({ plugins }));
+  assert.equal(await a.value.session(counter, "key").add(undefined, { timeout: "30s" }), 1);
+  await sim.until(() => !/format/.test(reasons()));
 });
 
 scenario("finalizing waits for a voter that may come back older", once, async (sim) => {
   const [, a, , c] = await cluster(sim);
-  await setFormat(a);
+  await unfinalize(a);
   c.crash();
   await sim.until(() => a.value.get(peers).link("c") === undefined);
   await assert.rejects(a.value.get(upgrade).finalize(), {
@@ -91,7 +123,7 @@ scenario("finalizing waits for a voter that may come back older", once, async (s
 
 scenario("finalizing waits for an unreachable node with a copy of a shard", once, async (sim) => {
   const [, a] = await cluster(sim, "a");
-  await setFormat(a);
+  await unfinalize(a);
   const plugins = { static: { seeds: ["a:7000"] }, file: {}, raft: {} };
   const worker = await sim.node("w", simulatedNode({ node: { type: "rhizomorph" }, plugins }));
   hostCounter(worker);
@@ -113,8 +145,7 @@ scenario("shards keep answering across the finalization", once, async (sim) => {
   const [worker, a, ...others] = await cluster(sim);
   const register = () =>
     a.value.get(coordination).commit({ then: [{ table: shardsTable, key: "other/@old" }] });
-  await setFormat(a);
-  await register();
+  await unfinalize(a);
   [a, ...others].forEach(hostCounter);
   const add = () => worker.value.session(counter, "key").add();
   assert.equal(await add(), 1);
@@ -162,7 +193,7 @@ scenario("a restore undoes no finalization, and refuses a later release's", once
   const isFinalized = async () => (await a.value.get(upgrade).status()).finalized;
   await setFormat(a, encode({ format: currentRelease + 1 }));
   const newer = await backup();
-  await setFormat(a);
+  await unfinalize(a);
   const older = await backup();
   await a.value.get(upgrade).finalize();
   await assert.rejects(restore(newer), { code: "format_too_new" });
@@ -185,6 +216,6 @@ scenario(
     const { value: node } = await sim.node("a", simulatedNode({ plugins: { file: {}, raft: {} } }));
     await sim.run(5000);
     await request(node, "POST", "/bootstrap");
-    assert.equal((await node.get(upgrade).status()).finalized, false);
+    assert.equal((await node.get(upgrade).status()).format, oldestFormat);
   },
 );

@@ -7,29 +7,38 @@ import {
   encodeFormat,
   formatRecord,
   isOutdated,
+  oldestFormat,
 } from "../../../shared/node/cluster_format.ts";
 import { currentRelease } from "../../../shared/node/release.ts";
 import type { Member } from "./member.ts";
 
 type State = Member["state"];
 
-type Records = Pick<CoordinationSnapshot, "revision" | "entries">;
+/** The state that a Raft group starts with. */
+export type Records = Pick<CoordinationSnapshot, "revision" | "entries">;
 
 /** The revision of a format record that a cluster has had from its start. */
 const firstRevision = 1;
 
-/** The records of a group that an operator bootstraps, in a cluster that may have older nodes. */
-export const noRecords: Records = { revision: 0, entries: [] };
+/** The records of a group that an operator bootstraps. Nodes of the previous release may be down. */
+export function bootstrapRecords(): Records {
+  return recordsOf(oldestFormat);
+}
 
-/** The records of a new cluster. It starts with the format of its oldest node. */
+/** The records of a new cluster. It is finalized unless this node knows an older one. */
 export function firstRecords(peers: Peers): Records {
-  const releases = peers.list().map((it) => it.release ?? currentRelease);
-  const format = Math.min(currentRelease, ...releases);
-  if (format <= baseFormat) return noRecords;
-  const [created, revision] = [firstRevision, firstRevision];
+  const hasOlderNode = peers.list().some(({ release = currentRelease }) =>
+    release < currentRelease
+  );
+  return recordsOf(hasOlderNode ? oldestFormat : currentRelease);
+}
+
+function recordsOf(format: number): Records {
+  const revision = firstRevision;
+  const value = encodeFormat(format);
   return {
     revision,
-    entries: [{ ...formatRecord, value: encodeFormat(format), created, revision, session: 0 }],
+    entries: [{ ...formatRecord, value, created: revision, revision, session: 0 }],
   };
 }
 
@@ -59,7 +68,7 @@ export function keepFormat(backup: CoordinationSnapshot, present: Records): Coor
 }
 
 /** Returns the cluster's format. */
-export function formatOf(state: State): number {
+function formatOf(state: State): number {
   return decodeFormat(state.get(formatRecord.table, formatRecord.key)?.value);
 }
 

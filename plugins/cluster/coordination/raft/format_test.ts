@@ -9,10 +9,9 @@ function firstFormat(...releases: (number | undefined)[]): number {
   return decodeFormat(firstRecords(peers).entries[0]?.value);
 }
 
-Deno.test("a new cluster starts with the format of its oldest node", () => {
+Deno.test("a new cluster is finalized unless it has an older node", () => {
   assert.equal(firstFormat(), currentRelease);
   assert.equal(firstFormat(undefined, currentRelease + 1), currentRelease);
-  assert.equal(firstFormat(currentRelease, 4), 4);
-  assert.equal(firstFormat(4, 3), 3);
-  assert.equal(firstFormat(2), 3);
+  assert.equal(firstFormat(currentRelease, currentRelease - 1), currentRelease - 1);
+  assert.equal(firstFormat(2), currentRelease - 1);
 });

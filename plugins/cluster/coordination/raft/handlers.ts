@@ -28,9 +28,9 @@ import {
   shardsTable,
   type TableView,
 } from "../../../../core/mod.ts";
-import { backupsTable, raiseFormat } from "../../../shared/backup/records.ts";
-import { formatRecord, notFinalized } from "../../../shared/node/cluster_format.ts";
-import { formatOf, isOutdatedWrite } from "./format.ts";
+import { backupsTable } from "../../../shared/backup/records.ts";
+import { formatRecord } from "../../../shared/node/cluster_format.ts";
+import { isOutdatedWrite } from "./format.ts";
 import { type Member, NotLeading } from "./member.ts";
 import {
   coordinationService,
@@ -163,11 +163,6 @@ async function close(member: Member, caller: Principal, session: number): Promis
 async function raise(member: Member, caller: Principal, floor: number): Promise<null> {
   if (caller.type !== "sclerotia") {
     throw new CallError("permission_denied", "only a full node may raise the revision");
-  }
-  await member.fresh();
-  // A member of release 4 would stop at this command.
-  if (formatOf(member.state) < raiseFormat) {
-    throw new CallError("not_finalized", notFinalized(raiseFormat, "Raising revisions").message);
   }
   await member.propose([{ kind: "raise", floor }]);
   return null;

@@ -178,7 +178,7 @@ export const offeredService = defineService(coordinationService.name, {
   errors: coordinationService.errors,
   methods: {
     ...coordinationService.methods,
-    /** Has later revisions continue above a number. It needs a finalized cluster. */
+    /** Has later revisions continue above a number. */
     raise: {
       input: z.object({ floor: id.max(maxFloor) }),
       output: z.null(),

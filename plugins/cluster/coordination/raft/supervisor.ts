@@ -42,7 +42,13 @@ import type { GroupClient } from "./client.ts";
 import { DialBackoff } from "./dial_backoff.ts";
 import { RaftDisk } from "./disk.ts";
 import type { MembershipView, RaftParticipant } from "./formation.ts";
-import { checkBackupFormat, firstRecords, keepFormat, noRecords } from "./format.ts";
+import {
+  bootstrapRecords,
+  checkBackupFormat,
+  firstRecords,
+  keepFormat,
+  type Records,
+} from "./format.ts";
 import { Forwarding } from "./forwarding.ts";
 import { coordinationHandlers } from "./handlers.ts";
 import { Handover, rolesOf } from "./handover.ts";
@@ -488,7 +494,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
     } else this.#searchingSinceMs ??= host.now() - timeoutMs;
   }
 
-  async #bootstrapGroup(records: typeof noRecords): Promise<void> {
+  async #bootstrapGroup(records: Records): Promise<void> {
     const { host, identity } = this.#setup;
     const first = { group: host.id(), recoveries: 0, sessions: [], ...records };
     await this.#restartWith((disk) => disk.begin(identity.self.id, encodeSnapshot(first)));
@@ -522,7 +528,7 @@ export class RaftSupervisor implements RaftParticipant, AsyncDisposable {
       self: identity.self.id,
     });
     refuseSecondGroup();
-    await this.#bootstrapGroup(noRecords);
+    await this.#bootstrapGroup(bootstrapRecords());
     await this.#updateService();
   }
 

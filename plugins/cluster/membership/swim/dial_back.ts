@@ -34,7 +34,7 @@ const maxAsked = 4;
 const rechecks = { initial: 10_000, cap: 300_000, least: 0.5 };
 const noItems = { item() {}, end() {}, writable() {} };
 
-/** `declined`: the peer does not gossip, or is of an earlier release. */
+/** `declined`: the peer does not gossip. */
 type Outcome = "reached" | "failed" | "declined" | "unanswered";
 
 /** A gossip port that can be muted. To the protocol, that is a partition. */

@@ -10,7 +10,6 @@
  *    After an interruption, the next drop or the next host finishes that.
  */
 import { MycnetError } from "../../../../core/mod.ts";
-import { baseFormat, notFinalized } from "../../../shared/node/cluster_format.ts";
 import { stillHosted } from "../../../shared/shards/log_generation.ts";
 import { nextGeneration } from "../records/generations.ts";
 import { readRecords } from "../records/read.ts";
@@ -37,8 +36,6 @@ export async function dropLog(dependencies: OperationDependencies, name: string)
     return records;
   };
   const records = await read();
-  // Release 3 knows no generations, and would put its old copies back.
-  if (records.format === baseFormat) throw notFinalized(baseFormat + 1, `dropping "${name}"`);
   const { drop } = records;
   if (drop.phase !== "deleting") {
     const isProposed = await records.writeDrop(

@@ -5,8 +5,7 @@
  * cancelling it both replace that record, so exactly one of them happens.
  */
 import { type Coordination, type Host, MycnetError } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { type LayoutChanges, reshardFormat } from "../../../shared/shards/layout.ts";
+import type { LayoutChanges } from "../../../shared/shards/layout.ts";
 import { dropKey } from "../../../shared/shards/log_generation.ts";
 import { nextGeneration, switchedTo } from "../records/generations.ts";
 import { readRecords } from "../records/read.ts";
@@ -33,7 +32,6 @@ export function layoutChanges(dependencies: LayoutDependencies): LayoutChanges {
 
     async propose(name, wanted) {
       const records = await read(name);
-      if (records.format < reshardFormat) throw notFinalized(reshardFormat, `resharding "${name}"`);
       const { drop } = records;
       const plan = { ...wanted, generation: nextGeneration(drop, host.wallTime()) };
       const isFree = drop.phase === undefined && drop.plan === undefined;

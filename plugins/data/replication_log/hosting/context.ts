@@ -35,6 +35,8 @@ export interface LogHostDependencies {
   readonly handoverWorkMs: () => number | undefined;
   /** True once this node stops in order to leave the cluster. */
   readonly isLeavingCluster: () => boolean;
+  /** See `Upgrade.raise`. */
+  readonly raiseFormat: () => void;
   /** True if an operator has removed a node from the cluster. */
   readonly isRemoved: (node: string) => boolean;
   /** True while this node sends or receives a new copy of any log. */

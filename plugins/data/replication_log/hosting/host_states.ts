@@ -1,19 +1,16 @@
 /** The states and the ranking of a log's hosts, as this node sees them. */
 import {
   type HostState,
-  rankHosts,
   rankHostsEvenly,
   type ShardHost,
   withFailureDomains,
 } from "@mycnet/protocols/replication";
 import { isOutdated } from "../../../shared/node/cluster_format.ts";
 import type { OwnState } from "../hosts/own_status.ts";
-import { domainsFormat, sharedFormat } from "../settings/config.ts";
 import type { LogContext } from "./context.ts";
 
 interface Ranking {
   readonly hosts: readonly ShardHost[];
-  readonly format: number;
   readonly byShard: readonly ShardHost[][];
 }
 
@@ -79,15 +76,10 @@ export class HostStates {
 
   /** Returns the hosts of each shard, the preferred one first. */
   rankings(): readonly ShardHost[][] {
-    const { hosts, format } = this.#log.records;
-    if (this.#ranking?.hosts !== hosts || this.#ranking.format !== format) {
+    const { hosts } = this.#log.records;
+    if (this.#ranking?.hosts !== hosts) {
       const { name, shards } = this.#log.definition;
-      // All hosts must rank alike, or they would move shards back and forth.
-      const placed = format >= domainsFormat ? withFailureDomains(hosts) : hosts;
-      const byShard = format >= sharedFormat
-        ? rankHostsEvenly(placed, name, shards)
-        : this.#log.placers.map((_, shard) => rankHosts(hosts, name, shard));
-      this.#ranking = { hosts, format, byShard };
+      this.#ranking = { hosts, byShard: rankHostsEvenly(withFailureDomains(hosts), name, shards) };
     }
     return this.#ranking.byShard;
   }

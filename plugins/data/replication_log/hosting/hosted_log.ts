@@ -12,11 +12,8 @@ import {
   RateLimitedLogger,
   type ShardPrimary,
 } from "../../../../core/mod.ts";
-import { notFinalized } from "../../../shared/node/cluster_format.ts";
-import { currentRelease } from "../../../shared/node/release.ts";
 import { layoutId } from "../../../shared/shards/layout.ts";
 import { generationName } from "../../../shared/shards/log_generation.ts";
-import { partitionsFormat } from "../../../shared/shards/placement.ts";
 import type { OwnState } from "../hosts/own_status.ts";
 import type { CompleteDefinition } from "../placement/context.ts";
 import { ShardPlacer } from "../placement/placer.ts";
@@ -24,13 +21,12 @@ import { stalledAfterMs } from "../placement/shard_health.ts";
 import type { LogRecords } from "../records/records.ts";
 import { unplaced } from "../records/status.ts";
 import { type CommitSample, CommitSampler } from "../replication/commit_sampler.ts";
-import { leaseFormat } from "../replication/confirmations.ts";
 import { Replicator } from "../replication/replicator.ts";
-import { domainsFormat } from "../settings/config.ts";
 import type { Shard } from "../shard/shard.ts";
 import type { LogContext, LogHostDependencies } from "./context.ts";
 import { Departure } from "./departure.ts";
 import { diskShortage, isDiskShort } from "./disk_space.ts";
+import { formatProblem } from "./format.ts";
 import { HostStates } from "./host_states.ts";
 import { LocalCopies } from "./local_copies.ts";
 import { Offer } from "./offer.ts";
@@ -103,7 +99,7 @@ export class LogHost implements HostedLog, LogContext {
       budgets: dependencies.budgets,
       canSend,
       windows: dependencies.windows,
-      usesLeases: () => dependencies.config.readLeases && records.format >= leaseFormat,
+      usesLeases: () => dependencies.config.readLeases,
       planLater,
       diskShortage: (shard) => diskShortage(this, hosts, shard),
       isDiskShort: (node) => isDiskShort(this, node),
@@ -121,19 +117,9 @@ export class LogHost implements HostedLog, LogContext {
 
   /** Why this node cannot host the log for now, if it cannot. */
   get problem(): string | undefined {
-    const { format } = this.records;
-    if (format > currentRelease) {
-      return `the cluster is finalized at release ${format}; upgrade this node`;
-    }
     // A journal with more shards cannot be opened, and only the mismatch has their number.
-    return this.#copies.mismatch ?? this.#copies.problem ?? this.#missingFormat ??
+    return formatProblem(this.records) ?? this.#copies.mismatch ?? this.#copies.problem ??
       this.replicator.problem;
-  }
-
-  get #missingFormat(): string | undefined {
-    const { isLoaded, format } = this.records;
-    if (!this.definition.partitioned || !isLoaded || format >= partitionsFormat) return undefined;
-    return notFinalized(partitionsFormat, "partitioning").message;
   }
 
   /** True if the log was created with another definition. */
@@ -172,6 +158,7 @@ export class LogHost implements HostedLog, LogContext {
 
   /** True until this node has the copies that it should have, and its shards have theirs. */
   get isCatchingUp(): boolean {
+    if (this.records.awaitsRaise) return true;
     // Only the records show whether the cause is a changed definition, which must stop a deploy.
     if (this.problem !== undefined) return !this.records.isLoaded;
     if (!this.#planner.knowsHosts) return true;
@@ -285,6 +272,7 @@ export class LogHost implements HostedLog, LogContext {
 
   /** See {@linkcode Planner.tick}. */
   tick(hasDiskNews: boolean): void {
+    if (this.records.awaitsRaise) this.dependencies.raiseFormat();
     this.#planner.tick(hasDiskNews);
   }
 
@@ -348,8 +336,6 @@ export class LogHost implements HostedLog, LogContext {
   }
 
   #judgeCopies(sample: CommitSample): void {
-    // Before that format, placement ignores machines.
-    if (this.records.format < domainsFormat) return;
     const { self, channel, monitor } = this.dependencies;
     const copies: CopyDelay[] = [];
     for (const { node, delayMs } of sample) {

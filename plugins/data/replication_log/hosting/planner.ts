@@ -1,9 +1,9 @@
 /** Decides when each shard of a log gets a placement step. A _plan_ is one round of steps. */
 import type { PlacementView, ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import { Condition, withoutCallContext } from "../../../../core/mod.ts";
-import { currentRelease } from "../../../shared/node/release.ts";
 import type { Shard } from "../shard/shard.ts";
 import type { LogContext } from "./context.ts";
+import { formatProblem } from "./format.ts";
 import type { HostStates } from "./host_states.ts";
 import type { LocalCopies } from "./local_copies.ts";
 import type { Offer } from "./offer.ts";
@@ -132,7 +132,7 @@ export class Planner {
     const { copies, minDatacenters } = config;
     const minCopies = Math.min(copies, config.minCopies);
     const works = this.#log.state !== undefined;
-    if (records.format <= currentRelease) replicator.useFormat(records.format);
+    if (formatProblem(records) === undefined) replicator.useFormat(records.format);
     const isEmpty = records.get(0) === undefined;
     this.#noteInputs([
       this.#log.state,
@@ -171,7 +171,7 @@ export class Planner {
    */
   #isNeededToRead(shard: number): boolean {
     const isFull = this.#log.replicator.isWaitingForRoom &&
-      this.#log.records.format <= currentRelease;
+      formatProblem(this.#log.records) === undefined;
     const isNamed = this.#log.records.owner(shard) === this.#log.dependencies.self.node;
     return isFull && isNamed && this.#log.replicator.shards[shard].primary === undefined;
   }

@@ -34,6 +34,7 @@ import {
   withoutCallContext,
 } from "../../../../core/mod.ts";
 import type { LastName } from "../../../shared/certificates/last_names.ts";
+import type { Upgrade } from "../../../shared/node/cluster_format.ts";
 import { isRemovedNode } from "../../../shared/node/removed_nodes.ts";
 import {
   defaultShards,
@@ -92,6 +93,7 @@ export interface LogsDependencies {
   readonly peers: Peers;
   readonly lastNames: Iterable<LastName>;
   readonly coordination: Coordination;
+  readonly upgrades: Iterable<Upgrade>;
   /** See `runningWork`. */
   readonly work: Iterable<() => boolean>;
   readonly store: Store | undefined;
@@ -351,6 +353,9 @@ export class Logs implements AsyncDisposable {
       monitor: this.#monitor,
       handoverWorkMs: () => this.#handoverWorkMs,
       isLeavingCluster: () => this.#dependencies.control?.leaving === true,
+      raiseFormat: () => {
+        for (const upgrade of this.#dependencies.upgrades) upgrade.raise();
+      },
       isRemoved: (node) => isRemovedNode(this.#dependencies, node),
       isCopying: () => this.hosted.values().some((it) => it.isCopying),
       hostedLogs: () => this.hosted.size,

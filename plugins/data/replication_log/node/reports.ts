@@ -9,7 +9,6 @@ import type {
 } from "../../../../core/mod.ts";
 import { typedGroup, typedRoute } from "../../../shared/http/router.ts";
 import type { LogHost } from "../hosting/hosted_log.ts";
-import { unfinalizedPlacement } from "../placement/advice.ts";
 import type { ShardPlacer } from "../placement/placer.ts";
 import type { Transfer } from "../replication/transfer.ts";
 import type { LogConfig } from "../settings/config.ts";
@@ -30,11 +29,7 @@ const creationMs = 20_000;
 /** Degraded while a log cannot be stored here, or has a shard that is down, slowed or short of copies. */
 export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const reasons = [...logs.serving].flatMap(([name, log]) => problemsOf(name, log));
-  const singleCopy = logs.isOnlyNode ? [] : singleCopyProblem(logs);
-  const placement = new Set(
-    logs.serving.values().flatMap((it) => unfinalizedPlacement(it.records)),
-  );
-  const warnings = copies > 1 ? [...singleCopy, ...placement] : [];
+  const warnings = copies > 1 && !logs.isOnlyNode ? singleCopyProblem(logs) : [];
   reasons.push(...warnings);
   for (const name of logs.unhosted) {
     reasons.push(
@@ -48,7 +43,7 @@ export function logHealth(logs: Logs, { copies }: LogConfig): HealthReport {
   const blocksDeploy = [...logs.serving].some(([, log]) => log.hasOtherDefinition);
   if (blocksDeploy) return { status: "degraded", reason, blocksDeploy };
   if (reasons.length > warnings.length) return { status: "degraded", reason };
-  // A new type gets its second copy from the next node of the deploy, and finalizing follows one.
+  // A new type gets its second copy from the next node of the deploy.
   return { status: "degraded", reason, allowsDeploy: true };
 }
 

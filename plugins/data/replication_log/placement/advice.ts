@@ -3,7 +3,6 @@ import type { ShardHost } from "@mycnet/protocols/replication";
 import { logLimits } from "../../../../core/mod.ts";
 import { describeLayout } from "../../../shared/shards/layout.ts";
 import type { LogRecords } from "../records/records.ts";
-import { domainsFormat } from "../settings/config.ts";
 import type { CompleteDefinition } from "./context.ts";
 
 /** Up to so many hosts are there for the copies, not to share the work. */
@@ -16,13 +15,6 @@ export function placementAdvice(records: LogRecords, definition?: CompleteDefini
   const outdated = definition && outdatedDefinition(records, definition);
   return [tooFewShards(records), outdated, missingLabel(records.hosts)]
     .filter((it) => it !== undefined);
-}
-
-/** Describes the bad placement that lasts until the upgrade is finalized, for health. */
-export function unfinalizedPlacement(records: LogRecords): string[] {
-  if (records.format >= domainsFormat) return [];
-  return [missingLabel(records.hosts), crowdedMachine(records)].filter((it) => it !== undefined)
-    .map((it) => `copies are spread badly until you run \`mycnet upgrade finalize\`: ${it}`);
 }
 
 function tooFewShards({ name, hosts, shards = Infinity }: LogRecords): string | undefined {
@@ -61,19 +53,4 @@ function missingAmong(
   if (nodes.length === 0 || nodes.length === hosts.length) return undefined;
   const more = nodes.length > 1 ? ` and ${nodes.length - 1} more` : "";
   return `node.${label} is missing on "${nodes[0]}"${more}; set it on all hosts`;
-}
-
-/** Describes a shard whose copies are on fewer machines than they could be. */
-function crowdedMachine(records: LogRecords): string | undefined {
-  const known = records.hosts.filter((it) => it.machine !== undefined);
-  const machines = new Map(known.map((it) => [it.node, it.machine]));
-  const available = new Set(machines.values()).size;
-  if (available === 1 || available === known.length) return undefined;
-  for (let shard = 0; shard < (records.shards ?? 0); shard++) {
-    const used = records.get(shard)?.members.flatMap((it) => machines.get(it.node) ?? []) ?? [];
-    if (new Set(used).size < Math.min(used.length, available)) {
-      return "some shards have several copies on one machine";
-    }
-  }
-  return undefined;
 }

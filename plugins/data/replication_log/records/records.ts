@@ -24,7 +24,7 @@ import {
   type TableRange,
 } from "../../../../core/mod.ts";
 import { decodeFloor, floorRecord } from "../../../shared/backup/records.ts";
-import { baseFormat, decodeFormat, formatRecord } from "../../../shared/node/cluster_format.ts";
+import { decodeFormat, formatRecord, oldestFormat } from "../../../shared/node/cluster_format.ts";
 import {
   layoutId,
   type LayoutRoutes,
@@ -59,7 +59,7 @@ const recordSchema = z.object({
   unverified: z.boolean().optional(),
   abandoned: z.boolean().optional(),
 });
-/** A caller of release 5 would send keys to the wrong shards. Without `shards`, it ignores a record. */
+/** The stored record of a partitioned log names its number of shards differently. */
 const partitionedSchema = z.lazy(() =>
   recordSchema.omit({ shards: true }).extend({ partitionedShards: recordSchema.shape.shards })
     .transform(({ partitionedShards, ...rest }) => ({
@@ -149,9 +149,14 @@ export class LogRecords implements LayoutRoutes {
     return this.#epochFloor ?? 0;
   }
 
-  /** The cluster's format. */
+  /** The cluster's format. Until that is known, the oldest in which shards are hosted. */
   get format(): number {
-    return this.#format?.value ?? baseFormat;
+    return this.#format?.value ?? oldestFormat;
+  }
+
+  /** True while the cluster's format is too old for hosting shards. */
+  get awaitsRaise(): boolean {
+    return this.format < oldestFormat;
   }
 
   /** The revision of the latest recovery of the store; 0 if there was none. */

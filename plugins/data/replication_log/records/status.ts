@@ -1,12 +1,10 @@
 /** Describes shards from their records, for errors, health reports and `mycnet sessions`. */
 import type { ShardHost, ShardRecord } from "@mycnet/protocols/replication";
 import type { CopyStatus, LogRoutes } from "../../../../core/mod.ts";
-import { partitionsFormat } from "../../../shared/shards/placement.ts";
 
 /** The part of a log's records that descriptions need. */
 export interface RecordView {
   readonly name: string;
-  readonly format: number;
   readonly hosts: readonly ShardHost[];
   get(shard: number): ShardRecord | undefined;
   isUnconfirmed(record: ShardRecord): boolean;
@@ -71,11 +69,8 @@ export function describeShard(
   if (!isLoaded) return `the placement of "${name}" is unknown: the Raft group has not answered`;
   const record = shard === undefined ? undefined : view.get(shard);
   if (record === undefined) {
-    const hint = view.format < partitionsFormat
-      ? " (a partitioned type also needs `mycnet upgrade finalize`)"
-      : "";
     return view.hosts.length === 0
-      ? `no node hosts "${name}"; call node.host() on a full node${hint}`
+      ? `no node hosts "${name}"; call node.host() on a full node`
       : `the shards of "${name}" have not been created yet`;
   }
   const problem = shardProblem(view, shard!);

@@ -8,9 +8,6 @@ import type { Flushable, Flusher } from "./flusher.ts";
 import type { Shard, ShardOwner } from "../shard/shard.ts";
 import { leaseMs } from "../shard/lease.ts";
 
-/** The cluster format that leases need. */
-export const leaseFormat = 6;
-
 /** The dependencies of {@linkcode Confirmations}. */
 export interface ConfirmationDependencies {
   readonly owner: ShardOwner;

@@ -4,8 +4,6 @@ import { boundedInt, duration } from "../../../../core/mod.ts";
 
 /** The cluster format from which logs share a journal, and are placed evenly. */
 export const sharedFormat = 5;
-/** The cluster format from which placement knows machines, missing labels and slow copies. */
-export const domainsFormat = 6;
 
 /** The parsed settings. Times are in ms. */
 export interface LogConfig {
@@ -36,7 +34,7 @@ export const config: z.ZodType<LogConfig> = z.strictObject({
   ),
   readLeases: z.boolean().default(false).describe(
     "Lets a primary answer reads for up to 160 ms without asking its backups. A machine whose " +
-      "clocks stop can then answer with stale data. Needs a finalized upgrade.",
+      "clocks stop can then answer with stale data.",
   ),
   failureTimeout: duration("1.5s", { minMs: 100 })
     .describe("How long a host may be silent before its shards fail over."),
