@@ -42,9 +42,7 @@ import {
   settings,
   store,
 } from "../../core/mod.ts";
-import { missingPlugin } from "../shared/node/missing_plugin.ts";
 import { auditLogs } from "../shared/node/audit.ts";
-import { type Upgrade, upgrade } from "../shared/node/cluster_format.ts";
 import type { ReplicationDependencies } from "./replication/dependencies.ts";
 import { RegionHosts } from "./replication/hosting.ts";
 import { LostMemories } from "./replication/lost_memories.ts";
@@ -57,9 +55,6 @@ import { Regions } from "./replication/regions.ts";
 import { Suspension } from "./replication/suspension.ts";
 import { memoryFamilies, memoryHealth, memoryRoutes } from "./replication/views.ts";
 import { RestoreVerifier } from "./replication/restore_verifier.ts";
-
-/** The first release that opens a region which is larger than its program asks for. */
-const growthFormat = 6;
 
 /** The replication plugin. */
 const plugin: Plugin<Replication> = definePlugin({
@@ -77,7 +72,6 @@ const plugin: Plugin<Replication> = definePlugin({
     control: nodeControl,
     store: maybe(store),
     settings: live(settings),
-    upgrades: live(upgrade),
     auditLogs: live(auditLogs),
   },
   config: z.strictObject({
@@ -114,7 +108,6 @@ const plugin: Plugin<Replication> = definePlugin({
       ask,
       needsRemoteBackup,
       isRemoved: (node) => scope.needs.nodeRemoval.plan(node).isRemoved,
-      requireGrowth: (name) => requireGrowth(scope.needs.upgrades, name),
     };
     const suspension = own(new Suspension(dependencies, scope.needs.store));
     await suspension.scan();
@@ -164,9 +157,3 @@ const plugin: Plugin<Replication> = definePlugin({
   },
 });
 export default plugin;
-
-async function requireGrowth([provider]: Iterable<Upgrade>, name: string): Promise<void> {
-  const feature = `growing region "${name}"`;
-  if (provider !== undefined) return await provider.require(growthFormat, feature);
-  throw missingPlugin("mycnet.upgrade", `${feature} needs the mycnet.upgrade plugin`);
-}

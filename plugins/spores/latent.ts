@@ -60,7 +60,7 @@ import type { NodeSpores } from "./spores.ts";
  */
 const frameType = messageTypes["service.directory"];
 const lastInLine: MessageFields = Object.freeze({ priority: "low" });
-/** The messages of missed_deletions.ts. Release 6 reads them as gossip without any known field. */
+/** The messages of missed_deletions.ts. */
 const continuityFields: MessageFields = Object.freeze({ route: "continuity" });
 /** The timeout of an anti-entropy session. */
 const sessionMs = 30_000;

@@ -2,21 +2,17 @@
  * Persists the unbound latent spores (values and node entries), so that one surviving node has them
  * all.
  *
- * The files are a cache, written shortly after a change and verified when read. Release 5 reads only
- * the snapshot, so the log is used only in a cluster that is known to be finalized.
+ * The files are a cache, written shortly after a change and verified when read.
  */
 import type { Spore } from "@mycnet/protocols/spore";
 import { type Host, sporeChanged, type Store, textOf, type Timer } from "../../core/mod.ts";
-import type { Upgrade } from "../shared/node/cluster_format.ts";
 import { isFormatTooNew } from "../shared/storage/formats.ts";
 import { isKeyMissing, RecordCipher } from "../shared/storage/record_cipher.ts";
 import { continuityChanged, continuityFile } from "./continuity.ts";
 import { type Change, type Entry, snapshotFile, SporeFiles } from "./spore_files.ts";
 import { type NodeSpores, sporesPerTurn } from "./spores.ts";
 
-/** The first release that reads the log. */
-const logFormat = 6;
-/** The delay from a change to its write. Without the log, one ms per spore is added. */
+/** The delay from a change to its write. */
 const delayMs = 1000;
 const retryMs = 30_000;
 
@@ -30,7 +26,6 @@ export class SporePersistence implements AsyncDisposable {
   readonly #spores: NodeSpores;
   readonly #store: Store;
   readonly #files: SporeFiles;
-  readonly #upgrades: Iterable<Upgrade>;
   /** The keys of the spores that belong on disk, until the stop. */
   readonly #kept = new Set<string>();
   /** The keys that have changed since the last write. */
@@ -46,13 +41,10 @@ export class SporePersistence implements AsyncDisposable {
   #futureEntries: Entry[] = [];
   #retry: Timer | undefined;
   #isStopped = false;
-  #mayAppend = false;
-  #isCheckingFormat = false;
   /** A newer release wrote the file, or its key is not set, so it is never overwritten. */
   #isReadOnly = false;
 
-  constructor(host: Host, spores: NodeSpores, store: Store, upgrades: Iterable<Upgrade>) {
-    this.#upgrades = upgrades;
+  constructor(host: Host, spores: NodeSpores, store: Store) {
     this.#host = host;
     this.#spores = spores;
     this.#files = new SporeFiles(store, RecordCipher.of(host));
@@ -99,17 +91,7 @@ export class SporePersistence implements AsyncDisposable {
     if (bound || gone) this.#kept.delete(key);
     else this.#kept.add(key);
     this.#changed.add(changed);
-    this.#plan(this.#mayAppend ? delayMs : delayMs + this.#kept.size);
-  }
-
-  /** No write waits for this, because it needs a quorum. After a failure, the next write asks again. */
-  #checkFormat(): void {
-    const [upgrade] = this.#upgrades;
-    if (upgrade === undefined || this.#mayAppend || this.#isCheckingFormat) return;
-    this.#isCheckingFormat = true;
-    upgrade.status()
-      .then(({ format }) => this.#mayAppend = format >= logFormat, () => {})
-      .then(() => this.#isCheckingFormat = false);
+    this.#plan(delayMs);
   }
 
   async #read(): Promise<void> {
@@ -161,12 +143,11 @@ export class SporePersistence implements AsyncDisposable {
         if (changes.length > 0 || hasFailed || this.#isStopped) await this.#writeChanges(changes);
         if (times !== undefined) await this.#store.write(continuityFile, times);
       });
-      if (this.#files.hasLogRoom && !this.#isStopped) this.#checkFormat();
     });
   }
 
   async #writeChanges(changes: readonly Change[]): Promise<void> {
-    const isAppended = this.#mayAppend && !this.#isStopped && await this.#files.append(changes);
+    const isAppended = !this.#isStopped && await this.#files.append(changes);
     if (!isAppended) await this.#files.replace(this.#allEntries());
   }
 
@@ -177,15 +158,10 @@ export class SporePersistence implements AsyncDisposable {
     return [spore, now.wallMs - table.ageMs(spore.origin, now)];
   }
 
-  /** Values come first, because release 5 has one quota for them and for tombstones. */
   #allEntries(): Entry[] {
     const keys = this.#spores.table.tier("latent").keys();
     const entries = keys.map((key) => this.#entryOf(key)).filter((it) => it !== undefined);
-    const { values = [], tombstones = [] } = Object.groupBy(
-      entries,
-      ([spore]) => spore.body.length > 0 ? "values" : "tombstones",
-    );
-    return [...values, ...tombstones, ...this.#futureEntries];
+    return [...entries, ...this.#futureEntries];
   }
 
   async #write(write: () => Promise<void>): Promise<void> {

@@ -27,7 +27,6 @@ import {
 } from "../../core/mod.ts";
 import { lastNames } from "../shared/certificates/last_names.ts";
 import { renewalChecks } from "../shared/certificates/renewed.ts";
-import { upgrade } from "../shared/node/cluster_format.ts";
 import { lazyModule } from "../shared/node/lazy_module.ts";
 import { servedStoreEngines } from "../shared/stores/served_engines.ts";
 import { CustomExchanges, linkGossip } from "./custom_exchanges.ts";
@@ -99,7 +98,6 @@ const plugin: Plugin<Spores> = definePlugin({
     networks: live(peers),
     transports: live(transport),
     states: live(memberStates),
-    upgrades: live(upgrade),
   },
   config: z.strictObject({
     maxRecords: boundedInt(1, 500_000).default(usual.maxRecords)
@@ -136,7 +134,7 @@ const plugin: Plugin<Spores> = definePlugin({
     let persistence: SporePersistence | undefined;
     own(stores.each((store) => {
       if (disk === undefined) return;
-      persistence = new disk.SporePersistence(host, node, store, scope.needs.upgrades);
+      persistence = new disk.SporePersistence(host, node, store);
       node.loaded = persistence.loaded;
       return persistence;
     }));

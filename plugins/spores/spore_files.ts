@@ -45,11 +45,6 @@ export class SporeFiles {
     this.#cipher = cipher;
   }
 
-  /** True if the snapshot is large enough to have a log, and that is not full. */
-  get hasLogRoom(): boolean {
-    return this.#logRoom > 0;
-  }
-
   /** Returns the entries, whose iterator throws at damaged framing, and whether to rewrite them. */
   async read(): Promise<{ entries: Iterable<Entry>; isCurrent: boolean }> {
     const stored = await this.#store.read(snapshotFile);
@@ -80,7 +75,7 @@ export class SporeFiles {
 
   /** Adds changes to the log. Returns false if a new snapshot is due instead. */
   async append(changes: readonly Change[]): Promise<boolean> {
-    if (!this.hasLogRoom) return false;
+    if (this.#logRoom <= 0) return false;
     const record = joinFrames([encode(this.#snapshotHash), ...changes.map(encodeChange)]);
     const frame = joinFrames([this.#cipher.encode(logFile, record)]);
     const room = this.#logRoom - frame.length;

@@ -97,12 +97,11 @@ async function importSessions(context: Context, type: string, file: string): Pro
     id: startOperation(context),
     dryRun,
     overwrite,
-    // Release 6 knows no such parameter, and reads only the form that needs none.
-    unknownFields: unknownFields === "refuse" ? unknownFields : undefined,
+    unknownFields,
   };
   const steps = new Steps(context);
   const tally = new BulkTally();
-  // As in release 6, the last line of an export wins if it may overwrite.
+  // The last line of an export wins if it may overwrite.
   const keeps = overwrite && unknownFields === "report" ? "last" : "first";
   await forEachReadingAhead(batchesOf(withRepeats(source, keeps)), async (batch) => {
     const body = { lines: batch.map((it) => "text" in it ? it.text : "") };

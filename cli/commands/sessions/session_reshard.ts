@@ -1,10 +1,9 @@
 /** `mycnet sessions reshard`. */
 import { hasTrait, logLimits, MycnetError, type ReshardReport, textOf } from "../../../core/mod.ts";
-import { describeLayout, reshardFormat } from "../../../plugins/shared/shards/layout.ts";
+import { describeLayout } from "../../../plugins/shared/shards/layout.ts";
 import { AdminClient } from "../../admin_client.ts";
 import type { CommandContext } from "../../command.ts";
 import { printable } from "../../output.ts";
-import { withReleases } from "../../releases.ts";
 import { formatBytes, formatTime } from "../cp/progress.ts";
 import { outcomeOf, ownRun } from "./reshard_outcome.ts";
 import { ask } from "./session_data.ts";
@@ -42,7 +41,6 @@ async function reshard(context: Context, type: string): Promise<void> {
     dropHistory: options["drop-history"],
     dryRun: options["dry-run"],
   };
-  await warnOfOlderNodes(context, type);
   const steps = new Steps(context);
   const checked = await steps.run(() => ask(context, `POST ${route}`, { params: { type }, body }));
   if (!out.json) out.line(printable(describeCheck(type, checked)));
@@ -96,20 +94,6 @@ function outcomeUnknown(type: string, cause: unknown): unknown {
   const message = `whether "${type}" was resharded is unknown: ${textOf(cause)}`;
   const remedy = "Run `mycnet sessions` on another node, which shows the type's shards.";
   return new MycnetError("unavailable", message, { cause, remedy });
-}
-
-/** A node of an older release cannot follow a stored layout. */
-async function warnOfOlderNodes(context: Context, type: string): Promise<void> {
-  const client = await AdminClient.open(context);
-  const { nodes } = await client.call("GET /api/v1/cluster");
-  const running = nodes.filter((it) => it.state !== "left" && it.state !== "dead");
-  const older = (await withReleases(client, running, () => true))
-    .filter(({ release = reshardFormat }) => release < reshardFormat);
-  if (older.length === 0) return;
-  const names = older.map((it) => it.id).join(", ");
-  context.out.note(
-    printable(`Upgrade these nodes, or they cannot call "${type}" afterwards: ${names}.`),
-  );
 }
 
 async function cancelOnInterrupt(context: Context, type: string, cause: unknown): Promise<never> {

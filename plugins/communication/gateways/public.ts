@@ -40,8 +40,6 @@ import { gatewayKeys } from "./http/idempotency.ts";
 import { Access } from "./public/access.ts";
 import { type Config, config } from "./public/config.ts";
 import { backendAddress } from "./public/front.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
-import { GuestKeys } from "./public/guest_keys.ts";
 import { ListedNames } from "./public/listed_names.ts";
 import { type Answer, connectionLimit, Listener, readKeyPair } from "./public/listener.ts";
 import { Mount } from "./public/mount.ts";
@@ -54,7 +52,6 @@ const needs = {
   settings,
   control: nodeControl,
   unpublishedQueues: live(unpublishedQueues),
-  upgrades: live(upgrade),
   unchecked: live(uncheckedNames),
 };
 type GatewayScope = Scope<Config, typeof needs>;
@@ -264,7 +261,6 @@ const plugin: Plugin<PublicGateway> = definePlugin({
       limits: config,
       once,
       namesNodes: false,
-      guestKeys: new GuestKeys(host, scope.needs.upgrades),
       isStarting: () => scope.needs.control.starting !== undefined,
       isUnpublishedQueue,
     });

@@ -22,7 +22,6 @@ import {
   adminRoutes,
   definePlugin,
   healthSources,
-  live,
   liveConfig,
   messenger,
   metricsSources,
@@ -36,7 +35,6 @@ import {
   type VirtualMachines,
   virtualMachines,
 } from "../../../core/mod.ts";
-import { upgrade } from "../../shared/node/cluster_format.ts";
 import { nodePaths } from "../../shared/storage/state_files.ts";
 import { VmCommands } from "./vm/commands.ts";
 import { isUnfinished } from "./vm/disk_file.ts";
@@ -52,7 +50,7 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
   name: "vm",
   summary: "Runs virtual machines that fail over to a backup node when their node dies.",
   provides: virtualMachines,
-  needs: { settings, policy, peers, replication, messenger, upgrades: live(upgrade) },
+  needs: { settings, policy, peers, replication, messenger },
   config: z.strictObject({
     qemu: z.string().min(1).default("qemu-system-x86_64").describe("The QEMU executable."),
     accelerator: z.enum(["kvm", "tcg"]).optional()
@@ -86,7 +84,6 @@ const plugin: Plugin<VirtualMachines> = definePlugin({
       folder,
       signal,
       config: liveConfig(scope),
-      upgrades: scope.needs.upgrades,
     };
     const machines = own(new LocalMachines(environment, replication));
     own(replication.keep(kind, (spec, state) => machines.standBy(spec, state)));

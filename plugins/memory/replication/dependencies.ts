@@ -17,6 +17,4 @@ export interface ReplicationDependencies {
   needsRemoteBackup?(): boolean;
   /** True if an operator has removed the node from the cluster. */
   isRemoved(node: string): boolean;
-  /** @throws `not_finalized` while a release that cannot open a grown region may return. */
-  requireGrowth(name: string): Promise<void>;
 }

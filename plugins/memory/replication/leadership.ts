@@ -90,7 +90,7 @@ interface Feed extends ReplicaName {
   leadBytes: number;
   /** When its node last asked for a replacement. */
   noticeAtMs?: number;
-  /** True if its replica can prove that it could take over. Those of release 6 cannot. */
+  /** True if its replica can prove that it could take over. */
   rehearses?: boolean;
 }
 

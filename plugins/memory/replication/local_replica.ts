@@ -62,7 +62,6 @@ export class LocalReplica {
   #checkpoint: number;
   /** The call of `Replica.settle` for the next rehearsal. */
   #settling: Promise<void> | undefined;
-  #hasSettled = false;
   #deciding: Promise<void> | undefined;
   #ending: Promise<void> | undefined;
   #moving: Promise<void> | undefined;
@@ -222,9 +221,6 @@ export class LocalReplica {
       const { epoch, version } = this.record;
       if (found === undefined) await this.decide("it was removed");
       else if (found.epoch === epoch && found.version > version) this.#record = found;
-      // A primary of release 6 names its backup without a rehearsal.
-      const isUnsettled = this.replica.settle !== undefined && !this.#hasSettled;
-      if (isUnsettled && found?.backup?.id === this.id) this.settle().catch(() => {});
     }
     await this.#ending;
   }
@@ -267,7 +263,6 @@ export class LocalReplica {
 
   /** Starts `Replica.settle`, or waits on for it. Returns true if it is done. */
   async settle(): Promise<boolean> {
-    this.#hasSettled = true;
     this.#settling ??= this.#asBackup(() => this.replica.settle?.(this.record.epoch));
     const settled = this.#settling.then(() => true);
     return await raceTimeout(this.#dependencies.host, answerMs, settled, () => false);

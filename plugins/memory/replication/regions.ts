@@ -227,7 +227,7 @@ export class Regions {
           : Math.max(untilMs, answeredMs + answerTimeoutMs);
         if (
           !over.aborted &&
-          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded", "not_finalized") ||
+          (hasTrait(error, "needsOperator", "invalid_argument", "overloaded") ||
             host.now() >= limitMs)
         ) throw error;
       }
@@ -251,7 +251,7 @@ export class Regions {
 
   /** A backup without room is replaced first, so that the region never depends on one copy. */
   async #grow(spec: MemorySpec, { primary, image }: Held, signal: AbortSignal): Promise<void> {
-    await orAborted(this.#checkGrowth(spec), signal);
+    this.checkRoomToOpen(spec);
     const grow = () => primary.grow(spec.bytes, () => image.enlarge(spec.bytes));
     const growWith = async (node: string): Promise<void> => {
       signal.throwIfAborted();
@@ -268,11 +268,6 @@ export class Regions {
       primary.signal.throwIfAborted();
       if (problem !== undefined) throw error;
     }
-  }
-
-  async #checkGrowth(spec: MemorySpec): Promise<void> {
-    await this.#dependencies.requireGrowth(spec.name);
-    this.checkRoomToOpen(spec);
   }
 
   async #answer(from: string, question: ControlRequest, local: LocalReplica): Promise<unknown> {
@@ -300,7 +295,7 @@ export class Regions {
     }
     checkIsRegion(found.record);
     checkVersion(spec, found.record);
-    if (spec.bytes > found.record.bytes) await this.#checkGrowth(spec);
+    if (spec.bytes > found.record.bytes) this.checkRoomToOpen(spec);
     if (this.#replicas.replicaOf(name) === undefined) this.#checkRoom(found.record);
     const unavailable = (why: string) =>
       new MycnetError("unavailable", `"${node}" did not hand over region "${name}": ${why}`, {

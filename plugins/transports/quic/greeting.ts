@@ -17,7 +17,7 @@ export interface Greeting {
   readonly seed: Uint8Array;
 }
 
-/** Sends the greeting. A dialer of release 3 allows no stream for it, so this fails at the close. */
+/** Sends the greeting. */
 export async function sendGreeting(quic: Deno.QuicConn, { pin, seed }: Greeting): Promise<void> {
   const writer = (await quic.createUnidirectionalStream({ waitUntilAvailable: true })).getWriter();
   await writer.write(Uint8Array.of(...pin, ...seed));

@@ -9,7 +9,7 @@ import {
 } from "../../../core/mod.ts";
 import type { Tunnel } from "./tunnel.ts";
 
-/** The longest wait for the ends, in ms. Those of release 6 do not move by themselves. */
+/** The longest wait for the ends, in ms. */
 const maxHandoverMs = 30_000;
 
 interface RelayHolderDependencies {

@@ -1,12 +1,9 @@
 // A retry is the same call, and another user's call is not.
 import { client, queue, sessions, workflows } from "@mycnet/client";
 import assert from "node:assert/strict";
-import { hash } from "node:crypto";
 import { z } from "zod";
-import { coordination } from "../../../core/contracts/coordination.ts";
 import { publicGateway } from "../../../core/contracts/gateway.ts";
 import { defineQueue, defineService, defineSession, defineWorkflow } from "../../../mod.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
 import { problem, problemResponse } from "../../../plugins/shared/http/problem.ts";
 import { createTestCluster } from "../../../testing.ts";
 import { waitFor } from "../../harness/wait.ts";
@@ -116,16 +113,6 @@ Deno.test("an idempotency key belongs to one user", async (t) => {
   await t.step("a guest who changes networks changes a session once", async () => {
     assert.equal(await sessions(it.url("cart"), { fetch: roaming() })("guest").add(), 1);
   });
-});
-
-Deno.test("until the upgrade is finalized, a guest's retry finds a call of release 5", async () => {
-  await using it = await start();
-  await it.node.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(5) }] });
-  const idempotencyKey = `random-${crypto.randomUUID()}`;
-  const ofRelease5 = hash("sha256", `anonymous:192.0.2.1\n${idempotencyKey}`, "base64url");
-  await it.node.session(cart, "guest").add(undefined, { idempotencyKey: ofRelease5 });
-  const guest = sessions(it.url("cart"), { headers: { "x-forwarded-for": "192.0.2.1" } });
-  assert.equal(await guest("guest").add(undefined, { idempotencyKey }), 1);
 });
 
 Deno.test("a job is added once, and swallows nobody else's", async (t) => {

@@ -1,29 +1,25 @@
-// The snapshot and the log of latent values, through crashes, stops, keys and upgrades.
+// The snapshot and the log of latent values, through crashes, stops and keys.
 import assert from "node:assert/strict";
 import { z } from "zod";
-import { coordination, spores, store } from "../../../plugin.ts";
-import { encodeFormat, formatRecord } from "../../../plugins/shared/node/cluster_format.ts";
+import { spores, store } from "../../../plugin.ts";
 import { simulatedNode, type Simulation } from "../../../simulation.ts";
 import { scenario } from "../harness.ts";
 
 const once = { seeds: 1, runs: 1 } as const;
 
 /** Starts a node whose snapshot is large enough to have a log. */
-async function start(sim: Simulation, { format = 6, count = 300 } = {}) {
+async function start(sim: Simulation, { count = 300 } = {}) {
   const plugins = { file: {}, raft: true };
   const node = await sim.node("a", (host, context) => simulatedNode({ plugins })(host, context));
   const flags = () => node.value.store("flags", z.string(), { tier: "latent" });
   const files = () => node.value.get(store);
-  const setFormat = (it: number) =>
-    node.value.get(coordination).commit({ then: [{ ...formatRecord, value: encodeFormat(it) }] });
   const save = async (key: string, value: string | undefined) => {
     await flags().write({ [key]: value });
     await sim.run(3000);
   };
-  await setFormat(format);
   for (let at = 0; at < count; at++) await flags().set(`${at}`, "old");
   await sim.run(3000);
-  return { node, plugins, flags, files, setFormat, save };
+  return { node, plugins, flags, files, save };
 }
 
 scenario("writes are appended, outlast a crash, and are folded by a stop", once, async (sim) => {
@@ -47,17 +43,6 @@ scenario("writes are appended, outlast a crash, and are folded by a stop", once,
   await files().write("spores.log", log); // It belongs to an earlier snapshot.
   await sim.restart("a");
   assert.equal(await flags().get("28"), "newer");
-});
-
-scenario("the snapshot has every value until the upgrade is finalized", once, async (sim) => {
-  const { flags, files, setFormat, save } = await start(sim, { format: 5 });
-  for (const value of ["new", "newer"]) await save("0", value);
-  assert.ok(await files().read("spores.log") === undefined);
-  await sim.restart("a");
-  assert.equal(await flags().get("0"), "newer");
-  await setFormat(6);
-  for (const value of ["new", "newer"]) await save("1", value);
-  assert.ok(await files().read("spores.log"));
 });
 
 scenario("a stop while the values are being read loses none", once, async (sim) => {

@@ -143,8 +143,6 @@ interface HttpCallsDependencies {
   readonly namesNodes: boolean;
   /** Returns true until the program has registered its `authorize` functions. */
   readonly isStarting?: () => boolean;
-  /** Default: a guest's random key holds at every address. */
-  readonly guestKeys?: { holdEverywhere(): Promise<boolean> };
   /** See `unpublishedQueues`. */
   readonly isUnpublishedQueue?: ((name: string) => boolean) | undefined;
 }
@@ -159,7 +157,6 @@ export class HttpCalls implements AsyncDisposable {
   readonly #namesNodes: boolean;
   readonly #isUnpublishedQueue: HttpCallsDependencies["isUnpublishedQueue"];
   readonly #isStarting: HttpCallsDependencies["isStarting"];
-  readonly #guestKeys: HttpCallsDependencies["guestKeys"];
   readonly #catalog: Catalog;
   readonly #feeds: Feeds;
   readonly #routes = new Routes();
@@ -169,7 +166,6 @@ export class HttpCalls implements AsyncDisposable {
     const { host, services, limits, once, namesNodes } = dependencies;
     this.#isUnpublishedQueue = dependencies.isUnpublishedQueue;
     this.#isStarting = dependencies.isStarting;
-    this.#guestKeys = dependencies.guestKeys;
     this.#host = host;
     this.#log = new RateLimitedLogger(host);
     this.#services = services;
@@ -429,9 +425,7 @@ export class HttpCalls implements AsyncDisposable {
       if (timeout !== undefined) all.timeout = left();
       if (upload !== undefined) all.upload = upload;
       if (isSession) all.key = sessionKey(request, service);
-      if (isSession && key !== undefined) {
-        all.idempotencyKey = await this.#keyAtSession(caller, key);
-      }
+      if (isSession && key !== undefined) all.idempotencyKey = keyAtSession(caller, key);
       const sent = isSession && streaming ? subscribeInput(request, input) : input;
       call.isEndless = method.endless === true;
       call.uploads = upload !== undefined;
@@ -511,13 +505,11 @@ export class HttpCalls implements AsyncDisposable {
       return { ...found, data: undefined }; // The code and the message still say most of it.
     }
   }
+}
 
-  /** A session deduplicates calls itself, so every gateway must give it the same key. */
-  async #keyAtSession({ name }: Caller, key: string): Promise<string> {
-    const scope = scopeOf(name, key);
-    const isByName = scope === name || await this.#guestKeys?.holdEverywhere() === false;
-    return scopedKey(isByName ? name : scope, key);
-  }
+/** A session deduplicates calls itself, so every gateway must give it the same key. */
+function keyAtSession({ name }: Caller, key: string): string {
+  return scopedKey(scopeOf(name, key), key);
 }
 
 /** True for a response stream with a short input. A stream keeps its input while it is open. */

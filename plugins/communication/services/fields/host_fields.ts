@@ -93,7 +93,7 @@ export class HostFields {
   }
 }
 
-/** Resolves to undefined if the node would refuse the call itself, or is of release 6. */
+/** Resolves to undefined if the node would refuse the call itself. */
 function requestMethod(link: PeerLink, route: string): Promise<HostedMethod | undefined> {
   const fields = { route: describeRoute, deadlineMs: defaultTimeoutMs, priority: "high" } as const;
   return new Promise((resolve, reject) => {

@@ -77,10 +77,7 @@ export class Turn implements ExchangeHandlers, Disposable {
   #exchange: Exchange | undefined;
   #isBroken = false;
 
-  /**
-   * @param self the link to this node. It orders its own calls if the owner refuses, as one of
-   * release 4 does.
-   */
+  /** @param self the link to this node. It orders its own calls if the owner refuses. */
   constructor(owner: PeerLink, self: PeerLink, isolation: Isolation, granted: () => void) {
     this.#process = processKey(owner.peer);
     this.#isolation = isolation;

@@ -8,7 +8,6 @@ import { resolve } from "node:path";
 import { pageBytes } from "@mycnet/protocols/pages";
 import { z } from "zod";
 import { duration, formatIssues, type Host, MycnetError, textOf } from "../../../../core/mod.ts";
-import type { Upgrade } from "../../../shared/node/cluster_format.ts";
 import type { Linux } from "./linux.ts";
 import { mayMakeTaps } from "./tap.ts";
 
@@ -22,7 +21,6 @@ export interface VmEnvironment {
   readonly folder: string;
   /** Aborts when the plugin stops. */
   readonly signal: AbortSignal;
-  readonly upgrades: Iterable<Upgrade>;
   readonly config: {
     readonly qemu: string;
     readonly accelerator?: "kvm" | "tcg" | undefined;
@@ -30,8 +28,6 @@ export interface VmEnvironment {
   };
 }
 
-/** Release 6 would back up a guest that has moved to a newer QEMU, and then fail to load it. */
-const newerQemuFormat = 7;
 const guestId = z.string().regex(/^[0-9a-f]{10}$/);
 const mebibyte = 2 ** 20;
 const memoryBytes = z.int().min(16 * mebibyte, "must be at least 16M").multipleOf(mebibyte);
@@ -181,10 +177,6 @@ export async function checkFits(
   if (tooOld !== undefined) throw tooOld;
   if (platformOf(environment, accelerator, first) !== platform) {
     throw unfit(`requires ${platform}, but this node's CPU is ${cpuModel(environment)}`);
-  }
-  if (version !== first) {
-    const [upgrade] = environment.upgrades;
-    await upgrade?.require(newerQemuFormat, `moving "${name}" to QEMU ${version}`);
   }
   if (hardware.network === "tap" && !mayMakeTaps(environment.linux)) {
     throw unfit("needs a tap device, which requires CAP_NET_ADMIN and /dev/net/tun");

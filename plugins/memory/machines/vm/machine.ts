@@ -54,7 +54,7 @@ const attachment = z.object({
   frames: bytes,
   /** Total bytes written to the console. */
   console: z.int().min(0),
-  /** The version of the QEMU that saved `devices`. Release 6 sends none. */
+  /** The version of the QEMU that saved `devices`, if any were saved. */
   qemu: z.string().max(20).optional(),
 });
 type Attachment = z.output<typeof attachment>;

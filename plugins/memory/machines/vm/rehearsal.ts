@@ -9,7 +9,7 @@ import type { Hardware, VmEnvironment } from "./hardware.ts";
 import type { GuestMemory } from "./memory.ts";
 import { Qemu } from "./qemu.ts";
 
-/** How long a prepared QEMU waits for its use, in ms. A primary of release 6 never asks for that. */
+/** How long a prepared QEMU waits for its use, in ms. */
 const unusedMs = 30_000;
 
 /** The rehearsals of one replica. */

@@ -39,7 +39,6 @@ function withServersAhead(
   nodes: readonly NodeReport[],
   mayAdvance: (node: NodeReport) => boolean,
 ): NodeReport[] {
-  const served = new Set(nodes.flatMap((it) => it.services));
   const ordered: NodeReport[] = [];
   const visited = new Set<NodeReport>();
   const place = (node: NodeReport): void => {
@@ -47,9 +46,7 @@ function withServersAhead(
     visited.add(node);
     const isOutOfService = node.blocksDeploy || node.state !== "ready";
     if (isOutOfService) return void ordered.push(node);
-    // Release 6 reports no calls. Its nodes that hold nothing are the likely callers.
-    const called = node.calls ?? (node.holdings === undefined ? served : []);
-    for (const service of called) {
+    for (const service of node.calls ?? []) {
       if (service.startsWith(runtimePrefix) || node.services.includes(service)) continue;
       const servers = nodes.filter((it) => it.services.includes(service));
       servers.filter(mayAdvance).slice(0, Math.ceil(servers.length / 2)).forEach(place);
